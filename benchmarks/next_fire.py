@@ -9,7 +9,7 @@ import sys
 import time
 from zoneinfo import ZoneInfo
 
-from cronstable.core.schedule import Schedule
+from cronstable.cron.expression import Schedule
 
 COUNT = 10_000
 START = 1_780_000_000

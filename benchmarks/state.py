@@ -35,28 +35,28 @@ from cronstable_etcd.tls import Tls
 from cronstable_fs.state_layout import StateLayout
 
 from cronstable.config.model import StateConfig
-from cronstable.core.decision import Decision, DecisionRing, Reason, Verdict
-from cronstable.core.job import Job, JobOptions, Json
-from cronstable.core.records import encode, run_row, stream
-from cronstable.core.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.core.schedule import Schedule
-from cronstable.core.store import StoreUnavailable
+from cronstable.cron.expression import Schedule
+from cronstable.daemon.host import DaemonHost, Seams
+from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.lease import StoreUnavailable
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
+from cronstable.plugin.contract.host import Actor, Command, CommandOutcome, Host, HostSnapshot, Http, Refused
+from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import StateStoreBackend
-from cronstable.plugin.protocols import Actor, Command, CommandOutcome, Host, HostSnapshot, Http, Refused
-from cronstable.plugin.state_store import StateStore
-from cronstable.runtime.bus import EventBus
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.history import RunHistory
-from cronstable.runtime.host import DaemonHost, Seams
-from cronstable.runtime.http import HttpxClient
-from cronstable.runtime.inflight import InFlight
-from cronstable.runtime.launcher import Launcher
-from cronstable.runtime.output import OutputHub
-from cronstable.runtime.process_table import ProcTable
-from cronstable.runtime.runner import RunRequest
-from cronstable.runtime.state import StateKeeper
-from cronstable.runtime.system import SystemClock, SystemIds, SystemRng
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.process.process_table import ProcTable
+from cronstable.runs.launcher import Launcher
+from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.runner import RunRequest
+from cronstable.state.client import StateKeeper
+from cronstable.state.history import RunHistory
+from cronstable.state.in_flight import InFlight
+from cronstable.state.rules.records import encode, run_row, stream
+from cronstable.system.clock import SystemClock, SystemIds, SystemRng
+from cronstable.system.event_bus import EventBus
+from cronstable.system.files import SystemFiles
+from cronstable.system.http import HttpxClient
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import NoHttp, NoProcesses
 
 RUNS = 1000

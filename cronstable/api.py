@@ -12,12 +12,15 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cronstable.core.claim_records import may_be_record
-    from cronstable.core.clock import Clock, EpochSeconds, Instant, Seconds
-    from cronstable.core.day import Day
-    from cronstable.core.decision import Decision, DecisionRecord, Reason, Verdict
-    from cronstable.core.definition import Definition, definitions, seal, sealing_key
-    from cronstable.core.events import (
+    from cronstable.claims.rules.records import may_be_record
+    from cronstable.cron.describe import describe
+    from cronstable.cron.expression import Schedule, ScheduleError
+    from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds
+    from cronstable.model.cluster_view import ClusterView, LeaseView, PeerStatus, PeerView
+    from cronstable.model.daily_counts import Day
+    from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
+    from cronstable.model.definition import Definition, definitions, seal, sealing_key
+    from cronstable.model.events import (
         Decided,
         Event,
         LeaderChanged,
@@ -26,25 +29,11 @@ if TYPE_CHECKING:
         RunFinished,
         RunStarted,
     )
-    from cronstable.core.finding import KeyPath, Problem, Severity
-    from cronstable.core.hooks import JobEvent, Lateness
-    from cronstable.core.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions, Json
-    from cronstable.core.last_run import LastRun
-    from cronstable.core.quorum import elect_leader, hrw_owner, quorum_size
-    from cronstable.core.reasons import because
-    from cronstable.core.runs import (
-        Line,
-        LiveRun,
-        Outcome,
-        PendingRetry,
-        Resources,
-        ResourceSample,
-        RunKey,
-        RunRecord,
-        Trigger,
-    )
-    from cronstable.core.schedule import Schedule, ScheduleError
-    from cronstable.core.store import (
+    from cronstable.model.finding import KeyPath, Problem, Severity
+    from cronstable.model.hooks import JobEvent, Lateness
+    from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions, Json
+    from cronstable.model.last_run import LastRun
+    from cronstable.model.lease import (
         Appended,
         Fenced,
         Full,
@@ -63,25 +52,21 @@ if TYPE_CHECKING:
         Vacant,
         Won,
     )
-    from cronstable.core.tally import Histogram, JobTally, NotifierTally, Tally
-    from cronstable.core.view import ClusterView, LeaseView, PeerStatus, PeerView
-    from cronstable.core.wording import describe
-    from cronstable.plugin.descriptors import (
-        API_VERSION,
-        Capability,
-        CliCommand,
-        ConfigFragment,
-        Descriptor,
-        ElectionBackend,
-        JsonSchema,
-        NotifierBackend,
-        Section,
-        ServiceProvider,
-        StateStoreBackend,
+    from cronstable.model.metrics import Histogram, JobTally, NotifierTally, Tally
+    from cronstable.model.quorum import elect_leader, hrw_owner, quorum_size
+    from cronstable.model.reasons import because
+    from cronstable.model.runs import (
+        Line,
+        LiveRun,
+        Outcome,
+        PendingRetry,
+        Resources,
+        ResourceSample,
+        RunKey,
+        RunRecord,
+        Trigger,
     )
-    from cronstable.plugin.errors import InvalidSettings, NotDelivered, PluginError
-    from cronstable.plugin.hookspecs import hookimpl
-    from cronstable.plugin.protocols import (
+    from cronstable.plugin.contract.host import (
         Actor,
         Adjustable,
         AskDecisions,
@@ -134,8 +119,7 @@ if TYPE_CHECKING:
         StateStatus,
         Threads,
     )
-    from cronstable.plugin.secret import SecretSource
-    from cronstable.plugin.state_store import (
+    from cronstable.plugin.contract.state_store import (
         Damage,
         Document,
         Inspectable,
@@ -147,6 +131,22 @@ if TYPE_CHECKING:
         StoreInfo,
         Topology,
     )
+    from cronstable.plugin.descriptors import (
+        API_VERSION,
+        Capability,
+        CliCommand,
+        ConfigFragment,
+        Descriptor,
+        ElectionBackend,
+        JsonSchema,
+        NotifierBackend,
+        Section,
+        ServiceProvider,
+        StateStoreBackend,
+    )
+    from cronstable.plugin.errors import InvalidSettings, NotDelivered, PluginError
+    from cronstable.plugin.hookspecs import hookimpl
+    from cronstable.plugin.secret import SecretSource
     from cronstable.plugin.variables import template_variables
 
 __all__ = [
@@ -305,34 +305,34 @@ __all__ = [
 ]
 
 _HOMES = {
-    "cronstable.core.claim_records": "may_be_record",
-    "cronstable.core.clock": "Clock EpochSeconds Instant Seconds",
-    "cronstable.core.day": "Day",
-    "cronstable.core.decision": "Decision DecisionRecord Reason Verdict",
-    "cronstable.core.definition": "Definition definitions seal sealing_key",
-    "cronstable.core.events": "Decided Event LeaderChanged QuorumChanged Reloaded RunFinished RunStarted",
-    "cronstable.core.finding": "KeyPath Problem Severity",
-    "cronstable.core.hooks": "JobEvent Lateness",
-    "cronstable.core.job": "ClusterPolicy ConcurrencyPolicy FailsWhen Job JobOptions Json",
-    "cronstable.core.last_run": "LastRun",
-    "cronstable.core.quorum": "elect_leader hrw_owner quorum_size",
-    "cronstable.core.reasons": "because",
-    "cronstable.core.runs": "Line LiveRun Outcome PendingRetry ResourceSample Resources RunKey RunRecord Trigger",
-    "cronstable.core.schedule": "Schedule ScheduleError",
-    "cronstable.core.store": (
+    "cronstable.claims.rules.records": "may_be_record",
+    "cronstable.model.clock": "Clock EpochSeconds Instant Seconds",
+    "cronstable.model.daily_counts": "Day",
+    "cronstable.model.decision": "Decision DecisionRecord Reason Verdict",
+    "cronstable.model.definition": "Definition definitions seal sealing_key",
+    "cronstable.model.events": "Decided Event LeaderChanged QuorumChanged Reloaded RunFinished RunStarted",
+    "cronstable.model.finding": "KeyPath Problem Severity",
+    "cronstable.model.hooks": "JobEvent Lateness",
+    "cronstable.model.job": "ClusterPolicy ConcurrencyPolicy FailsWhen Job JobOptions Json",
+    "cronstable.model.last_run": "LastRun",
+    "cronstable.model.quorum": "elect_leader hrw_owner quorum_size",
+    "cronstable.model.reasons": "because",
+    "cronstable.model.runs": "Line LiveRun Outcome PendingRetry ResourceSample Resources RunKey RunRecord Trigger",
+    "cronstable.cron.expression": "Schedule ScheduleError",
+    "cronstable.model.lease": (
         "Appended Fenced Full Grant Held HeldTerm Holder LeaseRecord Observation Seen Span StoreUnavailable Taken "
         "Unknown Unreadable Vacant Won"
     ),
-    "cronstable.core.tally": "Histogram JobTally NotifierTally Tally",
-    "cronstable.core.view": "ClusterView LeaseView PeerStatus PeerView",
-    "cronstable.core.wording": "describe",
+    "cronstable.model.metrics": "Histogram JobTally NotifierTally Tally",
+    "cronstable.model.cluster_view": "ClusterView LeaseView PeerStatus PeerView",
+    "cronstable.cron.describe": "describe",
     "cronstable.plugin.descriptors": (
         "API_VERSION Capability CliCommand ConfigFragment Descriptor ElectionBackend JsonSchema "
         "NotifierBackend Section ServiceProvider StateStoreBackend"
     ),
     "cronstable.plugin.errors": "InvalidSettings NotDelivered PluginError",
     "cronstable.plugin.hookspecs": "hookimpl",
-    "cronstable.plugin.protocols": (
+    "cronstable.plugin.contract.host": (
         "Actor Adjustable AskDecisions Bounded CancelRun Claimant ClaimLog Claims Command CommandOutcome Done Election "
         "ElectionContext FileSystem FleetReport Hasty Host HostSnapshot Http HttpResponse HttpStream "
         "HttpStreams Ids LeaderChange LeaseStore Message NodeDecisions NoSuchJob Notifier Observable OpCount Pause "
@@ -341,7 +341,7 @@ _HOMES = {
         "Shutdown SlotView Started StartRun StateStatus Threads"
     ),
     "cronstable.plugin.secret": "SecretSource",
-    "cronstable.plugin.state_store": (
+    "cronstable.plugin.contract.state_store": (
         "Damage Document Inspectable LockCount Locking RecordsUnreadable StateStore StoredRecord StoreInfo Topology"
     ),
     "cronstable.plugin.variables": "template_variables",

@@ -1,7 +1,7 @@
 """What a program may ask of a cluster: the manager, the view, the pure election functions. Re-exports only."""
 
-from cronstable.core.quorum import elect_leader, quorum_size
-from cronstable.core.view import (
+from cronstable.election.manager import ClusterManager
+from cronstable.model.cluster_view import (
     AGREED,
     CONFLICT,
     DRIFTED,
@@ -13,7 +13,7 @@ from cronstable.core.view import (
     ClusterView,
     PeerStatus,
 )
-from cronstable.runtime.cluster_manager import ClusterManager
+from cronstable.model.quorum import elect_leader, quorum_size
 
 __all__ = [
     "AGREED",

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from cronstable.api import JobOptions, quorum_size
-from cronstable.builtin.web.families import OF_JOBS, OF_NODE
+from cronstable.builtin.web.documents.metric_families import OF_JOBS, OF_NODE
 from cronstable.config import compose_schema
 from cronstable.plugin.manager import load_plugins
 

@@ -9,12 +9,12 @@ from typing import Final
 
 import click
 
-from cronstable.cli.ask import NoAnswer, Node
-from cronstable.cli.node import EPILOG, node_options
-from cronstable.cli.screen import on_terminal, safe, show_json
-from cronstable.core.definition import definitions, seal, sealing_key, usual
-from cronstable.core.fingerprint import REDACTED
-from cronstable.core.job import Job, Json
+from cronstable.cli.client import NoAnswer, Node
+from cronstable.cli.node_options import EPILOG, node_options
+from cronstable.cli.terminal import on_terminal, safe, show_json
+from cronstable.model.definition import definitions, seal, sealing_key, usual
+from cronstable.model.fingerprint import REDACTED
+from cronstable.model.job import Job, Json
 
 DIFFERENT: Final = 3
 """The exit code for a difference."""
@@ -138,7 +138,7 @@ def _mapping(value: Json) -> Mapping[str, Json]:
 
 
 def _document(found: Difference) -> dict[str, Json]:
-    from cronstable.cli.places import Places
+    from cronstable.cli.source_locations import Places
 
     places = Places()
     changed: dict[str, Json] = {}
@@ -158,7 +158,7 @@ def _document(found: Difference) -> dict[str, Json]:
 
 
 def _show(found: Difference) -> None:
-    from cronstable.cli.places import Places
+    from cronstable.cli.source_locations import Places
 
     colours, places = on_terminal(), Places()
 

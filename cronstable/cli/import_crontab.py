@@ -12,8 +12,8 @@ from typing import BinaryIO
 import click
 
 from cronstable.config.crontab import CronLine, CrontabReader
-from cronstable.core.finding import Severity
-from cronstable.core.schedule import Schedule, ScheduleError
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.model.finding import Severity
 
 _HEAD = """\
 # What cron did is kept: its times are the host's unless CRON_TZ says otherwise, and output is no failure.

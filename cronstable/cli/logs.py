@@ -12,11 +12,11 @@ from urllib.parse import quote
 
 import click
 
-from cronstable.cli.ask import Lost, Message, NoAnswer, Node, job_path
-from cronstable.cli.node import EPILOG, JOB, node_options
-from cronstable.cli.screen import at, instant, output_line
-from cronstable.core.clock import Seconds
-from cronstable.core.job import Json
+from cronstable.cli.client import Lost, Message, NoAnswer, Node, job_path
+from cronstable.cli.node_options import EPILOG, JOB, node_options
+from cronstable.cli.terminal import at, instant, output_line
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
 
 SETTLED: Final[Seconds] = 1.0
 """Without ``-f``, so long after its last line a run that lives counts as having said all by now."""

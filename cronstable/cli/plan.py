@@ -7,10 +7,10 @@ from urllib.parse import urlencode
 
 import click
 
-from cronstable.cli.ask import Node, job_path
-from cronstable.cli.node import EPILOG, JOB, node_options
-from cronstable.cli.screen import BUSY, CARE, DIM, Cell, at, safe, show_json, show_table
-from cronstable.core.job import Json
+from cronstable.cli.client import Node, job_path
+from cronstable.cli.node_options import EPILOG, JOB, node_options
+from cronstable.cli.terminal import BUSY, CARE, DIM, Cell, at, safe, show_json, show_table
+from cronstable.model.job import Json
 
 _PARTLY: Final = "the schedules are too many to look at all of them: the figures are too low"
 

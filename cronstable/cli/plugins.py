@@ -8,7 +8,7 @@ import os
 import click
 
 from cronstable.plugin.manager import PluginHealth, load_plugins
-from cronstable.runtime.system import SystemClock
+from cronstable.system.clock import SystemClock
 
 
 @click.command("plugins")

@@ -11,10 +11,10 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from cronstable.core.clock import Clock
-from cronstable.core.lint import zone_name
-from cronstable.core.schedule import ClockMark, Schedule, ScheduleError
-from cronstable.core.wording import describe
+from cronstable.cron.describe import describe
+from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
+from cronstable.cron.lint import zone_name
+from cronstable.model.clock import Clock
 
 _FEW = 5
 _MARKS = {
@@ -125,7 +125,7 @@ def now_of(context: click.Context) -> float:
     """Wall seconds now, by the clock in the context, or this machine's."""
     clock: Clock | None = context.obj
     if clock is None:
-        from cronstable.runtime.system import SystemClock
+        from cronstable.system.clock import SystemClock
 
         clock = SystemClock()
     return clock.now().wall

@@ -15,27 +15,27 @@ import anyio
 from cronstable.cli.loading import loader, plugins_with_warnings, print_findings
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.model import StateConfig
-from cronstable.core.clock import Seconds
-from cronstable.core.finding import Severity
+from cronstable.daemon.daemon import Daemon, Parts
+from cronstable.daemon.host import Seams
+from cronstable.daemon.json_log import JsonFormatter, json_lines
+from cronstable.daemon.run_factory import make_execute
+from cronstable.model.clock import Seconds
+from cronstable.model.finding import Severity
+from cronstable.monitoring.tracing import RunSpans, spans_of
+from cronstable.plugin.contract.host import Election, ElectionContext, Host, Notifier, Service
+from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import NotifierBackend, ServiceProvider
 from cronstable.plugin.manager import Plugins, Provided, load_factory
-from cronstable.plugin.protocols import Election, ElectionContext, Host, Notifier, Service
-from cronstable.plugin.state_store import StateStore
-from cronstable.runtime.capture import LineBatch
-from cronstable.runtime.console import Console, ConsoleHandler, SecondsFormatter, hold_standard_descriptors
-from cronstable.runtime.daemon import Daemon, Parts
-from cronstable.runtime.execute import make_execute
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.host import Seams
-from cronstable.runtime.http import HttpxClient
-from cronstable.runtime.jsonlog import JsonFormatter, json_lines
-from cronstable.runtime.otel import RunSpans, spans_of
-from cronstable.runtime.processes import HostProcesses
-from cronstable.runtime.reaper import Reaper
-from cronstable.runtime.spawn import PosixSpawner, clean_signal_state
-from cronstable.runtime.start import keep_descriptors_from_children
-from cronstable.runtime.system import SystemClock, SystemIds, SystemRng
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.process.plugin_processes import HostProcesses
+from cronstable.process.posix_spawn import keep_descriptors_from_children
+from cronstable.process.reaper import Reaper
+from cronstable.process.spawn import PosixSpawner, clean_signal_state
+from cronstable.runs.capture import LineBatch
+from cronstable.system.clock import SystemClock, SystemIds, SystemRng
+from cronstable.system.console import Console, ConsoleHandler, SecondsFormatter, hold_standard_descriptors
+from cronstable.system.files import SystemFiles
+from cronstable.system.http import HttpxClient
+from cronstable.system.threads import ThreadLanes
 
 _LOGGINGS_OWN_FILE = logging._srcfile
 

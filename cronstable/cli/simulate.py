@@ -172,8 +172,8 @@ def _setup(
     run_seconds: float,
     failing: float,
 ) -> Setup:
+    from cronstable.claims.rules.sweep import Mode
     from cronstable.cli.schedule_tools import instant
-    from cronstable.core.sweep import Mode
     from cronstable.testing.sim import Setup
 
     chosen = backend or _configured(config.cluster)

@@ -11,12 +11,12 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from cronstable.cli.ask import NoAnswer, Node, job_path
-from cronstable.cli.node import JOB, node_options
-from cronstable.cli.not_due import is_left_out, not_due_words, schedule_at
+from cronstable.cli.client import NoAnswer, Node, job_path
+from cronstable.cli.node_options import JOB, node_options
 from cronstable.cli.schedule_tools import now_of, rfc3339
-from cronstable.core.job import Json
-from cronstable.core.reasons import VERDICTS, because
+from cronstable.cli.why_not_due import is_left_out, not_due_words, schedule_at
+from cronstable.model.job import Json
+from cronstable.model.reasons import VERDICTS, because
 
 ALL: Final = 10_000
 """Decisions to ask for: as many as a node remembers. Runs as well, when the newest do not go back far enough."""

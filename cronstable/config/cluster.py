@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from cronstable.config.explain import close_match
-from cronstable.config.fill import fill_defaults
+from cronstable.config.defaults import fill_defaults
+from cronstable.config.messages import close_match
 from cronstable.config.model import ClusterConfig
-from cronstable.core.finding import Problem, Severity
-from cronstable.core.job import Json
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Json
 from cronstable.plugin import hints
 from cronstable.plugin.descriptors import Capability, ElectionBackend, JsonSchema, Section
 from cronstable.plugin.errors import InvalidSettings

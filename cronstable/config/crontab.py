@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 from os.path import basename
 from typing import Final
 
+from cronstable.config.job_options import OptionsMaker, account_exists, digest
 from cronstable.config.model import Findings
-from cronstable.config.options import OptionsMaker, account_exists, digest
-from cronstable.core.finding import Finding, Severity
-from cronstable.core.job import Job, Json
-from cronstable.core.schedule import Schedule, ScheduleError
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.model.finding import Finding, Severity
+from cronstable.model.job import Job, Json
 
 _VARIABLE: Final = re.compile(r"""\s*(["']?)([A-Za-z_][A-Za-z0-9_]*)\1\s*=\s*(.*?)\s*""", re.DOTALL)
 _ENTRY: Final = re.compile(r"[ \t]*(@[A-Za-z]+|(?:\S+[ \t]+){4}\S+)(?:[ \t]+(.*))?", re.DOTALL)

@@ -15,8 +15,8 @@ import yaml
 from yaml._yaml import CParser
 from yaml.reader import ReaderError
 
-from cronstable.core.finding import Finding, KeyPath
-from cronstable.core.job import Json
+from cronstable.model.finding import Finding, KeyPath
+from cronstable.model.job import Json
 
 MAX_DEPTH: Final = 64
 MAX_ALIAS_NODES: Final = 100_000

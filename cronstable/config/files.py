@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from cronstable.config.bounded_read import LONGEST_CONFIG, read_up_to
 from cronstable.config.crontab import is_crontab, looks_like_crontab
 from cronstable.config.document import Document, Map, parse
 from cronstable.config.model import Findings
-from cronstable.config.reading import LONGEST_CONFIG, read_up_to
-from cronstable.core.finding import Finding, Severity
+from cronstable.model.finding import Finding, Severity
 
 _YAML: Final = (".yml", ".yaml")
 _KINDS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cronstable.config.document import Map, Seq
-from cronstable.core.finding import KeyPath, Problem
-from cronstable.core.job import Json
+from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.job import Json
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\})")
 _FOR_THE_SHELL: Final = frozenset({"command", "shell"})

@@ -12,23 +12,23 @@ from dataclasses import dataclass, field, replace
 from cronstable.config import cluster as clusters
 from cronstable.config import secrets
 from cronstable.config import state as states
+from cronstable.config.conversion import NULLS
 from cronstable.config.crontab import Crontab
+from cronstable.config.defaults import fill_defaults
 from cronstable.config.document import Map
-from cronstable.config.explain import UNKNOWN_KEY
 from cronstable.config.files import Reader, Source, includes
-from cronstable.config.fill import fill_defaults
 from cronstable.config.interpolate import Interpolator
-from cronstable.config.jobset import FileDefaults, JobSet, MergedJobs
+from cronstable.config.job_options import OptionsMaker, digest
+from cronstable.config.jobs import FileDefaults, JobSet, MergedJobs
 from cronstable.config.merge import Layer, deep_merge
+from cronstable.config.messages import UNKNOWN_KEY
 from cronstable.config.model import ClusterConfig, Config, Findings, LoadResult, StateConfig
-from cronstable.config.options import OptionsMaker, digest
-from cronstable.config.reporters import ReporterChecks
-from cronstable.config.rules import NULLS
+from cronstable.config.report_sections import ReporterChecks
 from cronstable.config.schema import compose, dotted_path
 from cronstable.config.validate import Checked, Validator
-from cronstable.core.finding import Finding, KeyPath, Problem, Severity
-from cronstable.core.fingerprint import job_set_id
-from cronstable.core.job import Job, Json
+from cronstable.model.finding import Finding, KeyPath, Problem, Severity
+from cronstable.model.fingerprint import job_set_id
+from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import KEY, Plugins

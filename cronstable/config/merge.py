@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from cronstable.config.document import Document
-from cronstable.core.finding import KeyPath
-from cronstable.core.job import Json
-from cronstable.core.values import dataclass
+from cronstable.frozen import dataclass
+from cronstable.model.finding import KeyPath
+from cronstable.model.job import Json
 
 
 def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, Json]:

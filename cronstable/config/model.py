@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from cronstable.core.clock import Seconds
-from cronstable.core.finding import Finding
-from cronstable.core.job import Job, Json
+from cronstable.model.clock import Seconds
+from cronstable.model.finding import Finding
+from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 
 

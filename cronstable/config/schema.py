@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
-from cronstable.core.finding import KeyPath
-from cronstable.core.job import Json
+from cronstable.model.finding import KeyPath
+from cronstable.model.job import Json
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.manager import Plugins
 

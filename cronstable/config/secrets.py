@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cronstable.config.rules import Rule
-from cronstable.core.finding import KeyPath, Problem
-from cronstable.core.job import Json
+from cronstable.config.conversion import Rule
+from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.job import Json
 
 SOURCES: Final = ("value", "fromFile", "fromEnvVar")
 """In the order in which they count (reference 1)."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from cronstable.config.explain import close_match
-from cronstable.config.fill import fill_defaults
+from cronstable.config.defaults import fill_defaults
+from cronstable.config.messages import close_match
 from cronstable.config.model import StateConfig
-from cronstable.core.finding import Problem
-from cronstable.core.job import Json
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
 from cronstable.plugin import hints
 from cronstable.plugin.descriptors import JsonSchema, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from cronstable.config.conversion import Rule, Shape, Walk, convert
 from cronstable.config.document import Document, Map, Seq
-from cronstable.config.explain import problems
-from cronstable.config.rules import Rule, Shape, Walk, convert
+from cronstable.config.messages import problems
 from cronstable.config.schema import Composed, Schema
-from cronstable.core.finding import KeyPath, Problem
-from cronstable.core.job import Json
-from cronstable.plugin.plain import surely_valid
+from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.job import Json
+from cronstable.plugin.quick_check import surely_valid
 
 if TYPE_CHECKING:
     from jsonschema import Draft202012Validator

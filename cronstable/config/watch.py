@@ -12,7 +12,7 @@ import stat
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from cronstable.core.values import dataclass
+from cronstable.frozen import dataclass
 
 _SMALL: Final = 64 * 1024
 """Bytes up to which a file's content is read for its signature."""

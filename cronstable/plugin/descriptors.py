@@ -7,8 +7,8 @@ from dataclasses import field
 from enum import StrEnum
 from typing import Any, TypeAlias
 
-from cronstable.core.job import Json
-from cronstable.core.values import dataclass
+from cronstable.frozen import dataclass
+from cronstable.model.job import Json
 
 API_VERSION: tuple[int, int] = (2, 0)
 """Major and minor version of everything in ``cronstable.api``. A plugin of another major is refused."""

@@ -11,7 +11,7 @@ from importlib.metadata import Distribution, EntryPoint, entry_points
 
 from stevedore.extension import ExtensionManager
 
-from cronstable.core.values import dataclass
+from cronstable.frozen import dataclass
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cronstable.core.clock import Seconds
-from cronstable.core.finding import Problem
+from cronstable.model.clock import Seconds
+from cronstable.model.finding import Problem
 
 
 class PluginError(Exception):

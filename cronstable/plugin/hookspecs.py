@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 
 import pluggy
 
-from cronstable.core.finding import Problem
-from cronstable.core.job import Json
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
 from cronstable.plugin.descriptors import (
     CliCommand,
     ConfigFragment,

@@ -18,8 +18,8 @@ from typing import Generic, TextIO, TypeVar
 import pluggy
 
 from cronstable import __version__
-from cronstable.core.finding import Problem
-from cronstable.core.job import Json
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
 from cronstable.plugin.builtins import BUILTIN_MODULES
 from cronstable.plugin.descriptors import (
@@ -33,7 +33,7 @@ from cronstable.plugin.descriptors import (
 )
 from cronstable.plugin.discovery import Found, PluginInfo, cause, discover, listed
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.trust import trust_store_on_demand
+from cronstable.plugin.trust_store import trust_store_on_demand
 from cronstable.plugin.validate import check, key_paths, prove_schemas
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]

@@ -6,12 +6,12 @@ import os
 from collections.abc import Mapping
 from dataclasses import field
 
-from cronstable.core.clock import Seconds
-from cronstable.core.finding import Problem
-from cronstable.core.job import Json
-from cronstable.core.values import dataclass
+from cronstable.frozen import dataclass
+from cronstable.model.clock import Seconds
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
+from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.protocols import Host
 
 READ_TIMEOUT: Seconds = 10.0
 

@@ -24,7 +24,7 @@ from cronstable.plugin.descriptors import (
     StateStoreBackend,
 )
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.plain import surely_a_schema, surely_valid
+from cronstable.plugin.quick_check import surely_a_schema, surely_valid
 
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 _TARGET = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*:[A-Za-z_]\w*(\.[A-Za-z_]\w*)*")

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.core.job import Job, Json
-from cronstable.core.runs import Outcome, RunRecord
-from cronstable.plugin.protocols import LeaderChange, Message, QuorumLoss, Report
+from cronstable.model.job import Job, Json
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.host import LeaderChange, Message, QuorumLoss, Report
 
 OUTPUT_TAIL: Final = 16 * 1024
 """Bytes of each output stream that a message carries: its end, where the reason stands most often."""

@@ -11,9 +11,9 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
-from cronstable.plugin.protocols import ClaimLog, LeaseStore
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
+from cronstable.plugin.contract.host import ClaimLog, LeaseStore
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted
 

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import anyio
 
-from cronstable.core.clock import Instant, Seconds
+from cronstable.model.clock import Instant, Seconds
 
 T = TypeVar("T")
 

@@ -20,10 +20,10 @@ import anyio
 import anyio.lowlevel
 from anyio.abc import TaskGroup, TaskStatus
 
-from cronstable.core.clock import Seconds
 from cronstable.leadership import LeaseBackend, LeaseTiming
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.host import Election, LeaseStore, Observable
 from cronstable.plugin.descriptors import Capability
-from cronstable.plugin.protocols import Election, LeaseStore, Observable
 from cronstable.testing.clock import VirtualClock, always, run_virtual, until
 from cronstable.testing.faults import FaultyStore, Hang
 from cronstable.testing.host import FakeHost

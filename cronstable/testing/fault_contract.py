@@ -23,8 +23,8 @@ from typing import ClassVar, Protocol, runtime_checkable
 
 import pytest
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import Fenced, Grant, Held, LeaseRecord, Seen, StoreUnavailable, Taken, Vacant, Won
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Fenced, Grant, Held, LeaseRecord, Seen, StoreUnavailable, Taken, Vacant, Won
 from cronstable.testing.claims_contract import OTHER, RECORD, log_of
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted, shown

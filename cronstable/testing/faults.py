@@ -8,10 +8,10 @@ from typing import TypeAlias, TypeVar, assert_never
 
 import anyio
 
-from cronstable.core.clock import Clock, Seconds
-from cronstable.core.store import Grant, Holder, Observation, Seen, StoreUnavailable
-from cronstable.plugin.protocols import LeaseStore
-from cronstable.plugin.state_store import Document, StateStore, StoredRecord, StoreInfo
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.lease import Grant, Holder, Observation, Seen, StoreUnavailable
+from cronstable.plugin.contract.host import LeaseStore
+from cronstable.plugin.contract.state_store import Document, StateStore, StoredRecord, StoreInfo
 
 T = TypeVar("T")
 

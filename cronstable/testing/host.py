@@ -9,11 +9,11 @@ from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, TypeVar
 
-from cronstable.core.clock import Clock, Seconds
-from cronstable.core.decision import DecisionRecord, DecisionRing
-from cronstable.core.events import Event
-from cronstable.core.runs import Line, RunRecord
-from cronstable.plugin.protocols import (
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import DecisionRecord, DecisionRing
+from cronstable.model.events import Event
+from cronstable.model.runs import Line, RunRecord
+from cronstable.plugin.contract.host import (
     Actor,
     Command,
     CommandOutcome,

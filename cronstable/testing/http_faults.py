@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, TypeAlias, assert_never
 
-from cronstable.core.clock import Clock, Seconds
-from cronstable.plugin.protocols import Http, HttpResponse
+from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.contract.host import Http, HttpResponse
 
 if TYPE_CHECKING:
     import ssl

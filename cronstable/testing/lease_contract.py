@@ -19,9 +19,9 @@ from typing import Protocol
 import anyio
 import pytest
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
-from cronstable.plugin.protocols import LeaseStore
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
+from cronstable.plugin.contract.host import LeaseStore
 from cronstable.testing.kit import ContractKit
 
 TTL: Seconds = 15.0

@@ -11,9 +11,9 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import Grant, Seen, StoreUnavailable
-from cronstable.plugin.protocols import LeaseStore, RebootMarks
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Grant, Seen, StoreUnavailable
+from cronstable.plugin.contract.host import LeaseStore, RebootMarks
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted
 

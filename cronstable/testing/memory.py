@@ -12,8 +12,8 @@ from typing import TypeAlias
 import anyio
 import anyio.lowlevel
 
-from cronstable.core.clock import Clock, Seconds
-from cronstable.core.store import (
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.lease import (
     Appended,
     Fenced,
     Grant,

@@ -9,8 +9,8 @@ from typing import Final
 
 import anyio.lowlevel
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import (
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import (
     Appended,
     Grant,
     Held,

@@ -20,8 +20,8 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from cronstable.core.store import Held, StoreUnavailable, Vacant
-from cronstable.plugin.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
+from cronstable.model.lease import Held, StoreUnavailable, Vacant
+from cronstable.plugin.contract.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, granted
 

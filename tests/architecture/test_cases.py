@@ -29,7 +29,7 @@ ELSEWHERE = MappingProxyType(
         ),
         "exec-reboot-once": (ONE_DAEMON, "test_reboot_runs_once_and_not_again_on_reload"),
         "reload-configmap-symlink-swap": (
-            "tests/unit/runtime/test_reload.py",
+            "tests/unit/daemon/test_reload.py",
             "test_a_configmap_whose_data_link_is_swapped_is_noticed",
         ),
         "reload-env-file-change": (ONE_DAEMON, "test_an_edited_env_file_counts_at_the_next_run"),

@@ -67,6 +67,6 @@ def test_a_schedule_loads_no_bridge_to_c(imported_by: ImportedBy, one_job: str) 
 def test_a_daemon_loads_no_claims_and_no_slots_before_it_has_where_to_keep_them(imported_by: ImportedBy) -> None:
     """A megabyte in each node of a gossip cluster."""
     loaded = imported_by("-c", "import cronstable.cli.serve")
-    assert "cronstable.runtime.daemon" in loaded
-    kept = ("cronstable.runtime.claims_", "cronstable.core.claim_", "cronstable.runtime.slots")
-    assert not {name for name in loaded if name.startswith(kept)}
+    assert "cronstable.daemon.daemon" in loaded
+    late = {"claims.driver", "claims.active_log", "claims.rules.log", "claims.rules.types", "state.slots"}
+    assert not loaded & {f"cronstable.{name}" for name in late}

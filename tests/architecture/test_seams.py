@@ -10,7 +10,7 @@ import pytest
 
 Sources = Mapping[Path, ast.Module]
 
-SEAM = Path("cronstable/runtime/system.py")
+SEAM = Path("cronstable/system/clock.py")
 VIRTUAL = Path("cronstable/testing/clock.py")
 """The event loop under virtual time: what it calls ``sleep`` takes none."""
 

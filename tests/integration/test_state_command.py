@@ -14,11 +14,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.api import Held, Holder, StateStore
-from cronstable.cli import state as command
-from cronstable.cli import state_archive as archive
-from cronstable.cli.state_copy import missing
-from cronstable.core.records import encode
-from cronstable.core.retention import MANIFEST_EVERY, Manifest
+from cronstable.cli.state import archive
+from cronstable.cli.state import commands as command
+from cronstable.cli.state.copy import missing
+from cronstable.state.rules.records import encode
+from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest
 
 T = TypeVar("T")
 pytestmark = pytest.mark.integration

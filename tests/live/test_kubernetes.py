@@ -21,7 +21,7 @@ from typing import Any
 import httpx
 import pytest
 import trustme
-from cronstable_k8s import log
+from cronstable_k8s import claim_log
 
 pytestmark = pytest.mark.integration
 
@@ -80,7 +80,7 @@ class Apiserver:
 
     def records(self) -> list[bytes]:
         """The claim log as it stands."""
-        found, damage = log.decode(self.lease()["metadata"]["annotations"].get("cronstable.io/claims"))
+        found, damage = claim_log.decode(self.lease()["metadata"]["annotations"].get("cronstable.io/claims"))
         assert damage == ""
         return list(found.records)
 

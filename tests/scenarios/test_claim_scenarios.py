@@ -22,9 +22,9 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.core import claim_records
-from cronstable.core.claim_log import give_back, initial, is_open, may_spawn, step, trimmable
-from cronstable.core.claim_values import (
+from cronstable.claims.rules import records as claim_records
+from cronstable.claims.rules.log import give_back, initial, is_open, may_spawn, step, trimmable
+from cronstable.claims.rules.types import (
     Alarm,
     Answer,
     Append,
@@ -51,8 +51,8 @@ from cronstable.core.claim_values import (
     Start,
     Wants,
 )
-from cronstable.core.clock import Instant
-from cronstable.core.store import Appended, Fenced, Full, Span, Taken, Unknown, Won
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
 
 STORIES = sorted((Path(__file__).parent / "claims").glob("*.txt"))
 WINDOW = 60.0
@@ -300,27 +300,27 @@ ELSEWHERE = {
         "plugins/cronstable-etcd/tests/test_by_hand.py: test_a_clones_renewal_is_noticed_by_its_nonce",
     ),
     12: (
-        "tests/unit/core/test_sweep.py: test_rule_12_everything_in_the_window_that_nobody_claimed_is_owed_oldest_first",
-        "tests/unit/core/test_sweep.py: test_rule_12_a_t_once_seen_does_not_age_out_while_it_waits",
-        "tests/unit/runtime/test_claims_driver.py: test_rule_12_sixteen_are_on_their_way_to_a_process_at_a_time",
+        "tests/unit/claims/rules/test_sweep.py: "
+        "test_rule_12_everything_in_the_window_that_nobody_claimed_is_owed_oldest_first",
+        "tests/unit/claims/rules/test_sweep.py: test_rule_12_a_t_once_seen_does_not_age_out_while_it_waits",
+        "tests/unit/claims/test_driver.py: test_rule_12_sixteen_are_on_their_way_to_a_process_at_a_time",
     ),
     14: (
-        "tests/unit/core/test_sweep.py: test_rule_14_a_node_does_not_sweep_what_it_started_itself",
-        "tests/unit/runtime/test_claims_driver.py: test_prefer_leader_starts_unclaimed_while_the_store_does_not_answer",
-        "tests/unit/runtime/test_claims_driver.py: test_every_node_jobs_are_never_claimed",
-        "tests/unit/runtime/test_lease_driver.py: test_a_mark_whose_answer_was_lost_is_recognised_as_ours",
+        "tests/unit/claims/rules/test_sweep.py: test_rule_14_a_node_does_not_sweep_what_it_started_itself",
+        "tests/unit/claims/test_driver.py: test_prefer_leader_starts_unclaimed_while_the_store_does_not_answer",
+        "tests/unit/claims/test_driver.py: test_every_node_jobs_are_never_claimed",
+        "tests/unit/election/test_lease_backend.py: test_a_mark_whose_answer_was_lost_is_recognised_as_ours",
     ),
     15: (
-        "tests/unit/core/test_sweep.py: test_rule_15_a_job_is_paused_for_t_when_t_lies_in_the_pause",
-        "tests/unit/runtime/test_claims_driver.py: "
+        "tests/unit/claims/rules/test_sweep.py: test_rule_15_a_job_is_paused_for_t_when_t_lies_in_the_pause",
+        "tests/unit/claims/test_driver.py: "
         "test_what_is_older_than_the_window_is_claimed_as_attempt_one_and_runs_as_attempt_zero_once",
     ),
     16: (
-        "tests/unit/runtime/test_claims_driver.py: "
-        "test_rule_16_forbid_is_honoured_against_a_run_that_still_drains_elsewhere",
-        "tests/unit/runtime/test_claims_driver.py: test_rule_16_replace_ends_the_run_elsewhere_and_takes_its_place",
-        "tests/unit/runtime/test_claims_driver.py: test_rule_16_an_entry_that_stands_still_blocks_for_one_ttl",
-        "tests/unit/runtime/test_claims_driver.py: test_rule_16_runs_of_a_node_that_was_killed_block_nothing",
+        "tests/unit/claims/test_driver.py: test_rule_16_forbid_is_honoured_against_a_run_that_still_drains_elsewhere",
+        "tests/unit/claims/test_driver.py: test_rule_16_replace_ends_the_run_elsewhere_and_takes_its_place",
+        "tests/unit/claims/test_driver.py: test_rule_16_an_entry_that_stands_still_blocks_for_one_ttl",
+        "tests/unit/claims/test_driver.py: test_rule_16_runs_of_a_node_that_was_killed_block_nothing",
     ),
 }
 """Rules that are not about the log alone, and where the double start or the loss is shown that each of them closes."""

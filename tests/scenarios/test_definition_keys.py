@@ -7,10 +7,10 @@ from datetime import UTC
 from typing import Any, Final
 
 from cronstable.config import compose_schema
-from cronstable.core.definition import KEY_OF_FIELD, definitions
-from cronstable.core.fingerprint import REDACTED
-from cronstable.core.job import FailsWhen, Job, JobOptions, Json
-from cronstable.core.schedule import Schedule
+from cronstable.cron.expression import Schedule
+from cronstable.model.definition import KEY_OF_FIELD, definitions
+from cronstable.model.fingerprint import REDACTED
+from cronstable.model.job import FailsWhen, Job, JobOptions, Json
 from cronstable.plugin.manager import load_plugins
 
 SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)

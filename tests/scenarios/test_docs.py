@@ -16,16 +16,16 @@ import pytest
 from cronstable import api
 from cronstable.api import JobEvent, LeaderChange, template_variables
 from cronstable.builtin.shell import environment
-from cronstable.builtin.web.app import Api
-from cronstable.builtin.web.auth import Guard
-from cronstable.builtin.web.contexts import Contexts
+from cronstable.builtin.web.server.app import Api
+from cronstable.builtin.web.server.auth import Guard
+from cronstable.builtin.web.server.tls_contexts import Contexts
 from cronstable.builtin.web.settings import WebSettings
 from cronstable.cli.main import COMMANDS
 from cronstable.config import LoadResult, compose_schema, format_findings, load
-from cronstable.core.decision import Reason
-from cronstable.core.occurrence import occurrence_env
-from cronstable.core.runs import RunKey
-from cronstable.core.schedule import NICKNAMES
+from cronstable.cron.expression import NICKNAMES
+from cronstable.model.decision import Reason
+from cronstable.model.occurrence import occurrence_env
+from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.testing.clock import VirtualClock

@@ -14,9 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.core.clock import Instant
-from cronstable.core.lease import available, is_leader, is_quorate, leader_name, step
-from cronstable.core.lease_values import (
+from cronstable.election.rules.lease import available, is_leader, is_quorate, leader_name, step
+from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
@@ -40,7 +39,8 @@ from cronstable.core.lease_values import (
     Wait,
     initial,
 )
-from cronstable.core.store import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
 STORIES = sorted((Path(__file__).parent / "lease").glob("*.txt"))
 

@@ -10,10 +10,10 @@ import anyio
 import pytest
 
 from cronstable.config import ClusterConfig
-from cronstable.core.view import ClusterView, LeaseView
-from cronstable.plugin.descriptors import ElectionBackend, NotifierBackend, Section
-from cronstable.plugin.manager import PluginInfo, Provided
-from cronstable.plugin.protocols import (
+from cronstable.election.manager import POLL, ClusterManager
+from cronstable.model.cluster_view import ClusterView, LeaseView
+from cronstable.monitoring.reports import Reports
+from cronstable.plugin.contract.host import (
     Election,
     ElectionContext,
     Host,
@@ -23,9 +23,9 @@ from cronstable.plugin.protocols import (
     QuorumLoss,
     Started,
 )
-from cronstable.runtime.bus import EventBus
-from cronstable.runtime.cluster_manager import POLL, ClusterManager
-from cronstable.runtime.reports import Reports
+from cronstable.plugin.descriptors import ElectionBackend, NotifierBackend, Section
+from cronstable.plugin.manager import PluginInfo, Provided
+from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 

@@ -11,10 +11,10 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from cronstable.api import Host, Service, Started
-from cronstable.builtin.web.app import Api
-from cronstable.builtin.web.auth import Guard
-from cronstable.builtin.web.contexts import Contexts
-from cronstable.builtin.web.listeners import Listeners
+from cronstable.builtin.web.server.app import Api
+from cronstable.builtin.web.server.auth import Guard
+from cronstable.builtin.web.server.listeners import Listeners
+from cronstable.builtin.web.server.tls_contexts import Contexts
 from cronstable.builtin.web.settings import WebSettings
 
 PASS: Final = 60.0

@@ -6,7 +6,7 @@
     assert not result.violations, result.violations
 
 The lease, the claim log, the sweep, the gate, the agenda, overlap, retries and unfinished runs are the daemon's own
-(``cronstable.core``); around them are interpreters of their commands, a store in memory (``cronstable.testing.memory``)
+(from its ``rules``); around them are interpreters of their commands, a store in memory (``cronstable.testing.memory``)
 and a network, all on one heap of events: no event loop, no threads, no clock of this machine. The same version, setup
 and seed give the same log, byte for byte. ``shrink`` finds the few faults that a violation needs.
 """

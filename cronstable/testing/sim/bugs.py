@@ -1,6 +1,6 @@
 """Protocol bugs to plant in the state machines and the store: the simulator must find every one (reliability 4).
 
-Each replaces one function of ``cronstable.core`` by one that makes the mistake its docstring names. A test runs them
+Each replaces one function of a package ``rules`` by one that makes the mistake its docstring names. A test runs them
 all; a backend author has no use for them.
 """
 
@@ -13,10 +13,13 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType, ModuleType
 from typing import Final
 
-from cronstable.core import claim_log, claim_values, lease, lease_values, sweep
-from cronstable.core.claim_desk import Desk
-from cronstable.core.claim_session import Session
-from cronstable.core.claim_values import (
+from cronstable.claims.rules import log as claim_log
+from cronstable.claims.rules import sweep
+from cronstable.claims.rules import types as claim_values
+from cronstable.claims.rules.pending import Desk
+from cronstable.claims.rules.session import Session
+from cronstable.claims.rules.sweep import Horizon, Local, Rules
+from cronstable.claims.rules.types import (
     Answer,
     Claim,
     ClaimState,
@@ -30,11 +33,11 @@ from cronstable.core.claim_values import (
     Term,
     Wants,
 )
-from cronstable.core.clock import EpochSeconds, Instant, Seconds
-from cronstable.core.decision import Decision, Reason, Verdict
-from cronstable.core.lease_values import LeaseState, LeaseTiming
-from cronstable.core.store import Fenced, LeaseRecord, Span, Unknown, Won
-from cronstable.core.sweep import Horizon, Local, Rules
+from cronstable.election.rules import lease, lease_state
+from cronstable.election.rules.lease_state import LeaseState, LeaseTiming
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.lease import Fenced, LeaseRecord, Span, Unknown, Won
 from cronstable.testing import planted
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim.faults import ALL_KINDS, Kind
@@ -95,7 +98,7 @@ _own: Final = claim_log._own
 # -- the lease --------------------------------------------------------------------------------------------------------
 
 
-def deadline_from_the_answer(state: LeaseState, event: lease_values.Event, now: Instant) -> lease.Result:
+def deadline_from_the_answer(state: LeaseState, event: lease_state.Event, now: Instant) -> lease.Result:
     """The term is counted from when the answer came, not from before the request left."""
     after, commands = _lease_step(state, event, now)
     if state.in_flight is not None and after.deadline is not None and after.deadline != state.deadline:
@@ -103,7 +106,7 @@ def deadline_from_the_answer(state: LeaseState, event: lease_values.Event, now: 
     return after, commands
 
 
-def no_margin(state: LeaseState, event: lease_values.Event, now: Instant) -> lease.Result:
+def no_margin(state: LeaseState, event: lease_state.Event, now: Instant) -> lease.Result:
     """A term is acted on until its very end."""
     after, commands = _lease_step(state, event, now)
     if after.deadline is not None and after.deadline != state.deadline:
@@ -113,7 +116,7 @@ def no_margin(state: LeaseState, event: lease_values.Event, now: Instant) -> lea
 
 def leads_until_told_otherwise(state: LeaseState, boot: float) -> bool:
     """Having won counts, the deadline does not."""
-    return state.phase is lease_values.Phase.RUNNING and state.grant is not None and state.deadline is not None
+    return state.phase is lease_state.Phase.RUNNING and state.grant is not None and state.deadline is not None
 
 
 def own_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:

@@ -10,14 +10,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from cronstable.core import claim_records
-from cronstable.core.claim_values import Head, Record
-from cronstable.core.clock import EpochSeconds, Seconds
-from cronstable.core.decision import Decision, Reason, Verdict
-from cronstable.core.job import ClusterPolicy, Job
-from cronstable.core.runs import RunKey, Trigger
-from cronstable.core.store import Grant, Held
-from cronstable.core.sweep import is_claimable
+from cronstable.claims.rules import records as claim_records
+from cronstable.claims.rules.sweep import is_claimable
+from cronstable.claims.rules.types import Head, Record
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.lease import Grant, Held
+from cronstable.model.runs import RunKey, Trigger
 
 if TYPE_CHECKING:
     from cronstable.testing.sim.node import Node, Process

@@ -6,10 +6,13 @@ from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, assert_never
 
-from cronstable.core import claim_log
-from cronstable.core.claim_desk import PATIENCE, Around, Desk, starts_alone
-from cronstable.core.claim_session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
-from cronstable.core.claim_values import (
+from cronstable.claims.driver import STOP_WITHIN
+from cronstable.claims.rules import log as claim_log
+from cronstable.claims.rules.handover import LOOK_EVERY, Handover
+from cronstable.claims.rules.pending import PATIENCE, Around, Desk, starts_alone
+from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
+from cronstable.claims.rules.sweep import is_claimable
+from cronstable.claims.rules.types import (
     Alarm,
     Answer,
     Append,
@@ -28,16 +31,13 @@ from cronstable.core.claim_values import (
     StandDown,
     Start,
 )
-from cronstable.core.clock import EpochSeconds, Seconds
-from cronstable.core.decision import Decision, Reason, Verdict
-from cronstable.core.handover import LOOK_EVERY, Handover
-from cronstable.core.job import Job
-from cronstable.core.lease import is_quorate
-from cronstable.core.runs import Trigger
-from cronstable.core.store import Fenced, Full, Taken, Unknown, Won
-from cronstable.core.sweep import is_claimable
-from cronstable.runtime.claims_driver import STOP_WITHIN
-from cronstable.testing.sim.door import Door, Entries
+from cronstable.election.rules.lease import is_quorate
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.lease import Fenced, Full, Taken, Unknown, Won
+from cronstable.model.runs import Trigger
+from cronstable.testing.sim.claim_log_access import Door, Entries
 from cronstable.testing.sim.engine import Signal, Steps, pause
 from cronstable.testing.sim.faults import Moment
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from cronstable.core.clock import Instant, Seconds
+from cronstable.model.clock import Instant, Seconds
 from cronstable.testing.sim.dice import GRID
 
 

@@ -15,7 +15,7 @@ from enum import Enum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from cronstable.core.clock import Instant
+from cronstable.model.clock import Instant
 from cronstable.testing.sim.dice import GRID, Dice
 
 T = TypeVar("T")

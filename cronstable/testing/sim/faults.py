@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from cronstable.core.clock import Seconds
+from cronstable.model.clock import Seconds
 from cronstable.testing.sim.dice import Dice
 
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.core.clock import Seconds
-from cronstable.core.lease import CHALLENGER_MARGIN
-from cronstable.core.lease_values import LeaseTiming
+from cronstable.election.rules.lease import CHALLENGER_MARGIN
+from cronstable.election.rules.lease_state import LeaseTiming
+from cronstable.model.clock import Seconds
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from cronstable.core.clock import Seconds
-from cronstable.core.store import Held, LeaseRecord, Seen, Won
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Held, LeaseRecord, Seen, Won
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
 from cronstable.testing.sim.dice import TimedDice
 from cronstable.testing.sim.engine import Ask, Engine, Fiber, Refusal, Reply, on_grid

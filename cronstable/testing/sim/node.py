@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
-from cronstable.core import lease
-from cronstable.core.clock import Instant
-from cronstable.core.handover import Inheritance
-from cronstable.core.lease_values import (
+from cronstable.claims.rules.handover import Inheritance
+from cronstable.election.rules import lease
+from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
@@ -35,8 +34,9 @@ from cronstable.core.lease_values import (
     Wait,
     initial,
 )
-from cronstable.core.store import Grant, Held, HeldTerm, Holder, Observation, Seen, Unreadable, Vacant
-from cronstable.core.view import ClusterView
+from cronstable.model.clock import Instant
+from cronstable.model.cluster_view import ClusterView
+from cronstable.model.lease import Grant, Held, HeldTerm, Holder, Observation, Seen, Unreadable, Vacant
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim.clocks import NodeClock
 from cronstable.testing.sim.engine import Ask, Fiber, Lock, Refusal, Reply, Signal, Sleep, Steps

@@ -7,17 +7,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from cronstable.core import gate, retry
-from cronstable.core.agenda import BACKWARD_LIMIT, Agenda, Due, Missed
-from cronstable.core.clock import EpochSeconds, Instant
-from cronstable.core.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
-from cronstable.core.job import Job
-from cronstable.core.overlap import Enqueue, Full, Replace, Skip, decide_overlap
-from cronstable.core.retry import Answer, Ladder, Relaunch, RetryEvent
-from cronstable.core.runs import LiveRun, RunKey, Trigger
-from cronstable.core.sweep import is_claimable
-from cronstable.runtime.launcher import REPLACE_GRACE, SILENT_SKIPS
-from cronstable.runtime.scheduler import LONGEST_SLEEP
+from cronstable.claims.rules.sweep import is_claimable
+from cronstable.election.rules import gate
+from cronstable.model.clock import EpochSeconds, Instant
+from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.runs import LiveRun, RunKey, Trigger
+from cronstable.retry.rules import policy
+from cronstable.retry.rules.policy import Answer, Ladder, Relaunch, RetryEvent
+from cronstable.runs.launcher import REPLACE_GRACE, SILENT_SKIPS
+from cronstable.runs.rules.overlap import Enqueue, Full, Replace, Skip, decide_overlap
+from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Agenda, Due, Missed
+from cronstable.scheduler.scheduler import LONGEST_SLEEP
 from cronstable.testing.sim.engine import Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
 
@@ -200,7 +201,7 @@ class RunsSide:
         flight = Flight(job, key, self._process.now().wall, ahead, queued, fence, first_run_id, on_over)
         self._flights.setdefault(job.name, []).append(flight)
         if trigger is not Trigger.CATCHUP:
-            self._ladder(job.name, retry.Admitted(key, retry.retry_policy(job.options.raw)))
+            self._ladder(job.name, policy.Admitted(key, policy.retry_policy(job.options.raw)))
         self._process.start(self._fly(flight, decision, recheck))
         return key.run_id
 
@@ -272,37 +273,37 @@ class RunsSide:
 
     def retry_refused(self, name: str) -> None:
         """See ``Retries.refused``."""
-        self._ladder(name, retry.Refused(None, Answer.NOT_NOW))
+        self._ladder(name, policy.Refused(None, Answer.NOT_NOW))
 
     def retry_spent(self, name: str) -> None:
         """See ``Retries.spent``."""
-        self._ladder(name, retry.Spent())
+        self._ladder(name, policy.Spent())
 
     def stop_retries(self) -> None:
         """See ``Retries.stop``."""
         for name in tuple(self._ladders):
-            self._ladder(name, retry.Settled())
+            self._ladder(name, policy.Settled())
 
     def _ended(self, flight: Flight) -> None:
         name, key = flight.job.name, flight.key
         if self._process.stopping and name in self._ladders:
-            self._ladder(name, retry.Settled())
+            self._ladder(name, policy.Settled())
         if flight.cancelled:
-            self._ladder(name, retry.Dropped(key))
+            self._ladder(name, policy.Dropped(key))
         elif self._dice.chance(self._world.failing):
-            self._ladder(name, retry.Failed(key))
+            self._ladder(name, policy.Failed(key))
         else:
-            self._ladder(name, retry.Succeeded(key))
+            self._ladder(name, policy.Succeeded(key))
 
     def _denied(self, flight: Flight, decision: Decision) -> None:
         name, key = flight.job.name, flight.key
         if decision.reason in (Reason.STOPPING, Reason.DISABLED):
-            self._ladder(name, retry.Settled())
+            self._ladder(name, policy.Settled())
         elif key.trigger is Trigger.RETRY:
             answer = self._ask(flight.job)[0]
-            self._ladder(name, retry.Refused(key, Answer.MOVED if answer is Answer.MOVED else Answer.NOT_NOW))
+            self._ladder(name, policy.Refused(key, Answer.MOVED if answer is Answer.MOVED else Answer.NOT_NOW))
         else:
-            self._ladder(name, retry.Dropped(key))
+            self._ladder(name, policy.Dropped(key))
 
     def retries(self) -> Steps[None]:
         """See ``Retries.run``."""
@@ -317,7 +318,7 @@ class RunsSide:
     def _attempt(self, name: str, ladder: Ladder) -> None:
         job = self._world.jobs[name]
         answer, decision = self._ask(job)
-        action = self._ladder(name, retry.Due(answer))
+        action = self._ladder(name, policy.Due(answer))
         at = ladder.first.scheduled_at
         if not isinstance(action, Relaunch) or at is None:
             return
@@ -334,18 +335,18 @@ class RunsSide:
             first_run_id=ladder.first.run_id,
         )
         if isinstance(started, Decision):
-            self._ladder(name, retry.Refused(None, Answer.NOT_NOW))
+            self._ladder(name, policy.Refused(None, Answer.NOT_NOW))
 
     def _ask(self, job: Job) -> tuple[Answer, Decision]:
         decision = self.recheck(job)
         if decision.verdict is Verdict.RUN:
             return Answer.GO, decision
-        gone = self._process.lease is not None and retry.moved(job.name, self._process.view())
+        gone = self._process.lease is not None and policy.moved(job.name, self._process.view())
         return (Answer.MOVED if gone else Answer.NOT_NOW), decision
 
-    def _ladder(self, name: str, event: RetryEvent) -> retry.Action:
+    def _ladder(self, name: str, event: RetryEvent) -> policy.Action:
         before = self._ladders.get(name)
-        ladder, action = retry.step(before, event, self._process.now().boot)
+        ladder, action = policy.step(before, event, self._process.now().boot)
         if ladder is None:
             self._ladders.pop(name, None)
             if before is not None and self._process.claims is not None:

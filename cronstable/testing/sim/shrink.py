@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from cronstable.core.clock import Seconds
+from cronstable.model.clock import Seconds
 from cronstable.testing.sim.faults import Fault
 from cronstable.testing.sim.world import Result, Setup, simulate
 

@@ -14,11 +14,11 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final, assert_never
 
-from cronstable.core import lease
-from cronstable.core.clock import Seconds
-from cronstable.core.lease_values import Acquire, InFlight, LeaseState, Observe, Phase, Release, Renew, Request
-from cronstable.core.store import Grant, LeaseRecord, Seen
-from cronstable.core.values import replace
+from cronstable.election.rules import lease
+from cronstable.election.rules.lease_state import Acquire, InFlight, LeaseState, Observe, Phase, Release, Renew, Request
+from cronstable.frozen import replace
+from cronstable.model.clock import Seconds
+from cronstable.model.lease import Grant, LeaseRecord, Seen
 from cronstable.testing.sim.dice import GRID
 from cronstable.testing.sim.engine import Alarm, Fiber, Sort, Waiting, on_grid
 from cronstable.testing.sim.faults import Moment

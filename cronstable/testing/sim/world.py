@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from cronstable.core.clock import EpochSeconds, Seconds
-from cronstable.core.job import ClusterPolicy, Job
-from cronstable.core.lease_values import LeaseTiming
-from cronstable.core.sweep import Mode, auto_window, is_claimable
+from cronstable.claims.rules.sweep import Mode, auto_window, is_claimable
+from cronstable.election.rules.lease_state import LeaseTiming
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.job import ClusterPolicy, Job
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim.checker import Checker, Counts, Violation
 from cronstable.testing.sim.claims import ClaimsSide

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection, wait
 from typing import Final
 
-from cronstable.core.clock import Seconds
+from cronstable.model.clock import Seconds
 from cronstable.testing.sim.checker import Counts, Violation
 from cronstable.testing.sim.world import Setup, simulate
 

@@ -15,10 +15,10 @@ from typing import Any, TypeVar
 import pytest
 from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
-from cronstable_fs.life import KERNEL
+from cronstable_fs.process_locks import KERNEL
 
 from cronstable.api import Grant, Held, Holder, Instant, Seen
-from cronstable.runtime.files import SystemFiles
+from cronstable.system.files import SystemFiles
 from cronstable.testing.host import FakeHost
 
 T = TypeVar("T")

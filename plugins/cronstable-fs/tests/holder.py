@@ -17,9 +17,9 @@ from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
 
 from cronstable.api import Held, Holder, Observation
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 
 

@@ -17,9 +17,9 @@ from cronstable_fs.settings import Topology
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds, SystemRng
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds, SystemRng
+from cronstable.system.files import SystemFiles
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 
 

@@ -19,8 +19,8 @@ from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
 from cronstable.api import Held, Holder
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
 from cronstable.testing.host import FakeHost
 
 

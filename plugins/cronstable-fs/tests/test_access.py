@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from cronstable_fs.access import Access
 from cronstable_fs.layout import Layout
-from cronstable_fs.section import BUSY
+from cronstable_fs.locked_file import BUSY
 
 from cronstable.api import StoreUnavailable
-from cronstable.runtime.files import SystemFiles
+from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 

@@ -15,7 +15,7 @@ from cronstable_fs.backend import FilesystemElection, make
 from cronstable_fs.settings import FilesystemSettings, Topology, parse
 
 from cronstable.api import Election, ElectionContext, InvalidSettings, PluginError, RebootLedger
-from cronstable.runtime.files import SystemFiles
+from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, always, run_virtual, until
 from cronstable.testing.host import FakeHost
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cronstable.api import Fenced, Full, Held, Seen, StoreUnavailable, Taken, Won
-from cronstable.runtime.files import SystemFiles
+from cronstable.system.files import SystemFiles
 
 MOST_CALLS = 80
 RECORD = b'{"n":"mine"}'

@@ -17,9 +17,9 @@ from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
 
 from cronstable.api import Holder, LeaseRecord, LeaseStore
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.election_contract import ElectionContract, LeaseWorld
 from cronstable.testing.fault_contract import ClaimFaultContract, LeaseFaultContract

@@ -30,9 +30,9 @@ from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
 from cronstable.api import Held, Holder, PluginError, Seen, StateStore, StoreUnavailable, Topology, Vacant
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import always, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.state_contract import StateStoreContract

@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_fs.seal import Sealed, unseal
+from cronstable_fs.checksum import Sealed, unseal
 from cronstable_fs.settings import Topology
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
 from cronstable.api import Holder, Instant, LeaseRecord, LeaseStore, StateStore
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.state_contract import StateStoreContract

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_fs.seal import Sealed, unseal
+from cronstable_fs.checksum import Sealed, unseal
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
 from cronstable.api import Damage, Held, Holder
-from cronstable.runtime.files import SystemFiles
-from cronstable.runtime.system import SystemClock, SystemIds
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import until
 from cronstable.testing.host import FakeHost
 

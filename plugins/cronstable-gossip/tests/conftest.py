@@ -12,7 +12,7 @@ import pytest
 from anyio.abc import TaskGroup, TaskStatus
 from cronstable_gossip import payload
 from cronstable_gossip.backend import GossipElection
-from cronstable_gossip.derive import Derived, derive, members
+from cronstable_gossip.cluster_state import Derived, derive, members
 from cronstable_gossip.model import Failed, Me, Peer, Report, Seen, observe
 from cronstable_gossip.settings import Address, Settings, TlsFiles
 from cronstable_gossip.wire import Caller, Reply, Responder, Untrusted

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_gossip.derive import Derived, derive, owners
+from cronstable_gossip.cluster_state import Derived, derive, owners
 from cronstable_gossip.model import Seen, observe
 from hypothesis import given
 from hypothesis import strategies as st

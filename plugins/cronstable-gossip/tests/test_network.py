@@ -21,11 +21,12 @@ import anyio
 import anyio.lowlevel
 import pytest
 import trustme
-from cronstable_gossip import lines, listener
+from cronstable_gossip import connections as lines
+from cronstable_gossip import listener
 from cronstable_gossip.backend import GossipElection
 from cronstable_gossip.certificates import expiries, load
+from cronstable_gossip.connections import HungUp
 from cronstable_gossip.decisions import MOST_DECISIONS
-from cronstable_gossip.lines import HungUp
 from cronstable_gossip.listener import MOST_HANDSHAKES
 from cronstable_gossip.network import Bounds, TlsNetwork
 from cronstable_gossip.payload import MOST_BYTES, BadReport

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from cronstable_gossip import payload
+from cronstable_gossip.membership import Node, Timing
 from cronstable_gossip.model import Claim, Member, Reading, Report, Seen
-from cronstable_gossip.node import Node, Timing
 from cronstable_gossip.payload import MOST_BYTES, BadReport, build, parse, sane_etag, unzip
 from cronstable_gossip.summaries import fleet, own_entry
 from hypothesis import example, given, settings

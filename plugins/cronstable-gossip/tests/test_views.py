@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_gossip.derive import MOST_CANDIDATES, Derived, agreeing, cluster_size, derive, owners, settled
+from cronstable_gossip.cluster_state import MOST_CANDIDATES, Derived, agreeing, cluster_size, derive, owners, settled
 from cronstable_gossip.model import Failed, Me, Member, Peer, Report, Seen, observe
 from cronstable_gossip.summaries import fleet, own_entry
 

@@ -14,7 +14,7 @@ import anyio
 import pytest
 import trustme
 import yaml
-from cronstable_k8s import kubeconfig, library
+from cronstable_k8s import kubeconfig, official_client
 from cronstable_k8s.access import Access, Surroundings
 from cronstable_k8s.backend import KubernetesElection, make
 from cronstable_k8s.settings import parse
@@ -357,14 +357,14 @@ def test_the_library_is_given_a_kubeconfig_again_that_has_changed(
 
     def made(settings: Any) -> Any:
         client = Client(settings)
-        return library.Loaded(client, client, library.signature(settings))  # type: ignore[arg-type]
+        return official_client.Loaded(client, client, official_client.signature(settings))  # type: ignore[arg-type]
 
-    monkeypatch.setattr(library, "make", made)
-    monkeypatch.setattr(library, "is_installed", lambda: True)
+    monkeypatch.setattr(official_client, "make", made)
+    monkeypatch.setattr(official_client, "is_installed", lambda: True)
 
     async def main() -> None:
         node = host()
-        transport = await library.connect(node, settings)
+        transport = await official_client.connect(node, settings)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(transport.keep)
             await node.clock.sleep(1)
@@ -383,16 +383,16 @@ def test_the_library_is_given_a_kubeconfig_again_that_has_changed(
 def test_a_folder_of_its_name_is_no_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "no_such_client").mkdir()
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(library, "PACKAGE", "no_such_client")
-    assert not library.is_installed()
+    monkeypatch.setattr(official_client, "PACKAGE", "no_such_client")
+    assert not official_client.is_installed()
     (tmp_path / "no_such_client" / "__init__.py").touch()
     importlib.invalidate_caches()
-    assert library.is_installed()
+    assert official_client.is_installed()
 
 
 def test_a_missing_library_fails_the_start(account: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
-        monkeypatch.setattr("cronstable_k8s.library.PACKAGE", "cronstable_no_such_package")
+        monkeypatch.setattr("cronstable_k8s.official_client.PACKAGE", "cronstable_no_such_package")
         settings = {"kubeconfig": configured(tmp_path), "clientLibrary": "library"}
         with pytest.raises(PluginError, match="is not installed: pip install"):
             await started(settings, account, host())

@@ -9,7 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
-from cronstable_k8s import marks, record
+from cronstable_k8s import reboot_marks, record
 
 from cronstable.api import Fenced, Full, Held, Seen, StoreUnavailable, Taken, Won
 from cronstable.testing.clock import run_virtual
@@ -195,22 +195,22 @@ def test_marks_read_as_the_reference_says(server: Any, node: Any) -> None:
 
 def test_marks_without_our_additions_are_understood() -> None:
     text = json.dumps({"jobSetId": "id", "jobs": ["a", 5, "b"]})
-    assert marks.of(text, "id") == {"a", "b"}
-    assert marks.of(text, "other") == frozenset()
-    assert marks.of(marks.added(text, "id", "c", "m"), "id") == {"a", "b", "c"}
+    assert reboot_marks.of(text, "id") == {"a", "b"}
+    assert reboot_marks.of(text, "other") == frozenset()
+    assert reboot_marks.of(reboot_marks.added(text, "id", "c", "m"), "id") == {"a", "b", "c"}
 
 
 @pytest.mark.parametrize("text", [None, "", "{", "[]", "5", '{"jobSetId": 5}', '{"jobSetId": "id", "jobs": {}}'])
 def test_damaged_marks_are_none(text: str | None) -> None:
-    assert marks.of(text, "id") == frozenset()
-    assert marks.of(marks.added(text, "id", "a", "m"), "id") == {"a"}
+    assert reboot_marks.of(text, "id") == frozenset()
+    assert reboot_marks.of(reboot_marks.added(text, "id", "a", "m"), "id") == {"a"}
 
 
 def test_the_oldest_marks_of_other_job_sets_go_first_and_those_in_use_never() -> None:
     text: str | None = None
     for number in range(400):
-        text = marks.added(text, "old", f"old-{number}", "m")
+        text = reboot_marks.added(text, "old", f"old-{number}", "m")
     for number in range(300):
-        text = marks.added(text, "new", f"new-{number}", "m")
-    assert len(marks.of(text, "new")) == 300
-    assert marks.of(text, "old") == {f"old-{number}" for number in range(188, 400)}
+        text = reboot_marks.added(text, "new", f"new-{number}", "m")
+    assert len(reboot_marks.of(text, "new")) == 300
+    assert reboot_marks.of(text, "old") == {f"old-{number}" for number in range(188, 400)}

@@ -12,14 +12,14 @@ from zoneinfo import ZoneInfo
 import pytest
 import yaml
 
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.runs import RunKey, RunRecord
-from cronstable.core.schedule import Schedule
-from cronstable.runtime.capture import LineBatch
-from cronstable.runtime.runner import RunRequest, RunTools, run_job
-from cronstable.runtime.spawn import PosixSpawner
-from cronstable.runtime.system import SystemClock
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.cron.expression import Schedule
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import RunKey, RunRecord
+from cronstable.process.spawn import PosixSpawner
+from cronstable.runs.capture import LineBatch
+from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 
 Case = dict[str, Any]
 JobOf = Callable[..., Job]

@@ -11,9 +11,9 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.core.job import Job
-from cronstable.core.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
-from cronstable.runtime.runner import Cancellation, RunRequest, RunTools, run_job
+from cronstable.model.job import Job
+from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
+from cronstable.runs.runner import Cancellation, RunRequest, RunTools, run_job
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

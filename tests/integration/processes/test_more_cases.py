@@ -11,9 +11,9 @@ import anyio
 import pytest
 import yaml
 
-from cronstable.core.job import FailsWhen, Job
-from cronstable.core.runs import RunKey, RunRecord
-from cronstable.runtime.runner import RunRequest, RunTools, run_job
+from cronstable.model.job import FailsWhen, Job
+from cronstable.model.runs import RunKey, RunRecord
+from cronstable.runs.runner import RunRequest, RunTools, run_job
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

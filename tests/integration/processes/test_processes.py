@@ -9,9 +9,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from cronstable.runtime.processes import OUTPUT_KEPT, HostProcesses
-from cronstable.runtime.spawn import PosixSpawner
-from cronstable.runtime.system import SystemClock
+from cronstable.process.plugin_processes import OUTPUT_KEPT, HostProcesses
+from cronstable.process.spawn import PosixSpawner
+from cronstable.system.clock import SystemClock
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

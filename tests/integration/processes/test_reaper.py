@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable.runtime import reaper
+from cronstable.process import reaper
 
 pytestmark = pytest.mark.integration
 
@@ -25,13 +25,13 @@ PROGRAM = """
 import ctypes, json, logging, os, subprocess, sys
 import anyio
 from pathlib import Path
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.runs import RunKey
-from cronstable.runtime.reaper import Reaper, must_reap
-from cronstable.runtime.runner import RunRequest, RunTools, run_job
-from cronstable.runtime.spawn import PosixSpawner
-from cronstable.runtime.system import SystemClock
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import RunKey
+from cronstable.process.reaper import Reaper, must_reap
+from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.process.spawn import PosixSpawner
+from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
 
 RUNS = int(sys.argv[2])

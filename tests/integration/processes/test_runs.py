@@ -16,11 +16,11 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.core.job import FailsWhen, Job
-from cronstable.core.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
-from cronstable.runtime.runner import HURRIED_KILL, Cancellation, RunRequest, RunTools, run_job
-from cronstable.runtime.spawn import PosixSpawner
-from cronstable.runtime.start import keep_descriptors_from_children
+from cronstable.model.job import FailsWhen, Job
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
+from cronstable.process.posix_spawn import keep_descriptors_from_children
+from cronstable.process.spawn import PosixSpawner
+from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest, RunTools, run_job
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

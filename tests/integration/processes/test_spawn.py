@@ -8,7 +8,7 @@ import signal
 import anyio
 import pytest
 
-from cronstable.runtime.spawn import CHUNK, LAST_DRAIN, PosixSpawner, SpawnSpec
+from cronstable.process.spawn import CHUNK, LAST_DRAIN, PosixSpawner, SpawnSpec
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

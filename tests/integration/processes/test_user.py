@@ -15,10 +15,11 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.core.runs import LAUNCH_FAILED, Outcome, RunRecord
-from cronstable.runtime import exec_helper, runner
-from cronstable.runtime.identity import Identity
-from cronstable.runtime.spawn import PosixSpawner, SpawnFailed, SpawnSpec
+from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord
+from cronstable.process import exec_helper
+from cronstable.process.spawn import PosixSpawner, SpawnFailed, SpawnSpec
+from cronstable.process.user import Identity
+from cronstable.runs import runner
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to switch users")
@@ -184,12 +185,12 @@ async def test_a_helper_that_hangs_is_given_up(
 PROGRAM = """
 import json, logging, os, sys
 import anyio
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.runs import RunKey
-from cronstable.runtime.runner import RunRequest, RunTools, run_job
-from cronstable.runtime.spawn import PosixSpawner
-from cronstable.runtime.system import SystemClock
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import RunKey
+from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.process.spawn import PosixSpawner
+from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 
 class Sink:
     def write(self, batch): pass

@@ -12,11 +12,11 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from cronstable.core.job import Job
-from cronstable.core.runs import RunKey
-from cronstable.runtime import spawn
-from cronstable.runtime.runner import RunRequest, RunTools, run_job
-from cronstable.runtime.spawn import PosixSpawner, SpawnSpec
+from cronstable.model.job import Job
+from cronstable.model.runs import RunKey
+from cronstable.process import spawn
+from cronstable.process.spawn import PosixSpawner, SpawnSpec
+from cronstable.runs.runner import RunRequest, RunTools, run_job
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

@@ -7,11 +7,11 @@ from datetime import UTC
 
 import pytest
 
-from cronstable.core.hooks import JobEvent, Lateness
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.runs import Outcome, RunKey, RunRecord
-from cronstable.core.schedule import Schedule
-from cronstable.plugin.protocols import Report
+from cronstable.cron.expression import Schedule
+from cronstable.model.hooks import JobEvent, Lateness
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.plugin.contract.host import Report
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
 

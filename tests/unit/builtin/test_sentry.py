@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from cronstable.builtin import sentry
-from cronstable.core.job import Json
+from cronstable.model.job import Json
+from cronstable.plugin.contract.host import LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.protocols import LeaderChange, Report
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.host import FakeHost
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from cronstable.builtin.shell import environment, make, parse
-from cronstable.core.clock import Seconds
-from cronstable.core.job import Json
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+from cronstable.plugin.contract.host import LeaderChange, ProcessEnd, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
-from cronstable.plugin.protocols import LeaderChange, ProcessEnd, Report
 from cronstable.plugin.variables import OUTPUT_TAIL, template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cronstable.builtin.templating import Templates, syntax_problems
-from cronstable.core.job import Json
+from cronstable.model.job import Json
 from cronstable.testing.host import FakeHost
 
 VARIABLES: dict[str, Json] = {"name": "backup", "schedule": "@daily", "stdout": "<b>&", "leader": None}

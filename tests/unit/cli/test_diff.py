@@ -10,10 +10,10 @@ import pytest
 import yaml
 
 from cronstable.cli.diff import Difference, compare
-from cronstable.cli.places import Places
+from cronstable.cli.source_locations import Places
 from cronstable.config import load
-from cronstable.core.definition import definitions, seal, sealing_key
-from cronstable.core.job import Job
+from cronstable.model.definition import definitions, seal, sealing_key
+from cronstable.model.job import Job
 from cronstable.plugin.manager import load_plugins
 
 BASE: dict[str, Any] = {"name": "a", "command": "true", "schedule": "0 3 * * *"}

@@ -16,7 +16,7 @@ from cronstable.cli.import_crontab import as_yaml
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, load
 from cronstable.config.crontab import CronLine, CrontabReader
-from cronstable.core.finding import Severity
+from cronstable.model.finding import Severity
 from cronstable.plugin.manager import load_plugins
 
 USER = """\

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli import ask, logs
-from cronstable.cli.ask import PATIENCE, STREAM_SILENCE, Node
+from cronstable.cli import client, logs
+from cronstable.cli.client import PATIENCE, STREAM_SILENCE, Node
 from cronstable.cli.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
@@ -120,7 +120,7 @@ def test_a_run_that_is_over_and_has_shown_nothing_yet_is_shown_from_its_first_li
 
 
 def test_a_log_whose_end_does_not_come_is_an_error(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ask, "STREAM_SILENCE", 0.3)
+    monkeypatch.setattr(client, "STREAM_SILENCE", 0.3)
     story.streams = [RUN + line(1, "one"), b""]
     story.rows = [{"run_id": "r1"}]
     result = shown(story)

@@ -16,12 +16,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli.ask import node_at
+from cronstable.cli.client import node_at
 from cronstable.cli.main import run as run_cli
 from cronstable.cli.why import why_command
-from cronstable.core.clock import Instant
-from cronstable.core.decision import Reason
-from cronstable.core.reasons import WORDS
+from cronstable.model.clock import Instant
+from cronstable.model.decision import Reason
+from cronstable.model.reasons import WORDS
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -426,7 +426,7 @@ def test_wrong_usage_ends_with_2(arguments: tuple[str, ...]) -> None:
 
 
 def test_without_any_node_the_ways_to_name_one_are_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cronstable.cli.node.DEFAULT_CONFIG", "/nowhere/at/all")
+    monkeypatch.setattr("cronstable.cli.node_options.DEFAULT_CONFIG", "/nowhere/at/all")
     result = why("backup")
     assert result.exit_code == 2
     assert "which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or CRONSTABLE_URL" in result.stderr

@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from cronstable.config import LoadResult, load
-from cronstable.core.finding import Finding, Problem, Severity, key_path
+from cronstable.model.finding import Finding, Problem, Severity, key_path
 from cronstable.plugin.descriptors import Capability, ConfigFragment, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided, load_plugins

@@ -13,7 +13,7 @@ import yaml
 
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, format_findings, load, write_starter
-from cronstable.core.finding import Severity, key_path
+from cronstable.model.finding import Severity, key_path
 from cronstable.plugin.manager import Plugins
 
 _CASES = Path(__file__).resolve().parents[2] / "cases"

@@ -9,7 +9,7 @@ import pytest
 
 from cronstable.config import format_findings
 from cronstable.config.crontab import is_crontab, looks_like_crontab
-from cronstable.core.job import JobOptions
+from cronstable.model.job import JobOptions
 
 
 def test_entries_variables_and_nicknames(load_files: Any) -> None:

@@ -12,9 +12,9 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from cronstable.config import LoadResult, compose_schema, format_findings, load
-from cronstable.config.explain import problems
+from cronstable.config.messages import problems
 from cronstable.config.schema import compose
-from cronstable.core.finding import Finding, KeyPath, Severity
+from cronstable.model.finding import Finding, KeyPath, Severity
 from cronstable.plugin.descriptors import ConfigFragment
 from cronstable.plugin.manager import PluginHealth, PluginInfo, Plugins, Provided
 

@@ -10,8 +10,8 @@ import pytest
 
 from cronstable.config import Config, LoadResult, format_findings, load
 from cronstable.config.merge import deep_merge
-from cronstable.core.finding import Severity
-from cronstable.core.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job
+from cronstable.model.finding import Severity
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job
 from cronstable.plugin.manager import Plugins
 
 JOB = "  - name: {0}\n    command: echo\n    schedule: '* * * * *'\n"

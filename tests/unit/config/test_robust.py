@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cronstable.config import format_findings, load
-from cronstable.core.finding import Problem, Severity, key_path
-from cronstable.core.job import Json
+from cronstable.model.finding import Problem, Severity, key_path
+from cronstable.model.job import Json
 from cronstable.plugin.manager import PluginInfo, Plugins
 
 _KEYS = st.sampled_from(

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from cronstable.config import validate
+from cronstable.config.conversion import Rule, Walk, convert
 from cronstable.config.document import Map, Seq, parse
-from cronstable.config.rules import Rule, Walk, convert
 from cronstable.config.schema import compose
 from cronstable.config.validate import Validator
 from cronstable.plugin.manager import Plugins

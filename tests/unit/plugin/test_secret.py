@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.core.job import Json
+from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.secret import READ_TIMEOUT, SecretSource
 from cronstable.testing.clock import VirtualClock, run_virtual

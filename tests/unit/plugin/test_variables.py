@@ -8,11 +8,11 @@ from datetime import UTC
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.core.hooks import JobEvent, Lateness
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.runs import Outcome, Resources, RunKey, RunRecord
-from cronstable.core.schedule import Schedule
-from cronstable.plugin.protocols import LeaderChange, QuorumLoss, Report
+from cronstable.cron.expression import Schedule
+from cronstable.model.hooks import JobEvent, Lateness
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
+from cronstable.plugin.contract.host import LeaderChange, QuorumLoss, Report
 from cronstable.plugin.variables import OUTPUT_TAIL, tail, template_variables
 
 WALL = 1_767_225_600.0

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.core.view import ClusterView
-from cronstable.plugin.protocols import Election, Host, Observable, Started
+from cronstable.model.cluster_view import ClusterView
+from cronstable.plugin.contract.host import Election, Host, Observable, Started
 from cronstable.testing.election_contract import ElectionContract, ElectionWorld, LeaseWorld, MakeWorld
 from cronstable.testing.host import FakeHost
 from cronstable.testing.kit import violations

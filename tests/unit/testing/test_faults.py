@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from cronstable.core.store import Held, Holder, Observation, Seen, StoreUnavailable, Vacant
+from cronstable.model.lease import Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.faults import BackDoor, Delay, Fault, FaultyStore, Hang, LoseAnswer, LoseRequest, Raise, Stale
 from cronstable.testing.host import FakeHost

@@ -8,8 +8,8 @@ from types import MappingProxyType
 
 import pytest
 
-from cronstable.core.clock import Seconds
-from cronstable.plugin.protocols import HttpResponse
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.host import HttpResponse
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.http_faults import (
     STATUSES,

@@ -19,8 +19,8 @@ from cronstable_etcd.settings import TlsFiles
 from cronstable_etcd.tls import Tls
 
 from cronstable.api import Holder, LeaseRecord
-from cronstable.runtime.http import HttpxClient
-from cronstable.runtime.system import SystemClock, SystemIds
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.http import HttpxClient
 from cronstable.testing.host import FakeHost
 
 ETCD = shutil.which("etcd") or shutil.which("etcd", path="/usr/bin")

@@ -30,8 +30,8 @@ from cronstable.api import (
     Vacant,
     Won,
 )
-from cronstable.runtime.system import SystemClock
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

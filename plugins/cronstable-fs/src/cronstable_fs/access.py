@@ -11,7 +11,7 @@ from typing import Final, TypeAlias, TypeVar
 from cronstable.api import Host, Seconds, StoreUnavailable
 from cronstable_fs import disk
 from cronstable_fs.layout import Place
-from cronstable_fs.section import BUSY, Attempt, LockLostError, Section, TooLateError
+from cronstable_fs.locked_file import BUSY, Attempt, LockLostError, Section, TooLateError
 
 LOCK_PAUSE: Final = 0.02
 """Seconds between two tries for a lock that another node holds; a healthy section is over in a few milliseconds."""

@@ -15,8 +15,8 @@ from typing import Final
 from cronstable.api import Appended, FileSystem, Full, Span, Taken, Won, may_be_record
 from cronstable_fs import disk
 from cronstable_fs.layout import Layout
+from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
-from cronstable_fs.section import Section
 
 LOW: Final = "low"
 """The file with the lowest number that was not trimmed away."""

@@ -28,9 +28,9 @@ from cronstable_fs import disk, record
 from cronstable_fs.access import Access
 from cronstable_fs.claims import ClaimShelf
 from cronstable_fs.layout import Layout
-from cronstable_fs.life import SignsOfLife
+from cronstable_fs.locked_file import Attempt, LockLostError, Section
+from cronstable_fs.process_locks import SignsOfLife
 from cronstable_fs.reboot import RebootShelf
-from cronstable_fs.section import Attempt, LockLostError, Section
 
 LANE: Final = "cronstable-fs"
 """Our own threads: an election must not queue behind anybody's slow reads (reference 13, row 35)."""

@@ -9,8 +9,8 @@ from typing import Final
 from cronstable.api import FileSystem, Grant
 from cronstable_fs import disk
 from cronstable_fs.layout import Layout, decode_name, encode_name
+from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
-from cronstable_fs.section import Section
 
 KEPT: Final = 512
 """Marks kept over all job-set ids, the newest (reference 3.5)."""

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import Grant, Holder, LeaseRecord, Seconds, Seen, Unreadable, Vacant
-from cronstable_fs.life import Sign
+from cronstable_fs.process_locks import Sign
 
 MAX_BYTES: Final = 256 * 1024
 """Nothing that we write comes near this; a bigger file is not a lease."""

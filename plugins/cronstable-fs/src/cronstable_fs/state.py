@@ -24,10 +24,10 @@ from cronstable.api import (
 )
 from cronstable_fs import disk, settings
 from cronstable_fs.access import Access
+from cronstable_fs.checksum import Damaged
 from cronstable_fs.lease import FilesystemLeaseStore
+from cronstable_fs.locked_file import Attempt
 from cronstable_fs.probe import Mount, fake_lock_option, is_local, locks_are_fiction, mount_of, sweep
-from cronstable_fs.seal import Damaged
-from cronstable_fs.section import Attempt
 from cronstable_fs.state_documents import DocumentShelf
 from cronstable_fs.state_inspect import DamagedRecord, Inspection, Piece
 from cronstable_fs.state_layout import StateLayout

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 from cronstable.api import Document, FileSystem
 from cronstable_fs import disk
+from cronstable_fs.checksum import MAX_FILE, Damaged, Sealed, seal, unseal
 from cronstable_fs.layout import Place, decode_name, encode_name
-from cronstable_fs.seal import MAX_FILE, Damaged, Sealed, seal, unseal
-from cronstable_fs.section import Section
+from cronstable_fs.locked_file import Section
 from cronstable_fs.state_layout import RECORD, StateLayout
 
 

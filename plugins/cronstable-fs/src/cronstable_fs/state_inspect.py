@@ -11,9 +11,9 @@ from typing import Final, TypeAlias
 
 from cronstable.api import Damage, FileSystem, Unreadable
 from cronstable_fs import disk, record
+from cronstable_fs.checksum import MAX_FILE, Damaged, unseal
 from cronstable_fs.layout import decode_name, encode_name
 from cronstable_fs.probe import LITTER_AGE, litter
-from cronstable_fs.seal import MAX_FILE, Damaged, unseal
 from cronstable_fs.state_layout import DIGITS, LOCK, LOW, MAYBE_EMPTY, NAME, RECORD, StateLayout, is_name
 from cronstable_fs.state_records import StreamShelf
 

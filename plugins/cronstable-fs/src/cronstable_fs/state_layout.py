@@ -6,8 +6,8 @@ import os.path
 from dataclasses import dataclass
 from typing import Final
 
+from cronstable_fs.checksum import MAX_FILE
 from cronstable_fs.layout import Layout, Place, encode_name
-from cronstable_fs.seal import MAX_FILE
 
 DIGITS: Final = 20
 RECORD: Final = ".json"

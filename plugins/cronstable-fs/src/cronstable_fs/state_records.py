@@ -18,9 +18,9 @@ from typing import Final
 
 from cronstable.api import FileSystem, StoredRecord
 from cronstable_fs import disk
+from cronstable_fs.checksum import MAX_FILE, Damaged, Sealed, seal, unseal
 from cronstable_fs.layout import Place, decode_name, encode_name
-from cronstable_fs.seal import MAX_FILE, Damaged, Sealed, seal, unseal
-from cronstable_fs.section import Attempt, Section
+from cronstable_fs.locked_file import Attempt, Section
 from cronstable_fs.state_layout import DIGITS, LOCK, LOW, MAYBE_EMPTY, NAME, RECORD, StateLayout, is_name
 
 _NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})

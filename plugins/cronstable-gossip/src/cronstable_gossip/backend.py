@@ -10,12 +10,12 @@ import anyio
 
 from cronstable.api import ClusterView, ElectionContext, FleetReport, Host, Json, Seconds, Started
 from cronstable_gossip import decisions, payload, settings
-from cronstable_gossip.asking import Asker
+from cronstable_gossip.change_log import Logbook
+from cronstable_gossip.decision_queries import Asker
 from cronstable_gossip.load import NodeLoad
-from cronstable_gossip.logbook import Logbook
+from cronstable_gossip.membership import Node, Timing, scheme
 from cronstable_gossip.model import Claim, Failed, Me, Reading, Report, Seen
 from cronstable_gossip.network import Bounds, TlsNetwork
-from cronstable_gossip.node import Node, Timing, scheme
 from cronstable_gossip.payload import BadReport
 from cronstable_gossip.settings import Settings, shares_node_stats
 from cronstable_gossip.summaries import Summaries, fleet, own_entry

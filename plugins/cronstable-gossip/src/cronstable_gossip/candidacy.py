@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from cronstable.api import PeerStatus, Seconds, quorum_size
-from cronstable_gossip.derive import claimants, lists
+from cronstable_gossip.cluster_state import claimants, lists
 from cronstable_gossip.model import Claim, Me, Peer
 
 

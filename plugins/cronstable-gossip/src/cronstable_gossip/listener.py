@@ -16,7 +16,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from cronstable.api import Seconds
-from cronstable_gossip.front import Front, Quick
+from cronstable_gossip.fast_responses import Front, Quick
 from cronstable_gossip.settings import Address
 
 BACKLOG: Final = 128

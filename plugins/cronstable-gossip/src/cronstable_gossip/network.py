@@ -22,8 +22,8 @@ from aiohttp import StreamReader, web
 from cronstable.api import Host, Seconds
 from cronstable_gossip import decisions
 from cronstable_gossip.certificates import Material, digest, load
-from cronstable_gossip.heads import parse_question, write, write_answer
-from cronstable_gossip.lines import Answer, Lines
+from cronstable_gossip.connections import Answer, Lines
+from cronstable_gossip.http1 import parse_question, write, write_answer
 from cronstable_gossip.listener import Listener
 from cronstable_gossip.payload import GZIP_FROM, BadReport, sane_etag, unzip
 from cronstable_gossip.settings import Address, TlsFiles

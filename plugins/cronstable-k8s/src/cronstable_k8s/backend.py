@@ -8,7 +8,8 @@ import anyio
 
 from cronstable.api import Claims, ClusterView, ElectionContext, Host, PluginError, Seconds, Started
 from cronstable.leadership import LeaseBackend, LeaseTiming
-from cronstable_k8s import CAPABILITIES, library
+from cronstable_k8s import CAPABILITIES
+from cronstable_k8s import official_client as library
 from cronstable_k8s.access import Access, Surroundings
 from cronstable_k8s.leases import Leases
 from cronstable_k8s.settings import ClientLibrary, KubernetesSettings

@@ -31,7 +31,8 @@ from cronstable.api import (
     Vacant,
     Won,
 )
-from cronstable_k8s import log, marks, record
+from cronstable_k8s import claim_log, record
+from cronstable_k8s import reboot_marks as marks
 from cronstable_k8s.leases import Absent, Conflict, Denied, Found, Leases, NotAllowed
 from cronstable_k8s.record import Lease
 
@@ -102,7 +103,7 @@ class KubernetesLeaseStore:
         self._followed = False
         self._no_watch_before = -math.inf
         self._forbidden = 0
-        self._unpacked: tuple[str | None, log.Log] = (None, log.Log())
+        self._unpacked: tuple[str | None, claim_log.Log] = (None, claim_log.Log())
 
     # -- LeaseStore
 
@@ -229,7 +230,7 @@ class KubernetesLeaseStore:
             if number != standing.last + 1:
                 # The log that this term has read is not there any more: the term is to be opened anew.
                 return Answer(Fenced())
-            body = self._body(found, {}, {record.CLAIMS: log.encode(standing.appended(record_))})
+            body = self._body(found, {}, {record.CLAIMS: claim_log.encode(standing.appended(record_))})
             spare = record.SPARE if len(record_) <= record.SMALL else 0
             if record.size(body) > record.BUDGET + spare:
                 return Answer(Full(found.at))
@@ -249,7 +250,7 @@ class KubernetesLeaseStore:
     async def span(self) -> Span:
         """See ``ClaimLog.span``. Never behind: it comes with the Lease."""
         found = await self._look()
-        standing = log.Log() if isinstance(found, Absent) else self._log_of(found)
+        standing = claim_log.Log() if isinstance(found, Absent) else self._log_of(found)
         return Span(standing.first, standing.last, found.at)
 
     async def trim(self, grant: Grant, first: int) -> None:
@@ -262,7 +263,7 @@ class KubernetesLeaseStore:
             left = standing.without(first)
             if left == standing:
                 return Answer(None)
-            return Write(self._body(found, {}, {record.CLAIMS: log.encode(left)}), lambda lease: None)
+            return Write(self._body(found, {}, {record.CLAIMS: claim_log.encode(left)}), lambda lease: None)
 
         await self._update(decide)
 
@@ -308,10 +309,10 @@ class KubernetesLeaseStore:
         self._highest = max(self._highest, fence or 0)
         return shown
 
-    def _log_of(self, lease: Lease) -> log.Log:
+    def _log_of(self, lease: Lease) -> claim_log.Log:
         text = lease.annotations.get(record.CLAIMS)
         if text != self._unpacked[0]:
-            unpacked, damage = log.decode(text)
+            unpacked, damage = claim_log.decode(text)
             if damage:
                 self._host.log.error("cluster: Lease %s: %s", self._leases.name, damage)
             self._unpacked = text, unpacked

@@ -20,9 +20,9 @@ from cronstable_k8s.store import KubernetesLeaseStore
 from cronstable_k8s.transport import HttpTransport
 
 from cronstable.api import HttpResponse
-from cronstable.runtime.http import HttpxClient
-from cronstable.runtime.system import SystemClock, SystemIds
-from cronstable.runtime.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.http import HttpxClient
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 
 BINARY = os.environ.get("CRONSTABLE_KUBE_APISERVER")

@@ -9,11 +9,11 @@ from typing import Any
 
 import anyio
 import pytest
-from cronstable_k8s import library
+from cronstable_k8s import official_client
 from cronstable_k8s.settings import parse
 
 from cronstable.api import Grant, Held, Holder, PluginError, Seen, StoreUnavailable, Vacant, Won
-from cronstable.runtime.system import SystemClock
+from cronstable.system.clock import SystemClock
 
 pytestmark = [
     pytest.mark.integration,
@@ -183,7 +183,7 @@ async def test_a_window_of_claims_fits_into_a_real_lease(real: Any) -> None:
 async def test_the_library_speaks_the_same(real: Any, kubeconfig: Any) -> None:
     client = await real()
     settings = parse({"kubeconfig": str(kubeconfig()), "clientLibrary": "library"})
-    transport = await library.connect(client.host, settings)
+    transport = await official_client.connect(client.host, settings)
     one = client.store("test-library", transport=transport)
     two = client.store("test-library", transport=transport, watch=PATIENCE)
     assert await one.observe() == Vacant(None)
@@ -211,12 +211,12 @@ async def test_the_library_speaks_the_same(real: Any, kubeconfig: Any) -> None:
 async def test_the_library_raises_nothing_but_what_a_transport_may(own: Any, real: Any, kubeconfig: Any) -> None:
     client = await real()
     settings = parse({"kubeconfig": str(kubeconfig("no-such-token")), "clientLibrary": "library"})
-    transport = await library.connect(client.host, settings)
+    transport = await official_client.connect(client.host, settings)
     with pytest.raises(StoreUnavailable, match="401"):
         await client.store("test-library", transport=transport).observe()
     nowhere = parse({"kubeconfig": str(kubeconfig()), "apiServer": "https://127.0.0.1:1", "clientLibrary": "library"})
-    transport = await library.connect(client.host, nowhere)
+    transport = await official_client.connect(client.host, nowhere)
     with pytest.raises(StoreUnavailable, match="the client library"):
         await client.store("test-library", transport=transport, timeout=3.0).observe()
     with pytest.raises(PluginError, match="found no credentials"):
-        await library.connect(client.host, parse({"kubeconfig": "/nowhere/kubeconfig"}))
+        await official_client.connect(client.host, parse({"kubeconfig": "/nowhere/kubeconfig"}))

@@ -37,12 +37,12 @@ from cronstable.api import (
     RunRecord,
     Schedule,
 )
-from cronstable.builtin.web import streams
+from cronstable.builtin.web.server import streams
 from cronstable.builtin.web.service import make
 from cronstable.builtin.web.settings import parse
-from cronstable.core.last_run import last_run
-from cronstable.runtime.bus import EventBus
-from cronstable.runtime.output import OutputHub
+from cronstable.model.last_run import last_run
+from cronstable.runs.recent_output import OutputHub
+from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
 
 NOON = 1_800_000_000.0

@@ -8,8 +8,8 @@ from datetime import UTC
 
 import pytest
 
-from cronstable.core.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
-from cronstable.core.schedule import Schedule
+from cronstable.cron.expression import Schedule
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
 from cronstable.testing.sim import ALL_KINDS, Setup
 
 RETRY: dict[str, Json] = {

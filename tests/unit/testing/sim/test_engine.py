@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cronstable.core.clock import Instant
+from cronstable.model.clock import Instant
 from cronstable.testing.sim.clocks import NodeClock
 from cronstable.testing.sim.dice import Dice
 from cronstable.testing.sim.engine import Ask, Engine, Fiber, Lock, Signal, Sleep, Spinning, Steps, pause

@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from cronstable.core import claim_log, lease
+from cronstable.claims.rules import log as claim_log
+from cronstable.election.rules import lease
 from cronstable.testing.sim import Setup, simulate
 from cronstable.testing.sim.bugs import BUGS, Bug
 

@@ -12,8 +12,8 @@ from cronstable.testing.sim.bugs import BUGS
 
 PROGRAM = """
 from datetime import UTC
-from cronstable.core.job import Job, JobOptions
-from cronstable.core.schedule import Schedule
+from cronstable.model.job import Job, JobOptions
+from cronstable.cron.expression import Schedule
 from cronstable.testing.sim import ALL_KINDS, Setup, simulate
 jobs = [Job(n, "true", Schedule.parse(t, job_name=n, zone=UTC), JobOptions())
         for n, t in {"a": "*/5 * * * * * *", "b": "* * * * *", "c": "*/20 * * * * * *"}.items()]

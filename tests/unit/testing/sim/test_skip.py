@@ -11,10 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.core import lease
-from cronstable.core.clock import Instant
-from cronstable.core.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
-from cronstable.core.lease_values import (
+from cronstable.cron.expression import Schedule
+from cronstable.election.rules import lease
+from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Cut,
@@ -30,8 +29,9 @@ from cronstable.core.lease_values import (
     Stop,
     initial,
 )
-from cronstable.core.schedule import Schedule
-from cronstable.core.store import Grant, Held, Holder, LeaseRecord, Seen, Vacant
+from cronstable.model.clock import Instant
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
+from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Vacant
 from cronstable.testing.sim import ALL_KINDS, FLAVOURS, Moment, Result, Setup, simulate
 from cronstable.testing.sim.dice import GRID, Dice
 from cronstable.testing.sim.engine import Ask, Engine, Fiber, Sleep, Steps

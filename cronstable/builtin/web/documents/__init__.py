@@ -1,0 +1,1 @@
+"""What the web API tells, made from the host's snapshot."""

@@ -1,0 +1,1 @@
+"""The HTTP server under the web API: listeners, TLS, authentication, responses."""

@@ -1,0 +1,1 @@
+"""Claims: one run of each occurrence, whichever node leads."""

@@ -1,0 +1,1 @@
+"""The cron language: fields, calendar, clock changes, and expressions in words."""

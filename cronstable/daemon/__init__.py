@@ -1,0 +1,1 @@
+"""The daemon: puts its parts together and runs them."""

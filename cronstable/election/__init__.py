@@ -1,0 +1,1 @@
+"""Who leads: the lease, its driver, and the gate that asks before each run."""

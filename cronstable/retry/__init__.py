@@ -1,0 +1,1 @@
+"""Retries of failed runs, also across restarts and nodes."""

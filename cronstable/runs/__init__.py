@@ -1,0 +1,1 @@
+"""Runs: from the decision to start one to its result."""

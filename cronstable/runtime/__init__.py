@@ -1,1 +1,0 @@
-"""The daemon: one task tree around the pure core, and the seams to the outside world."""

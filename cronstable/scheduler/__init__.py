@@ -1,0 +1,1 @@
+"""What is due, missed or paused."""

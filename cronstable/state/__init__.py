@@ -1,0 +1,1 @@
+"""The state store's client, and what is kept there."""

@@ -1,0 +1,1 @@
+"""Clocks, files, threads and HTTP of this machine."""

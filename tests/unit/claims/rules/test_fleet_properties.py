@@ -1,0 +1,661 @@
+"""Claims under pauses, crashes, lost answers, stale reads, clones and wrong clocks: a modelled fleet over one log.
+
+The log is linearisable and bound to the lease's term; reads and listings may lag (as over NFS). Checked all along: S2,
+S3 and S4 of the design; in the end, when everything works again, L2. The planted bugs at the bottom must each be found.
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from copy import copy
+from dataclasses import dataclass, field, replace
+from datetime import UTC
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cronstable.claims.rules import log as claim_log
+from cronstable.claims.rules import records as claim_records
+from cronstable.claims.rules import sweep
+from cronstable.claims.rules.known_jobs import known_now
+from cronstable.claims.rules.log import give_back, initial, is_open, may_spawn, step
+from cronstable.claims.rules.sweep import Claimable, Horizon, Local, Rules
+from cronstable.claims.rules.types import (
+    CHUNK,
+    Alarm,
+    Answer,
+    Append,
+    Began,
+    Claim,
+    ClaimState,
+    Command,
+    Ended,
+    Event,
+    Found,
+    Ledger,
+    Loaded,
+    Logged,
+    Look,
+    Looked,
+    Phase,
+    Read,
+    Ready,
+    Refused,
+    Spawn,
+    Spawned,
+    StandDown,
+    Start,
+    Term,
+    Wants,
+)
+from cronstable.cron.expression import Schedule
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
+
+WINDOW = 60.0
+TTL = 6.0
+MARGIN = 1.0
+EPOCH = 1_800_000_000
+HIDDEN = 2.0
+"""Seconds for which a new record may not be seen by those who read or list."""
+TROUBLE = 40.0
+"""Seconds of faults: less than the window, so that nothing can age out of it unseen."""
+
+
+def _job(name: str, order: int, text: str, *, coalesce: bool = False) -> Claimable:
+    return Claimable(name, order, Schedule.parse(text, job_name=name, zone=UTC), coalesce)
+
+
+TICKS = (
+    _job("five", 0, "*/5 * * * * * *"),
+    _job("seven", 1, "*/7 * * * * * *"),
+    _job("forbid", 2, "*/10 * * * * * *", coalesce=True),
+)
+CROWD = tuple(_job(f"crowd-{n}", n, "0,30 * * * * * *") for n in range(120))
+
+
+@dataclass
+class Options:
+    """What goes wrong in a world, and how the modelled driver is broken in a planted bug."""
+
+    jobs: tuple[Claimable, ...] = TICKS
+    crashes: bool = True
+    stops: bool = True
+    freezes: bool = True
+    clocks: bool = True
+    clones: bool = True
+    lost: float = 0.2
+    full: float = 0.05
+    stale: float = 0.2
+    rerun: bool = False
+    pauses: bool = True
+    retries: bool = True
+    prompt: float = 0.8
+    # planted in the driver
+    retry_unlogged: bool = False
+    skip_unlogged: bool = False
+
+
+@dataclass
+class Node:
+    """One process: the machine, its horizon, and what its driver holds."""
+
+    name: str
+    state: ClaimState
+    horizon: Horizon
+    offset: float = 0.0
+    term: int = 0
+    deadline: float = -1.0
+    alive: bool = True
+    frozen_until: float = -1.0
+    spawning: list[Claim] = field(default_factory=list)
+    retry: list[Start] = field(default_factory=list)
+    paused: frozenset[str] = frozenset()
+
+
+class World:
+    """N nodes, one lease, one log."""
+
+    def __init__(self, rng: random.Random, options: Options) -> None:
+        self.rng = rng
+        self.options = options
+        self.t = float(EPOCH)
+        self.nonces = (f"{n:016x}" for n in itertools.count(1))
+        self.log: dict[int, bytes] = {}
+        self.truth = Ledger()
+        self.written: dict[int, float] = {}
+        self.late: list[tuple[int, int, bytes]] = []
+        self.term = 0
+        self.holder: str | None = None
+        self.until = -1.0
+        self.returned: tuple[str, ...] = ()
+        self.starts: Counter[tuple[str, int, int]] = Counter()
+        self.fence = 0
+        self.skipped_here: set[tuple[str, int]] = set()
+        self.lost_claims = 0
+        self.tokens = itertools.count()
+        self.nodes = [self.born(f"n{i}") for i in range(3)]
+
+    # -- nodes ---------------------------------------------------------------------------------------------------------
+
+    def born(self, name: str) -> Node:
+        node = Node(name, initial(name, f"{name}-{next(self.tokens)}", WINDOW), Horizon(WINDOW))
+        if self.options.clocks and self.options.pauses:
+            node.offset = self.rng.uniform(-4, 4)
+        if self.options.pauses and self.rng.random() < 0.3:
+            node.paused = frozenset({"seven"})
+        node.horizon.load(self.options.jobs, self.wall(node))
+        self.feed(node, Loaded({job.name: job.schedule.text for job in self.options.jobs}))
+        return node
+
+    def wall(self, node: Node) -> float:
+        return self.t + node.offset
+
+    def feed(self, node: Node, event: Event) -> tuple[Command, ...]:
+        node.state, commands = step(node.state, event, Instant(self.wall(node), self.t))
+        return commands
+
+    def lead(self, node: Node) -> bool:
+        return node.term == self.term and self.t < node.deadline
+
+    # -- the lease -----------------------------------------------------------------------------------------------------
+
+    def renew(self, node: Node) -> None:
+        if node.term and node.term == self.term and self.holder == node.name:
+            self.until = self.t + TTL
+            node.deadline = self.t + TTL - MARGIN
+        elif self.t >= self.until:
+            given, self.returned = self.returned, ()
+            self.term += 1
+            self.holder, self.until = node.name, self.t + TTL
+            node.term, node.deadline = self.term, self.t + TTL - MARGIN
+            self.feed(node, Began(given, self.term))
+        elif node.term:
+            node.term = 0
+            node.horizon.forget_waiting()
+            self.feed(node, Ended())
+
+    # -- the log -------------------------------------------------------------------------------------------------------
+
+    def commit(self, term: int, number: int, data: bytes) -> Appended:
+        if term != self.term:
+            return Fenced()
+        if number in self.log:
+            return Taken(self.log[number])
+        self.log[number] = data
+        self.written[number] = self.t
+        self.truth = claim_records.apply(self.truth, number, claim_records.decode(data))
+        return Won(self.t)
+
+    def append(self, node: Node, number: int, data: bytes) -> Answer:
+        fate = self.rng.random()
+        if fate < self.options.lost / 3:
+            return Answer(Unknown("lost before the commit"))
+        if fate < 2 * self.options.lost / 3:
+            self.commit(node.term, number, data)
+            return Answer(Unknown("lost after the commit"))
+        if fate < self.options.lost:
+            self.late.append((node.term, number, data))
+            return Answer(Unknown("late"))
+        if fate < self.options.lost + self.options.full:
+            # A store may find that it has no room before it finds that it has the record.
+            return Answer(Full(self.t))
+        return Answer(self.commit(node.term, number, data))
+
+    def look(self) -> Looked:
+        last = max(self.log, default=0)
+        if self.rng.random() < self.options.stale:
+            last = max(0, last - self.rng.randrange(1, 6))
+            last = max([last, *(n for n, at in self.written.items() if self.t - at >= HIDDEN)])
+        return Looked(Span(min(1, last), last, self.t))
+
+    def read(self, number: int) -> Found:
+        data = self.log.get(number)
+        if self.t - self.written.get(number, self.t) < HIDDEN and self.rng.random() < 2 * self.options.stale:
+            data = None
+        return Found(number, data)
+
+    # -- one thing at a time -------------------------------------------------------------------------------------------
+
+    def act(self, node: Node) -> None:
+        """One round of a node's driver."""
+        if not node.alive or self.t < node.frozen_until:
+            return
+        if self.rng.random() < 0.5 or not node.term:
+            self.renew(node)
+        if node.term == 0:
+            return
+        while node.spawning and self.rng.random() < self.options.prompt:
+            self.spawn(node, node.spawning.pop(0))
+        if node.spawning:
+            return
+        for command in self.feed(node, Ready(next(self.nonces), self.wants(node))):
+            self.obey(node, command)
+
+    def wants(self, node: Node) -> Wants:
+        term = node.state.term
+        if term is None or term.phase is not Phase.OPEN:
+            return Wants()
+        rules = Rules(rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset())
+        local = Local(paused=lambda job, at: job in node.paused)
+        known = known_now(node.state)
+        wall = self.wall(node)
+        wants = sweep.sweep(node.horizon, node.state.ledger, known, rules, local, wall, term.opened_at)
+        if self.options.skip_unlogged:
+            self.skipped_here |= {(skip.job, skip.at) for skip in wants.skips if self.lead(node)}
+            wants = replace(wants, skips=())
+        retry, node.retry = tuple(node.retry), []
+        return replace(wants, starts=(*retry, *wants.starts))
+
+    def obey(self, node: Node, command: Command) -> None:
+        match command:
+            case Append(number, data):
+                assert node.state.flight is not None
+                record = node.state.flight.record
+                at_stake = sum(not claim.handed for claim in node.state.pending) + len(record.starts)
+                assert at_stake <= CHUNK, "a crash would lose more than one chunk"
+                early = [s for s in record.starts if s.at > record.head.at and s.attempt == 0 and not s.late]
+                assert not early, f"claimed before its time: {early}"
+                for after in self.feed(node, self.append(node, number, data)):
+                    self.obey(node, after)
+            case Look():
+                self.feed(node, self.look())
+            case Read(number):
+                self.feed(node, self.read(number))
+            case Spawn(claims):
+                node.spawning += [claim for claim in claims if claim not in node.spawning]
+            case Logged(skips):
+                self.skipped_here |= {(skip.job, skip.at) for skip in skips if skip.reason != "claimed-not-started"}
+            case StandDown():
+                self.until, node.term = self.t, 0
+                self.feed(node, Ended())
+            case Refused() | Alarm():
+                pass
+
+    def spawn(self, node: Node, claim: Claim) -> None:
+        if not self.lead(node) or not may_spawn(node.state, claim):
+            return
+        # A clone may write off what its twin is about to start: a wrong reason in the log, but no second start.
+        given_away = claim.run_id not in self.truth.unstarted
+        assert self.options.clones or not given_away, "started although the log had given it away"
+        self.started(node, claim.start)
+        # Twins hold one lease, and each of them opens it for itself.
+        falls = claim.fence < self.fence and not self.options.clones
+        assert not falls, f"S3: {claim.start} was started with {claim.fence} after {self.fence}"
+        self.fence = claim.fence
+        self.feed(node, Spawned(claim.run_id))
+        if self.options.retries and claim.start.attempt == 0 and self.rng.random() < 0.2:
+            again = replace(claim.start, attempt=1)
+            if self.options.retry_unlogged:
+                self.started(node, again)
+            else:
+                node.retry.append(again)
+
+    def started(self, node: Node, start: Start) -> None:
+        self.starts[start.job, start.at, start.attempt] += 1
+        assert self.starts[start.job, start.at, start.attempt] == 1, f"S2: {start} was started twice"
+        assert (start.job, start.at) not in self.skipped_here, f"{start} was skipped before"
+
+    # -- faults --------------------------------------------------------------------------------------------------------
+
+    def crash(self, node: Node) -> None:
+        unspawned = [claim for claim in node.state.pending if not claim.handed]
+        self.lost_claims += len(unspawned) + (len(node.state.flight.record.starts) if node.state.flight else 0)
+        node.alive = False
+
+    def stop(self, node: Node) -> None:
+        """SIGTERM: settle, give back, let go."""
+        for _ in range(60):
+            if node.term != self.term or not is_open(node.state):
+                break
+            commands = self.feed(node, Ready(next(self.nonces), flush=True))
+            if not commands:
+                break
+            for command in commands:
+                self.obey(node, command)
+        node.spawning.clear()
+        flight = node.state.flight
+        node.state, ids = give_back(node.state)
+        node.alive = False
+        if node.term == self.term and self.holder == node.name:
+            self.until = self.t
+            self.returned = ids
+        elif flight is not None:
+            self.lost_claims += len(flight.record.starts)
+
+    def clone(self, node: Node) -> None:
+        """A second machine that wakes up with the same memory; not while it owes something to one process alone."""
+        if node.state.flight is None and not node.state.pending and not node.spawning and len(self.nodes) < 5:
+            twin = copy(node)
+            twin.horizon, twin.retry, twin.spawning = Horizon(WINDOW), [], []
+            node.retry.clear()
+            twin.horizon.load(self.options.jobs, self.wall(twin))
+            self.nodes.append(twin)
+
+    def trouble(self) -> None:
+        options, rng = self.options, self.rng
+        node = rng.choice(self.nodes)
+        kinds: list[Callable[[], None]] = []
+        if options.crashes:
+            kinds.append(lambda: self.crash(node) if node.alive else None)
+        if options.stops:
+            kinds.append(lambda: self.stop(node) if node.alive else None)
+        if options.freezes:
+            kinds.append(lambda: setattr(node, "frozen_until", self.t + rng.uniform(1, 15)))
+        if options.clocks:
+            kinds.append(lambda: setattr(node, "offset", rng.uniform(-6, 6)))
+        if options.clones:
+            kinds.append(lambda: self.clone(node) if node.alive else None)
+        if self.late:
+            kinds.append(lambda: self.arrive())
+        if kinds:
+            rng.choice(kinds)()
+
+    def arrive(self) -> None:
+        """A delayed request reaches the store at last."""
+        self.commit(*self.late.pop(self.rng.randrange(len(self.late))))
+
+    def revive(self) -> None:
+        for i, node in enumerate(self.nodes):
+            if not node.alive:
+                self.nodes[i] = self.born(node.name)
+
+    # -- the play ------------------------------------------------------------------------------------------------------
+
+    def play(self) -> None:
+        while self.t < EPOCH + TROUBLE:
+            self.t += self.rng.choice((0.05, 0.2, 0.5))
+            for node in list(self.nodes):
+                self.act(node)
+            if self.rng.random() < 0.15:
+                self.trouble()
+            if self.rng.random() < 0.3:
+                self.revive()
+        self.heal()
+        self.check()
+
+    def heal(self) -> None:
+        self.revive()
+        while self.late:
+            self.arrive()
+        self.options = replace(self.options, lost=0.0, stale=0.0)
+        for node in self.nodes:
+            node.frozen_until, node.offset = -1.0, 0.0
+        self.nodes = [node for node in self.nodes if node.name != self.holder or node.term == self.term] or self.nodes
+        end = self.t + 3 * TTL
+        while self.t < end:
+            self.t += 0.1
+            for node in self.nodes:
+                self.act(node)
+
+    def check(self) -> None:
+        records = [claim_records.decode(self.log[number]) for number in sorted(self.log)]
+        assert sorted(self.log) == list(range(1, len(records) + 1))
+        term, fence = "", 0
+        for record in records:
+            if record.head.opens:
+                assert record.head.fence > fence, "S3: a fence did not grow"
+                term, fence = record.head.term, record.head.fence
+            assert record.head.term == term, "S4: a record of an older term, or of none, after a newer one opened"
+            assert record.head.fence == fence
+        skips = [skip for record in records for skip in record.skips]
+        unstarted = sum(skip.reason == "claimed-not-started" for skip in skips)
+        if not self.options.rerun:
+            assert unstarted <= self.lost_claims + self.abandoned(), "claims were given up that no crash explains"
+        decided = {(skip.job, skip.at) for skip in skips} | {(job, at) for job, at, _ in self.starts}
+        begin = records[0].head.floor
+        for job in self.options.jobs:
+            for at in job.schedule.fires(begin, int(self.t) - 2, 1000):
+                assert (job.name, at) in decided, f"L2: {job.name} at {at - EPOCH} was neither started nor skipped"
+
+    def abandoned(self) -> int:
+        """Claims that another term cut short: only freezes, crashes and clones do that."""
+        return 10_000 if self.options.freezes or self.options.clones or self.options.crashes else 0
+
+
+def play(seed: int, options: Options) -> World:
+    world = World(random.Random(seed), options)
+    world.play()
+    return world
+
+
+MILD = Options(crashes=False, freezes=False, clones=False, clocks=False, pauses=False, retries=False)
+"""Lost answers, stale reads and orderly stops only: then no claim at all may be given up."""
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=60, deadline=None)
+def test_no_attempt_starts_twice_and_none_is_lost_whatever_fails(seed: int) -> None:
+    assert play(seed, Options()).starts
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=40, deadline=None)
+def test_the_same_with_reruns(seed: int) -> None:
+    assert play(seed, Options(rerun=True)).starts
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=40, deadline=None)
+def test_without_clones_nothing_starts_that_the_log_has_given_away(seed: int) -> None:
+    assert play(seed, Options(rerun=True, clones=False)).starts
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=40, deadline=None)
+def test_orderly_stops_and_lost_answers_give_up_nothing(seed: int) -> None:
+    assert play(seed, MILD).starts
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=15, deadline=None)
+def test_many_jobs_at_one_instant_go_in_chunks(seed: int) -> None:
+    assert play(seed, Options(jobs=CROWD, clones=False)).starts
+
+
+# -- the model bites: planted bugs ------------------------------------------------------------------------------------
+
+Plant = Callable[[pytest.MonkeyPatch], Options]
+
+
+def ignores_the_append_result(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._answered
+    patch.setattr(claim_log, "_answered", lambda state, event, now: real(state, Answer(Won()), now))
+    return Options()
+
+
+def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._answered
+
+    def forgets(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+        if isinstance(event.appended, Unknown):
+            return replace(state, flight=None), ()
+        return real(state, event, now)
+
+    patch.setattr(claim_log, "_answered", forgets)
+    return MILD
+
+
+def takes_an_absent_read_back_for_proof(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._answered
+
+    def gives_up(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+        if isinstance(event.appended, Unknown) and state.flight is not None:
+            return replace(state, flight=None, ledger=replace(state.ledger, last=state.flight.number)), ()
+        return real(state, event, now)
+
+    patch.setattr(claim_log, "_answered", gives_up)
+    return MILD
+
+
+def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
+    def opens_in_memory(state: ClaimState, term: Term, nonce: str, now: Instant) -> claim_log.Result:
+        fence = max(state.ledger.fence, state.fence) + 1
+        return replace(state, term=replace(term, phase=Phase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)), ()
+
+    patch.setattr(claim_log, "_open", opens_in_memory)
+    return Options()
+
+
+def claims_the_next_chunk_before_the_first_is_spawned(patch: pytest.MonkeyPatch) -> Options:
+    patch.setattr(claim_log, "unspawned", lambda state: ())
+    return Options(jobs=CROWD, clones=False)
+
+
+def trusts_a_fast_clock_with_the_floor(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log.next_floor
+    patch.setattr(
+        claim_log,
+        "next_floor",
+        lambda ledger, wall, at, window, waiting: max(int(wall), real(ledger, wall, at, window, waiting)),
+    )
+    return Options()
+
+
+def lets_the_floor_pass_what_waits(patch: pytest.MonkeyPatch) -> Options:
+    patch.setattr(claim_log, "_oldest", lambda state, wants, starts: None)
+    patch.setattr(
+        claim_log,
+        "next_floor",
+        lambda ledger, wall, at, window, waiting: max(
+            ledger.floor, int(wall) - 4 if waiting is None else min(int(wall) - 4, waiting - 1)
+        ),
+    )
+    return Options(clocks=False)
+
+
+def sweeps_only_when_leadership_is_gained(patch: pytest.MonkeyPatch) -> Options:
+    def once(horizon: Horizon, wall: float) -> None:
+        """What a sweep has shown once is not shown again."""
+        real(horizon, wall)
+        for name in horizon._due:
+            horizon._due[name] = [at for at in horizon._due[name] if (name, at) not in shown.setdefault(horizon, set())]
+            shown[horizon] |= {(name, at) for at in horizon._due[name]}
+
+    shown: dict[Horizon, set[tuple[str, int]]] = {}
+    real = Horizon.advance
+    patch.setattr(Horizon, "advance", once)
+    return Options(stops=False)
+
+
+def retries_without_an_append(patch: pytest.MonkeyPatch) -> Options:
+    return Options(retry_unlogged=True, rerun=True, prompt=0.2)
+
+
+def skips_without_an_append(patch: pytest.MonkeyPatch) -> Options:
+    return Options(skip_unlogged=True)
+
+
+def releases_without_giving_back(patch: pytest.MonkeyPatch) -> Options:
+    patch.setattr(claim_log, "_given_up", lambda state: ())
+    return replace(MILD, jobs=CROWD)
+
+
+def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._answered
+
+    def takes_the_next_number(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+        flight = state.flight
+        if flight is None or not isinstance(event.appended, Taken) or event.appended.record == flight.data:
+            return real(state, event, now)
+        after = replace(state.ledger, last=flight.number)
+        term = state.term and replace(state.term, cursor=flight.number + 1)
+        return replace(state, flight=None, ledger=after, term=term), ()
+
+    patch.setattr(claim_log, "_answered", takes_the_next_number)
+    return Options(stale=0.5)
+
+
+def sweeps_what_is_not_due_yet(patch: pytest.MonkeyPatch) -> Options:
+    real = sweep.sweep
+    patch.setattr(
+        sweep,
+        "sweep",
+        lambda horizon, ledger, known, rules, local, wall, at: real(
+            horizon, ledger, known, rules, local, wall + 20, at
+        ),
+    )
+    patch.setattr(claim_log, "_claimable", lambda ledger, starts, now: (starts, ()))
+    return Options()
+
+
+def knows_its_own_by_name(patch: pytest.MonkeyPatch) -> Options:
+    patch.setattr(
+        claim_log, "is_mine", lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node
+    )
+    return Options(stale=0.5)
+
+
+def keeps_its_claims_through_another_term(patch: pytest.MonkeyPatch) -> Options:
+    patch.setattr(claim_log, "_own", lambda state, fence: state)
+    return Options(rerun=True, clones=False, crashes=False, stops=False, clocks=False, prompt=0.2)
+
+
+def starts_what_it_carried_over_with_the_old_fence(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._own
+
+    def own(state: ClaimState, fence: int) -> ClaimState:
+        won_with = {claim.run_id: claim.fence for claim in state.pending}
+        state = real(state, fence)
+        return replace(state, pending=tuple(replace(one, fence=won_with[one.run_id]) for one in state.pending))
+
+    patch.setattr(claim_log, "_own", own)
+    return Options(clones=False, crashes=False, clocks=False, prompt=0.2)
+
+
+def reuses_its_fence(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._head
+    patch.setattr(
+        claim_log,
+        "_head",
+        lambda state, term, nonce, floor, now: real(state, replace(term, fence=int(now.wall)), nonce, floor, now),
+    )
+    return Options()
+
+
+PLANTED: tuple[Plant, ...] = (
+    ignores_the_append_result,
+    retries_an_unknown_append_with_a_new_nonce,
+    takes_an_absent_read_back_for_proof,
+    starts_without_an_open_record,
+    claims_the_next_chunk_before_the_first_is_spawned,
+    trusts_a_fast_clock_with_the_floor,
+    lets_the_floor_pass_what_waits,
+    sweeps_only_when_leadership_is_gained,
+    retries_without_an_append,
+    skips_without_an_append,
+    releases_without_giving_back,
+    trusts_the_listing,
+    sweeps_what_is_not_due_yet,
+    knows_its_own_by_name,
+    keeps_its_claims_through_another_term,
+    starts_what_it_carried_over_with_the_old_fence,
+    reuses_its_fence,
+)
+
+
+@contextmanager
+def planted(plant: Plant) -> Iterator[Options]:
+    with pytest.MonkeyPatch.context() as patch:
+        yield plant(patch)
+
+
+def found_after(options: Options, seeds: int) -> int | None:
+    """The first seed that shows a violation."""
+    for seed in range(seeds):
+        try:
+            play(seed, options)
+        except (AssertionError, KeyError, IndexError):
+            return seed
+    return None
+
+
+@pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
+def test_a_planted_bug_is_found(plant: Plant) -> None:
+    with planted(plant) as options:
+        assert found_after(options, 300) is not None
