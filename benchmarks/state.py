@@ -46,9 +46,9 @@ from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
 from cronstable.state.rules.records import encode, run_row, stream
@@ -76,7 +76,7 @@ class Careless(SystemFiles):
 def host_with(files: SystemFiles, http: Http) -> DaemonHost:
     """A host on the real machine."""
     seams = Seams(SystemClock(), SystemRng(), SystemIds(), files, http, ThreadLanes(), NoProcesses())
-    host = DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=OutputHub())
+    host = DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=RecentOutput())
 
     def no_snapshot() -> HostSnapshot:
         raise LookupError("there is no daemon")
@@ -113,7 +113,7 @@ class Node:
 
     def __init__(self, where: Where, jobs: dict[str, Job]) -> None:
         self.host = host_with(SystemFiles(), where.http())
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=lambda policy, host: where.make(policy.settings, host),
             host=self.host,
             clock=self.host.clock,
@@ -127,7 +127,7 @@ class Node:
             clock=self.host.clock,
             ids=self.host.ids,
             bus=EventBus(LOG),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=LOG,
             node="node",
             decisions=DecisionRing(),

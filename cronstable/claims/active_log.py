@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from cronstable.claims.handover import Entries
+from cronstable.claims.handover import HandoverNotes
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import Mode, auto_window
@@ -16,15 +16,15 @@ from cronstable.runs.launcher import Launcher
 
 
 @dataclass(frozen=True, slots=True)
-class Bound:
+class ActiveLog:
     """A session with what it is bound to, from the start of an election to its end."""
 
     claims: Claims
     session: Session
-    entries: Entries
+    entries: HandoverNotes
 
 
-def bind(
+def open_log(
     claims: Claims,
     catch_up: Mapping[str, Json],
     launcher: Launcher,
@@ -32,7 +32,7 @@ def bind(
     ids: Ids,
     token: str,
     former: Iterable[str],
-) -> Bound:
+) -> ActiveLog:
     """Begin with ``claims``. ``token``: of this process and this election; ``former``: of those that it had before."""
     given, limit = catch_up.get("window", "auto"), catch_up.get("limit", 100)
     handover = Handover(token, claims.ttl, former)
@@ -44,4 +44,4 @@ def bind(
         mode=Mode(str(catch_up.get("mode", "all"))),
         limit=limit if isinstance(limit, int) else 100,
     )
-    return Bound(claims, session, Entries(claims, session, launcher, clock, ids))
+    return ActiveLog(claims, session, HandoverNotes(claims, session, launcher, clock, ids))

@@ -13,11 +13,11 @@ from typing import Final, assert_never
 
 import anyio
 
-from cronstable.claims.active_log import Bound, bind
+from cronstable.claims.active_log import ActiveLog, open_log
 from cronstable.claims.launch import ClaimLaunch, Gate
-from cronstable.claims.overdue import OlderClaims, Over
+from cronstable.claims.overdue import Over, OverdueClaims
 from cronstable.claims.rules import log as claim_log
-from cronstable.claims.rules.pending import Around, Desk, starts_alone
+from cronstable.claims.rules.pending import LocalFacts, PendingClaims, starts_alone
 from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
 from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.rules.types import (
@@ -51,7 +51,7 @@ from cronstable.runs.launcher import Launcher
 IDLE: Final[Seconds] = 30.0
 """Without a claim log there is nothing to do; a change of leadership wakes the loop."""
 STOP_WITHIN: Final[Seconds] = 3.0
-QUIET: Final[Seconds] = 60.0
+LOG_INTERVAL: Final[Seconds] = 60.0
 
 
 class ClaimsDriver:
@@ -76,14 +76,14 @@ class ClaimsDriver:
         self._cluster = cluster
         self._launcher = launcher
         self._log = log
-        self._bound: Bound | None = None
+        self._bound: ActiveLog | None = None
         self._begun: tuple[str, ...] = ()
         """Started, and not yet said in the log by a session that is over: the next one must not take them for lost."""
         self._tokens: deque[str] = deque(maxlen=100)
         self._wake = anyio.Event()
-        self._older = OlderClaims()
-        self._desk = Desk(self._older)
-        self._around = Around(launcher.occupied, gate.paused_at)
+        self._older = OverdueClaims()
+        self._desk = PendingClaims(self._older)
+        self._around = LocalFacts(launcher.occupied, gate.paused_at)
         self._launch = ClaimLaunch(
             clock=clock,
             gate=gate,
@@ -92,7 +92,7 @@ class ClaimsDriver:
             older=self._older,
             may_work=self._may_work,
             refused=lambda job: self.retry_refused(job),
-            poke=self.poke,
+            wake=self.wake,
         )
         self._said: dict[str, float] = {}
         self.appended: Callable[[Seconds, str], None] = lambda took, answer: None
@@ -112,7 +112,7 @@ class ClaimsDriver:
         """
         if not self.owns(job) or not self._desk.takes(job, scheduled_at, quorate=self._quorate()):
             return False
-        self.poke()
+        self.wake()
         return True
 
     def retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool:
@@ -129,7 +129,7 @@ class ClaimsDriver:
             return True
         # A term that just began is opened first: what is in the log already must not be started beside it.
         self._desk.retry(session, (job.name, scheduled_at, attempt), first_run_id, self._clock.now())
-        self.poke()
+        self.wake()
         return True
 
     def forget_retries(self, job: str) -> None:
@@ -156,14 +156,14 @@ class ClaimsDriver:
             return True
         self._older.add((job.name, at, 1), over)
         session.swept_at = float("-inf")
-        self.poke()
+        self.wake()
         return True
 
     def started(self, job: Job, run: LiveRun) -> None:
         """A process lives: as the launcher's ``RunListener``."""
         session = self._session
         if session is not None and self._desk.lives(session, job.name, run.key.run_id, self._clock.now()):
-            self.poke()
+            self.wake()
 
     def finished(self, job: Job, record: RunRecord) -> None:
         """How it ended is no matter of claims."""
@@ -172,9 +172,9 @@ class ClaimsDriver:
         """The job set changed."""
         if self._session is not None:
             self._session.load(self._gate.jobs.values(), self._clock.now())
-        self.poke()
+        self.wake()
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now."""
         self._wake.set()
 
@@ -202,17 +202,17 @@ class ClaimsDriver:
                 bound, again = None, False
                 self._defer_older()
                 await self._clock.sleep(SWEEP_EVERY)
-                self.poke()
+                self.wake()
             if not again:
                 with anyio.move_on_after(self._pause(bound)):
                     await self._wake.wait()
 
-    def _pause(self, bound: Bound | None) -> Seconds:
+    def _pause(self, bound: ActiveLog | None) -> Seconds:
         if bound is None:
             return IDLE
         return bound.session.pause(self._clock.now(), may_work=self._may_work(bound.session))
 
-    async def _step(self, bound: Bound) -> bool:
+    async def _step(self, bound: ActiveLog) -> bool:
         session = bound.session
         if self._may_work(session):
             return await self._turn(bound)
@@ -224,7 +224,7 @@ class ClaimsDriver:
             await bound.entries.tend()
         return False
 
-    def _current(self) -> Bound | None:
+    def _current(self) -> ActiveLog | None:
         """The session of the election that runs now, told of its term."""
         claims, now = self._cluster.claims, self._clock.now()
         if claims is None:
@@ -236,7 +236,9 @@ class ClaimsDriver:
         if bound is None or bound.claims is not claims:
             self._end_session()
             token = self._ids.token(6)
-            bound = bind(claims, self._cluster.catch_up, self._launcher, self._clock, self._ids, token, self._tokens)
+            bound = open_log(
+                claims, self._cluster.catch_up, self._launcher, self._clock, self._ids, token, self._tokens
+            )
             self._tokens.append(token)
             self._bound = bound
             for run_id in self._begun:
@@ -251,7 +253,7 @@ class ClaimsDriver:
             state = self._bound.session.state
             self._begun, self._bound = (*state.begun, *state.spawning), None
 
-    def _follow_term(self, bound: Bound) -> None:
+    def _follow_term(self, bound: ActiveLog) -> None:
         if bound.session.follow(bound.claims.term, self._clock.now()):
             self._refuse_retries()
             self._defer_older()
@@ -270,7 +272,7 @@ class ClaimsDriver:
         leads = view is not None and view.is_leader and (view.deadline is None or self._boot() < view.deadline)
         return session is self._session and session.may_work(leads) and not self._launcher.stopping
 
-    async def _turn(self, bound: Bound) -> bool:
+    async def _turn(self, bound: ActiveLog) -> bool:
         """One thing; True when there may be another one right away."""
         session = bound.session
         session.revive(self._clock.now())
@@ -296,11 +298,11 @@ class ClaimsDriver:
 
     # -- carrying out -------------------------------------------------------------------------------------------------
 
-    async def _all(self, bound: Bound, commands: Iterable[Command]) -> None:
+    async def _all(self, bound: ActiveLog, commands: Iterable[Command]) -> None:
         for command in commands:
             await self._obey(bound, command)
 
-    async def _obey(self, bound: Bound, command: Command) -> None:
+    async def _obey(self, bound: ActiveLog, command: Command) -> None:
         session, claims = bound.session, bound.claims
         match command:
             case Look():
@@ -346,7 +348,7 @@ class ClaimsDriver:
                 # Asked for again and again while the log is full: one record says so.
                 self._record(start.job, start.at, Decision(Verdict.DEFER, reason))
 
-    async def _append(self, bound: Bound, number: int, data: bytes) -> None:
+    async def _append(self, bound: ActiveLog, number: int, data: bytes) -> None:
         session, asked = bound.session, self._boot()
         appended = await bound.claims.append(number, data)
         self.appended(self._boot() - asked, type(appended).__name__.lower())
@@ -383,7 +385,7 @@ class ClaimsDriver:
 
     def _alarm(self, kind: str, text: str) -> None:
         boot = self._boot()
-        if boot - self._said.get(kind, -QUIET) >= QUIET:
+        if boot - self._said.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:
             self._said[kind] = boot
             self._log.warning("cluster: %s", text)
 

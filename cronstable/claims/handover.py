@@ -5,14 +5,14 @@ What is said and whom it blocks is decided in ``claims.rules.handover``; here th
 
 from __future__ import annotations
 
-from cronstable.claims.rules.handover import minded
+from cronstable.claims.rules.handover import runs_to_announce
 from cronstable.claims.rules.session import Session
 from cronstable.model.clock import Clock
 from cronstable.plugin.contract.host import Claims, Ids
 from cronstable.runs.launcher import Launcher
 
 
-class Entries:
+class HandoverNotes:
     """The entries of one claim log, from both sides."""
 
     def __init__(self, claims: Claims, session: Session, launcher: Launcher, clock: Clock, ids: Ids) -> None:
@@ -41,7 +41,7 @@ class Entries:
 
     async def leave(self) -> None:
         """Say what is still under way here; to be called before the lease is let go, and again and again after."""
-        await self._say(minded(self._launcher.running(), self._session.unspawned), (), self._unsaid())
+        await self._say(runs_to_announce(self._launcher.running(), self._session.unspawned), (), self._unsaid())
 
     async def drain(self) -> None:
         """Refresh what is said until cancelled, and end what a successor wants ended."""
@@ -65,4 +65,4 @@ class Entries:
         await self._claims.put_entry(self._handover.entry(self._ids.token(8), runs, cancel, begun))
 
     def _unsaid(self) -> tuple[str, ...]:
-        return self._session.unsaid(self._clock.now().boot)
+        return self._session.not_yet_logged(self._clock.now().boot)

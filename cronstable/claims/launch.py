@@ -8,8 +8,8 @@ from typing import Protocol
 
 import anyio
 
-from cronstable.claims.overdue import OlderClaims
-from cronstable.claims.rules.pending import PATIENCE, Desk, key_of
+from cronstable.claims.overdue import OverdueClaims
+from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, PendingClaims, key_of
 from cronstable.claims.rules.session import PAUSE, Session
 from cronstable.claims.rules.types import Claim
 from cronstable.model.clock import Clock, EpochSeconds
@@ -33,7 +33,7 @@ class Gate(Protocol):
 class ClaimLaunch:
     """Between the claim log and the launcher. ``may_work``: whether a session may claim and start at this instant.
 
-    ``refused``: a ladder's attempt could not be launched now. ``poke``: there may be something to do.
+    ``refused``: a ladder's attempt could not be launched now. ``wake``: there may be something to do.
     """
 
     def __init__(
@@ -42,11 +42,11 @@ class ClaimLaunch:
         clock: Clock,
         gate: Gate,
         launcher: Launcher,
-        desk: Desk,
-        older: OlderClaims,
+        desk: PendingClaims,
+        older: OverdueClaims,
         may_work: Callable[[Session], bool],
         refused: Callable[[str], None],
-        poke: Callable[[], None],
+        wake: Callable[[], None],
     ) -> None:
         self._clock = clock
         self._gate = gate
@@ -55,7 +55,7 @@ class ClaimLaunch:
         self._older = older
         self._may_work = may_work
         self._refused = refused
-        self._poke = poke
+        self._poke = wake
         self._settled = anyio.Event()
 
     async def spawn(self, session: Session, claims: tuple[Claim, ...]) -> None:
@@ -64,7 +64,7 @@ class ClaimLaunch:
         for batch in desk.batches(claims):
             for claim in batch:
                 self._launch(session, claim)
-            end = self._boot() + PATIENCE
+            end = self._boot() + LAUNCH_TIMEOUT
             while desk.awaited(session, batch):
                 self._settled = anyio.Event()
                 with anyio.move_on_after(max(0.0, end - self._boot())):

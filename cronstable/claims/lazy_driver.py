@@ -24,7 +24,7 @@ IDLE: Final[Seconds] = 30.0
 """Between two looks for a claim log, should a change of leadership go by unheard."""
 
 
-class ClaimSeat:
+class LazyClaimsDriver:
     """What the rest of the daemon knows of claims: the driver's answers, or those of a daemon without a claim log.
 
     Implements the scheduler's ``Claimer``, the retries' ``RetryClaimer``, the missed runs' ``LateClaimer`` and the
@@ -100,11 +100,11 @@ class ClaimSeat:
         if driver is not None:
             driver.load()
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now."""
         self._sleep.cancel()
         if self._driver is not None:
-            self._driver.poke()
+            self._driver.wake()
 
     # -- life ---------------------------------------------------------------------------------------------------------
 

@@ -12,7 +12,7 @@ Over: TypeAlias = Callable[[Decision | None], None]
 """Called once: when the run is over, or with what refused it; a DEFER may be asked for again."""
 
 
-class OlderClaims(Mapping[Key, Over]):
+class OverdueClaims(Mapping[Key, Over]):
     """Those that wait to be started. Claimed as attempt 1: attempt 0 of what lies below the floor counts as claimed."""
 
     def __init__(self) -> None:

@@ -17,7 +17,7 @@ import click
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 
-PATIENCE: Final[Seconds] = 10.0
+NODE_TIMEOUT: Final[Seconds] = 10.0
 """How long a node may be silent."""
 LONGEST_ACT: Final[Seconds] = 40.0
 """How long it may take to do something: the node itself gives up after 30 s (504)."""
@@ -113,7 +113,7 @@ class Node:
         Raises ``Lost`` when the connection breaks, and ``TimeoutError`` after ``STREAM_SILENCE`` without a byte; with
         ``then``, once a message came, after so many seconds.
         """
-        connection = self.open(PATIENCE)
+        connection = self.open(NODE_TIMEOUT)
         headers = self._headers("text/event-stream") | ({"Last-Event-ID": after} if after else {})
         try:
             # Closed, and not left to be collected: io then closes it and drops what that raises, a Ctrl-C as well.
@@ -134,7 +134,12 @@ class Node:
             connection.close()
 
     def _exchange(
-        self, method: str, path: str, body: bytes = b"", patience: Seconds = PATIENCE, accept: str = "application/json"
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        patience: Seconds = NODE_TIMEOUT,
+        accept: str = "application/json",
     ) -> tuple[int, bytes]:
         connection = self.open(patience)
         try:

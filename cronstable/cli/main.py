@@ -149,9 +149,9 @@ def _daemon_forms(options: argparse.Namespace) -> int:
     if hasattr(signal, "SIGHUP"):
         # Until the daemon has its own handler; whoever asks for a reload now gets what is about to be read anyway.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    from cronstable.cli.serve import Wishes, serve
+    from cronstable.cli.serve import DaemonOptions, serve
 
-    return serve(Wishes(path, options.log_level.upper(), options.format, log_format, grace))
+    return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))
 
 
 _WRONG: Final = -1.0

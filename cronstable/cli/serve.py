@@ -41,7 +41,7 @@ _LOGGINGS_OWN_FILE = logging._srcfile
 
 
 @dataclass(frozen=True, slots=True)
-class Wishes:
+class DaemonOptions:
     """The command line of the daemon. ``form``: of findings; ``grace``: seconds that a stop waits for runs, or None."""
 
     path: str
@@ -51,7 +51,7 @@ class Wishes:
     grace: Seconds | None = None
 
 
-def serve(wishes: Wishes) -> int:
+def serve(wishes: DaemonOptions) -> int:
     """Serve a configuration in the foreground; the exit code."""
     hold_standard_descriptors()
     keep_descriptors_from_children()
@@ -68,7 +68,7 @@ def serve(wishes: Wishes) -> int:
         errors.close()
 
 
-def _serve(wishes: Wishes, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
+def _serve(wishes: DaemonOptions, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
     plugins = plugins_with_warnings(log.warning)
     load = loader(wishes.path, plugins)
     first = load()
@@ -129,7 +129,7 @@ async def _run(first: LoadResult, config: Config, parts: Parts) -> int:
     return await Daemon(first, config, parts).run()
 
 
-def _logging(errors: Console, wishes: Wishes) -> logging.Logger:
+def _logging(errors: Console, wishes: DaemonOptions) -> logging.Logger:
     handler = ConsoleHandler(errors)
     handler.setFormatter(JsonFormatter() if wishes.log_format == "json" else SecondsFormatter())
     logging.basicConfig(level=wishes.level, handlers=[handler], force=True)

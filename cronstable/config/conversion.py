@@ -17,7 +17,7 @@ from cronstable.config.document import Map, Seq
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import JsonSchema
 
-Shape: TypeAlias = tuple[Hashable, ...]
+JobShape: TypeAlias = tuple[Hashable, ...]
 
 _ANNOTATIONS: Final = frozenset(
     {"$id", "$schema", "$comment", "$defs", "title", "description", "default", "examples", "deprecated", "writeOnly"}
@@ -96,14 +96,14 @@ def _resolve(schema: JsonSchema, root: JsonSchema) -> tuple[JsonSchema, JsonSche
     return schema, root
 
 
-class Walk:
+class Converter:
     """The walk over one file. ``special`` is set when a text needs more: a ``$``, or a path beside the file."""
 
     def __init__(self, positions: array[int]) -> None:
         self._positions = positions
         self.special = False
 
-    def mapping(self, node: Map, rule: Rule) -> Shape:
+    def mapping(self, node: Map, rule: Rule) -> JobShape:
         """Convert the values of ``node`` in place and return its shape."""
         shape: list[Hashable] = []
         add = shape.append
@@ -128,7 +128,7 @@ class Walk:
                 add((key, self.any(value, child)))
         return tuple(shape)
 
-    def any(self, value: Json, rule: Rule) -> Shape:
+    def any(self, value: Json, rule: Rule) -> JobShape:
         """The same for a mapping or list."""
         if isinstance(value, Map):
             if rule.props or rule.extra is not None or not rule.opaque:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from cronstable.config.conversion import Rule, Shape, Walk, convert
+from cronstable.config.conversion import Converter, JobShape, Rule, convert
 from cronstable.config.document import Document, Map, Seq
 from cronstable.config.messages import problems
 from cronstable.config.schema import Composed, Schema
@@ -48,7 +48,7 @@ class Validator:
         assert jobs is not None
         self.job_rule = jobs
         self._job: Draft202012Validator | None = None
-        self._good: set[Shape] = set()
+        self._good: set[JobShape] = set()
 
     def check(self, document: Document, instead: Mapping[str, Mapping[str, Json]]) -> Checked:
         """Convert and check all of a file that could be parsed.
@@ -59,12 +59,12 @@ class Validator:
         root = document.root
         if root is None:
             return checked
-        walk = Walk(document.positions)
+        walk = Converter(document.positions)
         rest: dict[str, object] = {}
         for i, (key, value) in enumerate(root.items()):
             if key == "jobs" and isinstance(value, Seq):
                 rest[key] = []
-                self._jobs(value, Walk(document.positions), checked)
+                self._jobs(value, Converter(document.positions), checked)
                 continue
             child = self.rule.props.get(key)
             if child is not None:
@@ -89,7 +89,7 @@ class Validator:
             self._job = _authority(self._job_schema)
         return iter(self._job.iter_errors(job))
 
-    def _jobs(self, jobs: Seq, walk: Walk, checked: Checked) -> None:
+    def _jobs(self, jobs: Seq, walk: Converter, checked: Checked) -> None:
         rule, good = self.job_rule, self._good
         for i, job in enumerate(jobs):
             if type(job) is Map:

@@ -21,7 +21,7 @@ from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.missed import LateClaimer, MissedRuns
 from cronstable.scheduler.pauses import Pauses
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.garbage_collection import Collector
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
@@ -30,7 +30,7 @@ from cronstable.state.output_archive import Archive
 
 BOOT_WAIT: Final[Seconds] = 5.0
 """How long the first decisions wait for the state store: what falls due meanwhile is still on time (10 s)."""
-LAST_OUTPUT: Final[Seconds] = 5.0
+LAST_OUTPUT_TIMEOUT: Final[Seconds] = 5.0
 """At the daemon's stop: how long output may take to get its secrets taken out."""
 
 
@@ -40,7 +40,7 @@ class Durable:
     def __init__(
         self,
         *,
-        keeper: StateKeeper,
+        keeper: StateClient,
         host: Host,
         launcher: Launcher,
         scheduler: Scheduler,
@@ -126,7 +126,7 @@ class Durable:
 
     async def finish(self) -> None:
         """The last runs are over: what there is to be kept goes to the store."""
-        with anyio.move_on_after(LAST_OUTPUT, shield=True):
+        with anyio.move_on_after(LAST_OUTPUT_TIMEOUT, shield=True):
             await self.archive.idle()
         self.counters.snapshot()
         await self._keeper.finish()

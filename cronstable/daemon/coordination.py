@@ -12,20 +12,20 @@ from cronstable.daemon.assembly import Durable
 from cronstable.daemon.host import Seams
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Seconds
-from cronstable.retry.persistence import RetryStore
-from cronstable.retry.record_log import RetryDoor
+from cronstable.retry.persistence import SavedRetries
+from cronstable.retry.record_log import RetryLog
 from cronstable.retry.retries import Retries
-from cronstable.retry.scan import Around, RetryScan
+from cronstable.retry.scan import RetryScan, ScanContext
 from cronstable.runs.launcher import Launcher
-from cronstable.scheduler.boot_markers import BootMarks
-from cronstable.scheduler.reboot import RebootKeeper
+from cronstable.scheduler.boot_markers import BootMarkers
+from cronstable.scheduler.reboot import RebootJobs
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.locks import StoreLeases
 from cronstable.state.slots import Slots
-from cronstable.system.background_tasks import Chores
+from cronstable.system.background_tasks import BackgroundTasks
 
-LAST_WORDS: Final[Seconds] = 3.0
+STOP_TIMEOUT: Final[Seconds] = 3.0
 """At the daemon's stop: how long slots may take to be let go and records to be written."""
 
 
@@ -35,20 +35,20 @@ class SharedWork:
     def __init__(
         self,
         *,
-        keeper: StateKeeper,
+        keeper: StateClient,
         durable: Durable,
         seams: Seams,
         cluster: ClusterManager,
         scheduler: Scheduler,
         launcher: Launcher,
         retries: Retries,
-        reboot: RebootKeeper,
+        reboot: RebootJobs,
         log: logging.Logger,
         node: Callable[[], str],
     ) -> None:
         clock, ids = seams.clock, seams.ids
-        self._chores = Chores()
-        self._marks = BootMarks(
+        self._chores = BackgroundTasks()
+        self._marks = BootMarkers(
             keeper=keeper,
             clock=clock,
             fs=seams.fs,
@@ -57,7 +57,7 @@ class SharedWork:
             survives=durable.inflight.survives,
         )
         reboot.marks = self._marks
-        door = RetryDoor(
+        door = RetryLog(
             keeper=keeper,
             cluster=cluster,
             jobs=lambda: scheduler.jobs,
@@ -66,8 +66,8 @@ class SharedWork:
             log=log,
             node=node,
         )
-        self._store = RetryStore(door=door, ladders=retries, chores=self._chores, clock=clock)
-        around = Around(scheduler, cluster, retries, durable.history.last, self._marks.boot_id)
+        self._store = SavedRetries(door=door, ladders=retries, chores=self._chores, clock=clock)
+        around = ScanContext(scheduler, cluster, retries, durable.history.last, self._marks.boot_id)
         self._scan = RetryScan(door=door, store=self._store, around=around, rng=seams.rng, log=log)
         retries.memory = self._store
         leases = StoreLeases(find=keeper.lease, clock=clock, ids=ids, log=log, node=node)
@@ -82,9 +82,9 @@ class SharedWork:
         self._chores.bind(tasks)
         self.slots.bind(tasks)
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """The leadership changed."""
-        self._scan.poke()
+        self._scan.wake()
 
     async def run(self) -> None:
         """Take up retries of before, and look for those of other nodes, until cancelled."""
@@ -92,4 +92,4 @@ class SharedWork:
 
     async def finish(self) -> None:
         """The last runs are over: what was begun is finished, if that does not take long."""
-        await self._chores.idle(LAST_WORDS)
+        await self._chores.idle(STOP_TIMEOUT)

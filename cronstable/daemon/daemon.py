@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import anyio
 
 from cronstable import __version__
-from cronstable.claims.lazy_driver import ClaimSeat
+from cronstable.claims.lazy_driver import LazyClaimsDriver
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.assembly import Durable
 from cronstable.daemon.commands import Commands
@@ -30,7 +30,7 @@ from cronstable.model.decision import DecisionRing
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.finding import Severity
 from cronstable.monitoring.lateness import LatenessWatch
-from cronstable.monitoring.metrics import TallyKeeper
+from cronstable.monitoring.metrics import MetricsCollector
 from cronstable.monitoring.reports import MakeNotifier, Reports
 from cronstable.plugin.contract.host import HostSnapshot
 from cronstable.plugin.manager import Plugins
@@ -39,11 +39,11 @@ from cronstable.process.reaper import Reaper
 from cronstable.retry.retries import Retries
 from cronstable.runs.launcher import Execute, Launcher, Tracer
 from cronstable.runs.lease_guard import LeaseGuard
-from cronstable.runs.recent_output import OutputHub
-from cronstable.runs.task_group import crowd
-from cronstable.scheduler.reboot import RebootKeeper
+from cronstable.runs.recent_output import RecentOutput
+from cronstable.runs.task_group import light_task_group
+from cronstable.scheduler.reboot import RebootJobs
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import MakeStore, StateKeeper
+from cronstable.state.client import MakeStore, StateClient
 from cronstable.system.event_bus import EventBus
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class Parts:
     make_service: MakeService
     make_notifier: MakeNotifier
     make_store: MakeStore
-    make_execute: Callable[[DaemonHost, OutputHub, Callable[[], str]], Execute]
+    make_execute: Callable[[DaemonHost, RecentOutput, Callable[[], str]], Execute]
     load: Callable[[], LoadResult]
     hostname: str
     log: logging.Logger
@@ -98,9 +98,9 @@ class Daemon:
         self._clock = clock
         self._started_at = clock.now().wall
         self.bus = EventBus(parts.log)
-        hub = OutputHub()
+        hub = RecentOutput()
         self.host = DaemonHost(seams=parts.seams, log=parts.log, bus=self.bus, hub=hub)
-        self.state = StateKeeper(make=parts.make_store, host=self.host, clock=clock, rng=parts.seams.rng, log=parts.log)
+        self.state = StateClient(make=parts.make_store, host=self.host, clock=clock, rng=parts.seams.rng, log=parts.log)
         self.state.configure(config.state)
         self.cluster = ClusterManager(
             make=parts.make_election,
@@ -121,12 +121,12 @@ class Daemon:
             decisions=DecisionRing(),
         )
         self.scheduler = Scheduler(clock=clock, cluster=self.cluster, launcher=self.launcher, log=parts.log)
-        self.claims = ClaimSeat(clock, self.cluster, self._make_claims)
+        self.claims = LazyClaimsDriver(clock, self.cluster, self._make_claims)
         self.scheduler.claimer = self.claims
         self.guard = LeaseGuard(
             clock=clock, gate=self.scheduler, cluster=self.cluster, launcher=self.launcher, log=parts.log
         )
-        self.reboot = RebootKeeper(
+        self.reboot = RebootJobs(
             clock=clock, scheduler=self.scheduler, cluster=self.cluster, launcher=self.launcher, log=parts.log
         )
         self.reports = Reports(
@@ -155,7 +155,7 @@ class Daemon:
             log=parts.log,
             reports=self.reports,
         )
-        self.tally = TallyKeeper(
+        self.tally = MetricsCollector(
             clock=clock,
             transitions=lambda: (self.cluster.leader_transitions, self.cluster.quorum_transitions),
             delivered=lambda: self.reports.counts,
@@ -280,7 +280,7 @@ class Daemon:
             if self._parts.reaper is not None:
                 services.start_soon(self._parts.reaper.run_where_needed)
             await self.services.reconcile(self._config.settings)
-            async with crowd() as runs:
+            async with light_task_group() as runs:
                 self.launcher.bind(runs)
                 async with anyio.create_task_group() as handover:
                     # A store that does not answer must not take the runs' share of what a supervisor allows for a stop.
@@ -336,11 +336,11 @@ class Daemon:
     async def _follow_cluster(self) -> None:
         """A change of leadership may make a waiting @reboot job ours."""
         async for _ in self.bus.subscribe(LeaderChanged, QuorumChanged):
-            self.claims.poke()
-            self.guard.poke()
-            self.reboot.poke()
+            self.claims.wake()
+            self.guard.wake()
+            self.reboot.wake()
             if self.shared is not None:
-                self.shared.poke()
+                self.shared.wake()
 
     async def _run_shared(self) -> None:
         await self._shares.wait()
@@ -362,9 +362,9 @@ class Daemon:
         self._stop_asked_at = self._clock.now().boot
         self.launcher.stopping = True
         self.retries.stop()
-        self.durable.inflight.let_go(self.guard.guards)
+        self.durable.inflight.let_go(self.guard.must_end_before_release)
         self._stop.set()
-        self.scheduler.poke()
+        self.scheduler.wake()
 
     def _end_runs(self) -> None:
         self.launcher.force()
@@ -436,7 +436,7 @@ class Daemon:
         else:
             self._log.info("reloaded: the job set is unchanged")
         self._say_reloaded()
-        self.reboot.poke()
+        self.reboot.wake()
 
     def _say_reloaded(self) -> None:
         health = self.reloader.health

@@ -26,7 +26,7 @@ from cronstable.plugin.contract.host import (
     Rng,
     Threads,
 )
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 
 Stored: TypeAlias = Callable[[Literal["streams", "documents"], str], Awaitable["Sequence[str] | None"]]
@@ -49,7 +49,7 @@ class Seams:
 class DaemonHost:
     """Implements ``cronstable.api.Host`` for a running daemon."""
 
-    def __init__(self, *, seams: Seams, log: logging.Logger, bus: EventBus, hub: OutputHub) -> None:
+    def __init__(self, *, seams: Seams, log: logging.Logger, bus: EventBus, hub: RecentOutput) -> None:
         self._seams = seams
         self._log = log
         self._bus = bus

@@ -11,13 +11,13 @@ from cronstable.model.runs import LiveRun, RunRecord, Trigger
 from cronstable.process.spawn import Spawner
 from cronstable.runs.capture import LineBatch
 from cronstable.runs.launcher import Execute
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest, RunTools, run_job
 from cronstable.system.console import Console
 
-PATIENCE: Seconds = 1.0
+STDOUT_TIMEOUT: Seconds = 1.0
 """How long a job is held back while nobody reads the daemon's stdout, before its lines are dropped instead."""
-NAP: Seconds = 0.02
+STDOUT_POLL_INTERVAL: Seconds = 0.02
 
 DEPLOYMENT = "default"
 
@@ -26,7 +26,7 @@ class Lines:
     """Implements the runner's ``LineSink``: the daemon's stdout, and whoever reads along."""
 
     def __init__(
-        self, console: Console, hub: OutputHub, clock: Clock, render: Callable[[LineBatch], str] = LineBatch.logged
+        self, console: Console, hub: RecentOutput, clock: Clock, render: Callable[[LineBatch], str] = LineBatch.logged
     ) -> None:
         self._console = console
         self._render = render
@@ -45,9 +45,9 @@ class Lines:
         Patience is one for all jobs and batches until somebody reads again: spent anew on each batch, it would let a
         reader that never reads slow a long output down to a crawl.
         """
-        deadline = self._clock.now().boot + PATIENCE
+        deadline = self._clock.now().boot + STDOUT_TIMEOUT
         while self._console.congested and not self._patience_is_over:
-            await self._clock.sleep(NAP)
+            await self._clock.sleep(STDOUT_POLL_INTERVAL)
             self._patience_is_over = self._clock.now().boot >= deadline
         if not self._console.congested:
             self._patience_is_over = False
@@ -58,13 +58,13 @@ def make_execute(
     spawner: Spawner,
     environ: Mapping[str, str],
     render: Callable[[LineBatch], str] = LineBatch.logged,
-) -> Callable[[DaemonHost, OutputHub, Callable[[], str]], Execute]:
+) -> Callable[[DaemonHost, RecentOutput, Callable[[], str]], Execute]:
     """How the daemon carries out runs, given its stdout, its spawner, its own environment and the form of its log.
 
     The node's name is asked for at each run: a reload may change it.
     """
 
-    def build(host: DaemonHost, hub: OutputHub, node: Callable[[], str]) -> Execute:
+    def build(host: DaemonHost, hub: RecentOutput, node: Callable[[], str]) -> Execute:
         tools = RunTools(
             spawner=spawner,
             clock=host.clock,

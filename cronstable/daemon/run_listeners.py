@@ -15,9 +15,9 @@ from cronstable.monitoring.resources import ResourceMonitor
 from cronstable.monitoring.statsd import Statsd
 from cronstable.plugin.contract.host import Host
 from cronstable.runs.launcher import Launcher
-from cronstable.system.delivery_queue import Courier
+from cronstable.system.delivery_queue import DeliveryQueue
 
-LAST_ERRANDS: Seconds = 5.0
+LAST_DELIVERIES_TIMEOUT: Seconds = 5.0
 """At the daemon's stop: how long what is on its way may still arrive."""
 SECRET_READ: Seconds = 10.0
 """Reading the file that holds the address of a check-in."""
@@ -27,8 +27,8 @@ class Companions:
     """Puts them together and to work."""
 
     def __init__(self, host: Host) -> None:
-        self._figures = Courier("statsd figures", log=host.log, deadline=statsd.DEADLINE + 1)
-        self._checkins = Courier("check-in", log=host.log, deadline=check_ins.TIMEOUT + SECRET_READ)
+        self._figures = DeliveryQueue("statsd figures", log=host.log, deadline=statsd.DEADLINE + 1)
+        self._checkins = DeliveryQueue("check-in", log=host.log, deadline=check_ins.TIMEOUT + SECRET_READ)
         self._statsd = Statsd(courier=self._figures, threads=host.threads)
         self._monitor = CheckIns(courier=self._checkins, host=host)
         self._resources = ResourceMonitor(clock=host.clock, threads=host.threads, log=host.log)
@@ -49,6 +49,6 @@ class Companions:
 
     async def finish(self) -> None:
         """Let what is on its way arrive, for a little while."""
-        with anyio.move_on_after(LAST_ERRANDS):
+        with anyio.move_on_after(LAST_DELIVERIES_TIMEOUT):
             await self._figures.idle()
             await self._checkins.idle()

@@ -13,7 +13,7 @@ from cronstable.plugin.contract.host import ClaimLog, Host
 
 T = TypeVar("T")
 
-QUIET: Seconds = 60.0
+LOG_INTERVAL: Seconds = 60.0
 """How often it is said that the log does not answer although the lease does."""
 
 
@@ -31,7 +31,7 @@ class TermKeeper(Protocol):
     async def stand_down(self, seconds: Seconds) -> None: ...
 
 
-class ClaimDoor:
+class FencedClaimLog:
     """Implements ``Claims`` over the store of a lease. One writer at a time: it shares the lease's lock.
 
     ``op_timeout``: seconds that one call may take, beside the wait for the store to be free.
@@ -55,7 +55,7 @@ class ClaimDoor:
         self._worst_handover = worst_handover
         self._bugs: set[str] = set()
         self._silent: dict[str, float] = {}
-        self._said = -QUIET
+        self._said = -LOG_INTERVAL
         self.returned: tuple[str, ...] = ()
 
     @property
@@ -143,7 +143,7 @@ class ClaimDoor:
             return
         boot = self._host.clock.now().boot
         since = self._silent.setdefault(what, boot)
-        if boot >= since + self._ttl and boot >= self._said + QUIET:
+        if boot >= since + self._ttl and boot >= self._said + LOG_INTERVAL:
             self._said = boot
             self._host.log.warning(
                 "cluster: this node leads, but its claim log has not answered (%s) for %.0f s: %s",

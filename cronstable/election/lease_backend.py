@@ -11,9 +11,9 @@ from typing import TypeAlias, assert_never
 
 import anyio
 
-from cronstable.claims.rules.handover import Inheritance
-from cronstable.election.claim_log_access import ClaimDoor
-from cronstable.election.reboot_marks import MarksLedger, MemoryLedger
+from cronstable.claims.rules.handover import ReturnedClaims
+from cronstable.election.claim_log_access import FencedClaimLog
+from cronstable.election.reboot_marks import ClusterRebootMarks, MemoryLedger
 from cronstable.election.rules.lease import (
     CHALLENGER_MARGIN,
     RELEASE_WITHIN,
@@ -74,7 +74,7 @@ SHORTEST_WAIT: Seconds = 0.001
 HURRIED: Seconds = 1.0
 """What a release that is under way is left, once it has to hurry."""
 
-QUIET: Seconds = 60.0
+LOG_INTERVAL: Seconds = 60.0
 """How often a complaint that goes on is repeated in the log."""
 
 
@@ -111,19 +111,19 @@ class LeaseBackend:
             timing,
             expires_itself=Capability.EXPIRES_ITSELF in capabilities,
         )
-        self._log = Complaints(host, context.backend)
+        self._log = ElectionLog(host, context.backend)
         self._change: anyio.Event | None = None
         self._rescheduled = anyio.Event()
         self._sleep = anyio.CancelScope()
         self._store_free = anyio.Lock()
         self._hurried = anyio.Event()
-        self._ledger: MarksLedger | MemoryLedger = (
-            MarksLedger(store, context.job_set_id, host, timing.op_timeout)
+        self._ledger: ClusterRebootMarks | MemoryLedger = (
+            ClusterRebootMarks(store, context.job_set_id, host, timing.op_timeout)
             if isinstance(store, RebootMarks)
             else MemoryLedger(context.job_set_id)
         )
         self._door = (
-            ClaimDoor(
+            FencedClaimLog(
                 store,
                 self,
                 host,
@@ -134,7 +134,7 @@ class LeaseBackend:
             if isinstance(store, ClaimLog) and Capability.OCCURRENCE_CLAIMS in capabilities
             else None
         )
-        self._inheritance = Inheritance()
+        self._inheritance = ReturnedClaims()
 
     # -- what others ask ----------------------------------------------------------------------------------------------
 
@@ -366,7 +366,7 @@ class LeaseBackend:
             event.set()
 
 
-class Complaints:
+class ElectionLog:
     """What the election says in the log. A complaint that goes on is repeated once a minute, with a count."""
 
     def __init__(self, host: Host, backend: str) -> None:
@@ -400,7 +400,7 @@ class Complaints:
     def note(self, note: Note) -> None:
         """Log a note, unless the same kind was logged within the last minute."""
         boot = self._host.clock.now().boot
-        if boot - self._last.get(note.kind, -QUIET) < QUIET:
+        if boot - self._last.get(note.kind, -LOG_INTERVAL) < LOG_INTERVAL:
             self._held_back[note.kind] = self._held_back.get(note.kind, 0) + 1
             return
         again = self._held_back.pop(note.kind, 0)

@@ -46,7 +46,7 @@ class MemoryLedger:
         return None
 
 
-class MarksLedger:
+class ClusterRebootMarks:
     """Marks in the store. An answer counts for the term and the job-set id it was read under, and for no other."""
 
     def __init__(self, marks: RebootMarks, job_set_id: Callable[[], str], host: Host, timeout: Seconds) -> None:

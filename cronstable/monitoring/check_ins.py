@@ -12,7 +12,7 @@ from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.secret import SecretSource
-from cronstable.system.delivery_queue import Courier, Refusal
+from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
 TIMEOUT: Seconds = 5.0
 TAIL = 10_000
@@ -65,7 +65,7 @@ def tail(record: RunRecord) -> bytes:
 class CheckIns:
     """Implements the launcher's ``RunListener``. A cancelled run checks in with nothing at its end."""
 
-    def __init__(self, *, courier: Courier, host: Host) -> None:
+    def __init__(self, *, courier: DeliveryQueue, host: Host) -> None:
         self._courier = courier
         self._host = host
 

@@ -87,7 +87,7 @@ class _Job:
         )
 
 
-class TallyKeeper:
+class MetricsCollector:
     """Hears of everything synchronously: what waits in a queue can be dropped, and a count must not be.
 
     ``transitions``: of leadership and of quorum so far; ``delivered``: by notifier.

@@ -10,7 +10,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunRecord
 from cronstable.plugin.contract.host import Threads
-from cronstable.system.delivery_queue import Courier
+from cronstable.system.delivery_queue import DeliveryQueue
 
 DEADLINE: Seconds = 2.0
 """For a name that has to be looked up; the datagram itself waits for nothing."""
@@ -52,7 +52,7 @@ def end_figures(prefix: str, *, success: bool, duration: Seconds, used: Resource
 class Statsd:
     """Implements the launcher's ``RunListener``."""
 
-    def __init__(self, *, courier: Courier, threads: Threads) -> None:
+    def __init__(self, *, courier: DeliveryQueue, threads: Threads) -> None:
         self._courier = courier
         self._threads = threads
 

@@ -8,7 +8,7 @@ import select
 from collections.abc import Callable
 
 
-class Exits:
+class ExitWatcher:
     """Calls back when a process ended. Belongs to the event loop in which it watches.
 
     The loop watches one descriptor, that of the epoll, and only while there is a process: a reader of the loop's own

@@ -19,7 +19,7 @@ OUTPUT_GRACE: Seconds = 1.0
 KILL_TIMEOUT: Seconds = 2.0
 """Between SIGTERM and SIGKILL of a program that had its time."""
 DEATH_WATCH: Seconds = 5.0
-NAP: Seconds = 0.02
+POLL_INTERVAL: Seconds = 0.02
 
 _STREAMS: tuple[Stream, ...] = ("stdout", "stderr")
 
@@ -82,7 +82,7 @@ class HostProcesses:
 
     async def _group_gone(self, process: Process) -> None:
         while process.group_alive():
-            await self._clock.sleep(NAP)
+            await self._clock.sleep(POLL_INTERVAL)
 
 
 class _Output:

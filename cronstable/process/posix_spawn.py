@@ -18,7 +18,7 @@ _DEFAULT_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ) if sys.platform != "win32" e
 _CAN_SPAWN = sys.platform == "linux" and hasattr(os, "posix_spawn")
 
 
-class Child:
+class StartedProcess:
     """A program that was started. ``pid`` is also its session and its group."""
 
     __slots__ = ("_popen", "pid")
@@ -33,7 +33,7 @@ class Child:
             self._popen.returncode = code if code is not None else 0
 
 
-def start(
+def start_process(
     argv: Sequence[str],
     *,
     env: Mapping[str, str],
@@ -41,14 +41,14 @@ def start(
     stdout: int | None = None,
     stderr: int | None = None,
     keep: Sequence[int] = (),
-) -> Child:
+) -> StartedProcess:
     """Start ``argv`` in a session of its own, stdin empty; ``stdout``, ``stderr`` None: the daemon's own.
 
     Of the daemon's other descriptors it gets those in ``keep``. Raises ``OSError``, ``ValueError`` or
     ``subprocess.SubprocessError``.
     """
     if _CAN_SPAWN and cwd is None and not keep and "/" in argv[0]:
-        return Child(_posix_spawn(argv, env, stdout, stderr))
+        return StartedProcess(_posix_spawn(argv, env, stdout, stderr))
     popen = subprocess.Popen(
         argv,
         stdin=subprocess.DEVNULL,
@@ -59,7 +59,7 @@ def start(
         pass_fds=keep,
         start_new_session=True,
     )
-    return Child(popen.pid, popen)
+    return StartedProcess(popen.pid, popen)
 
 
 def _posix_spawn(argv: Sequence[str], env: Mapping[str, str], stdout: int | None, stderr: int | None) -> int:

@@ -20,7 +20,7 @@ from anyio.abc import TaskStatus
 
 from cronstable.model.clock import Clock, Seconds, until_next
 
-PATIENCE: Seconds = 2.0
+ZOMBIE_TIMEOUT: Seconds = 2.0
 """How long a zombie is left to whoever may have started it."""
 LONG_ROUND: Seconds = 60.0
 """A look without a signal: SIGCHLD is merged by the kernel and may be lost to another handler."""
@@ -45,7 +45,7 @@ def must_reap() -> bool:
 class Reaper:
     """Waits for children that are nobody's. ``owned``: numbers that belong to the spawner, asked afresh each time."""
 
-    def __init__(self, owned: Callable[[], Collection[int]], clock: Clock, patience: Seconds = PATIENCE) -> None:
+    def __init__(self, owned: Callable[[], Collection[int]], clock: Clock, patience: Seconds = ZOMBIE_TIMEOUT) -> None:
         self._owned = owned
         self._clock = clock
         self._patience = patience

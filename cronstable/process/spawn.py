@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
 
 from cronstable.frozen import dataclass
-from cronstable.process.exit_watcher import Exits
-from cronstable.process.posix_spawn import Child, start
-from cronstable.process.user import Identity
+from cronstable.process.exit_watcher import ExitWatcher
+from cronstable.process.posix_spawn import StartedProcess, start_process
+from cronstable.process.user import ProcessUser
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
 
@@ -55,7 +55,7 @@ class SpawnSpec:
     cwd: str | None = None
     capture_stdout: bool = False
     capture_stderr: bool = False
-    identity: Identity | None = None
+    identity: ProcessUser | None = None
 
 
 class Process(Protocol):
@@ -121,7 +121,7 @@ class PosixSpawner:
 
     def __init__(self, pidfd_open: Callable[[int], int] | None = PIDFD_OPEN) -> None:
         self._pidfd_open = pidfd_open
-        self._exits = Exits()
+        self._exits = ExitWatcher()
         self._living: dict[int, PosixProcess] = {}
 
     def owned(self) -> frozenset[int]:
@@ -145,7 +145,7 @@ class PosixSpawner:
                 status = os.pipe()
                 argv = (sys.executable, "-I", "-S", _HELPER, str(plan), str(status[1]))
                 env, cwd, extra = {}, None, (plan, status[1])
-            child = start(
+            child = start_process(
                 argv,
                 stdout=pipes["stdout"][1] if "stdout" in pipes else None,
                 stderr=pipes["stderr"][1] if "stderr" in pipes else None,
@@ -180,7 +180,7 @@ def clean_signal_state() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def _write_plan(spec: SpawnSpec, identity: Identity) -> int:
+def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
     """The exec helper's orders in an anonymous file, inheritable by ``pass_fds`` only."""
     plan = {
         "argv": list(spec.argv),
@@ -212,7 +212,7 @@ class PosixProcess:
 
     def __init__(
         self,
-        child: Child,
+        child: StartedProcess,
         ends: Mapping[Stream, int],
         status: int | None,
         living: dict[int, PosixProcess],
@@ -235,7 +235,7 @@ class PosixProcess:
 
     # -- the end ------------------------------------------------------------------------------------------------------
 
-    def watch(self, pidfd_open: Callable[[int], int] | None, exits: Exits) -> None:
+    def watch(self, pidfd_open: Callable[[int], int] | None, exits: ExitWatcher) -> None:
         """Watch for the end: by pidfd, or by a thread where there is none (old kernels, macOS, no descriptor left)."""
         pidfd: int | None = None
         try:

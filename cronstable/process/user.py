@@ -14,7 +14,7 @@ class IdentityError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class ProcessUser:
     """Numbers to switch to, in the order groups, gid, uid. ``uid`` None: the user stays.
 
     ``variables``: HOME, USER and LOGNAME of the user, as cron sets them; empty when only the group changes.
@@ -26,7 +26,7 @@ class Identity:
     variables: tuple[tuple[str, str], ...] = ()
 
 
-def resolve_identity(user: str | int | None, group: str | int | None, *, effective_uid: int) -> Identity:
+def resolve_identity(user: str | int | None, group: str | int | None, *, effective_uid: int) -> ProcessUser:
     """Look ``user`` and ``group`` up. Blocking: account databases may be on the network.
 
     Raises ``IdentityError`` when the daemon is not root or a name is unknown: a job never runs as somebody else.
@@ -41,23 +41,23 @@ def resolve_identity(user: str | int | None, group: str | int | None, *, effecti
         if user is None:
             if gid is None:
                 raise IdentityError("neither user nor group is given")
-            return Identity(None, gid, (gid,))
+            return ProcessUser(None, gid, (gid,))
         return _of_user(user, gid)
     except OSError as error:
         raise IdentityError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
 
 
-def _of_user(user: str | int, gid: int | None) -> Identity:
+def _of_user(user: str | int, gid: int | None) -> ProcessUser:
     entry = _entry(user)
     if entry is None:
         if not isinstance(user, int):
             raise IdentityError(f"user: there is no user {user!r} on this host")
         if gid is None:
             raise IdentityError(f"user: uid {user} has no account on this host, so group is needed as well")
-        return Identity(user, gid, (gid,))
+        return ProcessUser(user, gid, (gid,))
     primary = entry.pw_gid if gid is None else gid
     variables = (("HOME", entry.pw_dir), ("LOGNAME", entry.pw_name), ("USER", entry.pw_name))
-    return Identity(entry.pw_uid, primary, tuple(os.getgrouplist(entry.pw_name, primary)), variables)
+    return ProcessUser(entry.pw_uid, primary, tuple(os.getgrouplist(entry.pw_name, primary)), variables)
 
 
 def _entry(user: str | int) -> pwd.struct_passwd | None:

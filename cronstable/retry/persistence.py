@@ -12,11 +12,11 @@ from typing import Final, Protocol, assert_never
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
 from cronstable.model.job import Job
-from cronstable.retry.record_log import RetryDoor, retry_stream, voided
-from cronstable.retry.rules.ownership import Taken, Written, let_go, take, take_alone
-from cronstable.retry.rules.policy import Ladder
+from cronstable.retry.record_log import RetryLog, retry_stream, voided
+from cronstable.retry.rules.ownership import Taken, Written, hand_over, take, take_alone
+from cronstable.retry.rules.policy import RetrySequence
 from cronstable.retry.rules.records import Handoff, Pending, Place, Settled, Settling, in_microseconds
-from cronstable.system.background_tasks import Chores
+from cronstable.system.background_tasks import BackgroundTasks
 
 SOON: Final[Seconds] = 5.0
 TRIES: Final = 6
@@ -28,7 +28,7 @@ class Ladders(Protocol):
 
     def later(self, name: str) -> None: ...
     def gone(self, name: str) -> None: ...
-    def poke(self) -> None: ...
+    def wake(self) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -43,10 +43,10 @@ class _Entry:
     put_back: bool = False
 
 
-class RetryStore:
+class SavedRetries:
     """Implements ``RetryMemory``. Without a ``state`` section it lets everything through and writes nothing."""
 
-    def __init__(self, *, door: RetryDoor, ladders: Ladders, chores: Chores, clock: Clock) -> None:
+    def __init__(self, *, door: RetryLog, ladders: Ladders, chores: BackgroundTasks, clock: Clock) -> None:
         self._door = door
         self._chores = chores
         self._ladders = ladders
@@ -57,7 +57,7 @@ class RetryStore:
 
     # -- what the ladders say -----------------------------------------------------------------------------------------
 
-    def armed(self, job: Job, ladder: Ladder) -> None:
+    def armed(self, job: Job, ladder: RetrySequence) -> None:
         """Write down what is waited for, unless that stands already."""
         wait = ladder.waiting
         if wait is None or not self._door.keeper.configured:
@@ -182,7 +182,7 @@ class RetryStore:
                     # It goes ahead without the store, which is to know as soon as it can.
                     self._made[name] = launched
                     self._door.write(name, launched)
-                self._ladders.poke()
+                self._ladders.wake()
             case Taken.LATER:
                 self._ladders.later(name)
             case Taken.GONE:
@@ -198,7 +198,7 @@ class RetryStore:
                 return
             for _ in range(TRIES):
                 written: list[Written] = []
-                await self._door.drive(name, let_go(entry.mine, record, entry.tries), written)
+                await self._door.drive(name, hand_over(entry.mine, record, entry.tries), written)
                 tail = None if written else await self._door.tail(name)
                 if written or (tail is not None and tail.newest != entry.mine):
                     return
@@ -207,7 +207,7 @@ class RetryStore:
 
     async def _hand_over(self, name: str, entry: _Entry, record: Handoff) -> None:
         async with self._door.turn(name):
-            await self._door.drive(name, let_go(entry.mine, record, entry.tries), [])
+            await self._door.drive(name, hand_over(entry.mine, record, entry.tries), [])
 
 
 def _is_about(record: Pending, attempt: int, first_run_id: str) -> bool:

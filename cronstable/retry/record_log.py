@@ -74,7 +74,7 @@ class Cluster(Protocol):
     def view(self) -> ClusterView | None: ...
 
 
-class RetryDoor:
+class RetryLog:
     """Reads and writes ``retries/<job>``, and knows which jobs' records other nodes look into."""
 
     def __init__(

@@ -26,12 +26,12 @@ from cronstable.retry.rules.policy import (
     Due,
     Failed,
     GiveUp,
-    Ladder,
     Nothing,
     Refused,
     Relaunch,
     Resumed,
     RetryEvent,
+    RetrySequence,
     Settled,
     Spent,
     Succeeded,
@@ -74,7 +74,7 @@ class RetryClaimer(Protocol):
 class RetryMemory(Protocol):
     """Whoever writes ladders down, so that they outlive this process and can move. None of it waits or raises."""
 
-    def armed(self, job: Job, ladder: Ladder) -> None:
+    def armed(self, job: Job, ladder: RetrySequence) -> None:
         """The ladder waits for an attempt, perhaps as before."""
         ...
 
@@ -132,7 +132,7 @@ class Retries:
         self._launcher = launcher
         self._log = log
         self._reports = reports
-        self._ladders: dict[str, Ladder] = {}
+        self._ladders: dict[str, RetrySequence] = {}
         self._jobs: dict[str, Job] = {}
         self._failed: dict[str, tuple[Job, RunRecord]] = {}
         self._pending: dict[str, PendingRetry] = {}
@@ -264,7 +264,7 @@ class Retries:
         self._log.info("job %s: its retries go on elsewhere", name)
         self._step(name, Settled())
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now."""
         self._sleep.cancel()
 
@@ -301,7 +301,7 @@ class Retries:
     def _asking(self, name: str) -> bool:
         return self.memory is not None and self.memory.asking(name)
 
-    def _attempt(self, name: str, ladder: Ladder) -> None:
+    def _attempt(self, name: str, ladder: RetrySequence) -> None:
         job = self._scheduler.jobs.get(name)
         change = self._changed(self._jobs[name])
         if job is None or change is not None or self._launcher.stopping:
@@ -385,7 +385,9 @@ class Retries:
         self._say(name, before, action)
         return action
 
-    def _keep(self, name: str, before: Ladder | None, ladder: Ladder | None, why: Settling | None) -> None:
+    def _keep(
+        self, name: str, before: RetrySequence | None, ladder: RetrySequence | None, why: Settling | None
+    ) -> None:
         """Have it written down what is waited for, and when it is not waited for any more."""
         if self.memory is None:
             return
@@ -394,7 +396,7 @@ class Retries:
         elif before is not None and (ladder is None or ladder.first != before.first):
             self.memory.over(name, why)
 
-    def _show(self, name: str, ladder: Ladder | None) -> None:
+    def _show(self, name: str, ladder: RetrySequence | None) -> None:
         wait = ladder.waiting if ladder is not None else None
         now = self._clock.now()
         if ladder is None or wait is None:
@@ -409,7 +411,7 @@ class Retries:
         self._shown = MappingProxyType(dict(self._pending))
         self._sleep.cancel()
 
-    def _say(self, name: str, before: Ladder | None, action: Action) -> None:
+    def _say(self, name: str, before: RetrySequence | None, action: Action) -> None:
         match action:
             case Arm(wait):
                 self._log.info("job %s: failed; retry %d in %g s", name, wait.attempt, wait.delay)

@@ -15,9 +15,9 @@ from cronstable.model.fingerprint import job_digest
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import Rng
-from cronstable.retry.persistence import RetryStore
-from cronstable.retry.record_log import Cluster, RetryDoor, newest_of, retry_stream
-from cronstable.retry.rules.ownership import Written, claim
+from cronstable.retry.persistence import SavedRetries
+from cronstable.retry.record_log import Cluster, RetryLog, newest_of, retry_stream
+from cronstable.retry.rules.ownership import Written, take_over
 from cronstable.retry.rules.policy import Resumed, retry_policy
 from cronstable.retry.rules.records import (
     OVERDUE,
@@ -62,7 +62,7 @@ class Resumer(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
+class ScanContext:
     """What the scan has to ask of the daemon. ``boot_id``: of the operating system, None when there is none."""
 
     gate: Gate
@@ -75,7 +75,9 @@ class Around:
 class RetryScan:
     """Looks through the records of retries: once after the start, and about once a minute where they can move."""
 
-    def __init__(self, *, door: RetryDoor, store: RetryStore, around: Around, rng: Rng, log: logging.Logger) -> None:
+    def __init__(
+        self, *, door: RetryLog, store: SavedRetries, around: ScanContext, rng: Rng, log: logging.Logger
+    ) -> None:
         self._door = door
         self._store = store
         self._around = around
@@ -84,7 +86,7 @@ class RetryScan:
         self._unsure: dict[str, Pending] = {}
         self._wake = anyio.Event()
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now: the leadership changed."""
         self._wake.set()
 
@@ -188,7 +190,7 @@ class RetryScan:
         door, name = self._door, job.name
         made = self._store.made(name)
         if made is not None and spent((made,), seen.place):
-            await door.drive(name, claim(seen, made, made), [])
+            await door.drive(name, take_over(seen, made, made), [])
             return SCAN_EVERY
         unsure, grace = self._unsure.get(name), self._grace(job)
         match in_scan(seen, _facts(job, runs), unsure=unsure, grace=grace, now=door.wall()):
@@ -197,12 +199,12 @@ class RetryScan:
             case Settle(reason):
                 self._log.info("job %s: retry %d is not made (%s)", name, seen.place.attempt, reason)
                 over = door.settled(reason, seen.place)
-                await door.drive(name, claim(seen, over, over), [])
+                await door.drive(name, take_over(seen, over, over), [])
                 return SCAN_EVERY
             case Claim(place, owner):
                 mine = Pending(place, door.node(), door.token(), door.wall(), owner, self._store.boot_id, seen.voids)
                 obsolete = door.settled(Settling.SUPERSEDED_BY_RUN, place)
-                return self._claimed(job, mine, await door.drive(name, claim(seen, mine, obsolete), []), runs)
+                return self._claimed(job, mine, await door.drive(name, take_over(seen, mine, obsolete), []), runs)
             case other:
                 assert_never(other)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 
-class Backlog:
+class DeferredEnds:
     """Work about jobs, done at once, or held back for a moment and then done in the order in which it came."""
 
     def __init__(self) -> None:

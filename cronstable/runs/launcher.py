@@ -20,8 +20,8 @@ from cronstable.model.job import Job
 from cronstable.model.last_run import LastRun, last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import Ids
-from cronstable.runs.deferred_ends import Backlog
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.deferred_ends import DeferredEnds
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap
 from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest
 from cronstable.runs.task_group import Starter
@@ -107,7 +107,7 @@ class Denied(Exception):
 
 
 @dataclass(slots=True, eq=False)
-class Flight:
+class ActiveRun:
     """A run from the decision to start it until its record is final; it counts for overlap all that time.
 
     ``ahead``: runs that have to be over first; they are waited for when it is ``queued``, else they are ended.
@@ -118,7 +118,7 @@ class Flight:
     cancellation: Cancellation
     at: float
     run: LiveRun | None = None
-    ahead: tuple[Flight, ...] = ()
+    ahead: tuple[ActiveRun, ...] = ()
     queued: bool = False
     first_run_id: str | None = None
     variables: Mapping[str, str] = field(default_factory=dict)
@@ -158,7 +158,7 @@ class Launcher:
         clock: Clock,
         ids: Ids,
         bus: EventBus,
-        hub: OutputHub,
+        hub: RecentOutput,
         log: logging.Logger,
         node: str,
         decisions: DecisionRing,
@@ -171,7 +171,7 @@ class Launcher:
         self._log = log
         self.node = node
         self._tasks: Starter | None = None
-        self._flights: dict[str, list[Flight]] = {}
+        self._flights: dict[str, list[ActiveRun]] = {}
         self._history: dict[str, tuple[RunRecord, ...]] = {}
         self._last: dict[str, LastRun] = {}
         self._days: dict[str, Day] = {}
@@ -184,7 +184,7 @@ class Launcher:
         self.complete: Callable[[RunRecord], RunRecord] = _as_it_is
         self.remembered: Callable[[RunRecord], None] = lambda record: None
         self.decided: Callable[[DecisionRecord], None] = lambda record: None
-        self.ends = Backlog()
+        self.ends = DeferredEnds()
         """The ends of runs, which count as living until then; no decision about a job is made before they are told."""
         self.stopping = False
         self._live: Mapping[str, tuple[LiveRun, ...]] | None = None
@@ -363,7 +363,7 @@ class Launcher:
         ahead = tuple(flights) if isinstance(verdict, Replace) or queued else ()
         key = RunKey(run_id or self._ids.token(8), job.name, scheduled_at, attempt, trigger)
         at = self._clock.now().wall
-        flight = Flight(
+        flight = ActiveRun(
             job,
             key,
             Cancellation(),
@@ -383,7 +383,7 @@ class Launcher:
         return key.run_id
 
     @staticmethod
-    def _overlap(job: Job, flights: Sequence[Flight]) -> Overlap:
+    def _overlap(job: Job, flights: Sequence[ActiveRun]) -> Overlap:
         live = [flight.as_live() for flight in flights]
         waiting = next((flight.as_live() for flight in flights if flight.queued), None) if live else None
         return decide_overlap(job.options.concurrency_policy, live, waiting=waiting)
@@ -407,7 +407,7 @@ class Launcher:
             for flight in flights:
                 flight.cancellation.request("the daemon was told twice to stop", grace=HURRIED_KILL)
 
-    async def _fly(self, flight: Flight, decision: Decision, recheck: Recheck) -> None:
+    async def _fly(self, flight: ActiveRun, decision: Decision, recheck: Recheck) -> None:
         job, key = flight.job, flight.key
         record: RunRecord | None = None
         refusal: Decision | None = None
@@ -440,28 +440,28 @@ class Launcher:
         finally:
             self.ends.do(job.name, partial(self._land, flight, record, refusal))
 
-    def _lost(self, flight: Flight, error: Exception) -> RunRecord:
+    def _lost(self, flight: ActiveRun, error: Exception) -> RunRecord:
         """The record of a run of which nobody can tell how it ended."""
         now, started = self._clock.now().wall, None if flight.run is None else flight.run.started_at
         duration = None if started is None else now - started
         reason = f"a defect of cronstable: {type(error).__name__}"
         return RunRecord(flight.key, Outcome.UNKNOWN, None, started, now, duration, fail_reason=reason)
 
-    async def _queue(self, flight: Flight) -> None:
+    async def _queue(self, flight: ActiveRun) -> None:
         """Until the runs ahead are over, or this one is not wanted any more."""
         with flight.cancellation.scope():
             for other in flight.ahead:
                 await other.over()
         flight.queued = False
 
-    async def _enter(self, slots: Slotkeeper, flight: Flight) -> None:
+    async def _enter(self, slots: Slotkeeper, flight: ActiveRun) -> None:
         refused: Decision | None = None
         with flight.cancellation.scope():
             refused = await slots.enter(flight.job, flight.key)
         if refused is not None:
             raise Denied(refused)
 
-    async def _evict(self, victims: Sequence[Flight], job: Job) -> bool:
+    async def _evict(self, victims: Sequence[ActiveRun], job: Job) -> bool:
         for victim in victims:
             victim.cancellation.request("replaced")
         with anyio.move_on_after(job.options.kill_timeout + REPLACE_GRACE):
@@ -470,7 +470,7 @@ class Launcher:
             return True
         return False
 
-    def _started(self, flight: Flight, live: LiveRun) -> None:
+    def _started(self, flight: ActiveRun, live: LiveRun) -> None:
         flight.run = live
         self._live = None
         self._bus.emit(RunStarted(live))
@@ -480,19 +480,19 @@ class Launcher:
             except Exception:  # noqa: BLE001 - as in ``_fly``
                 self._log.exception("job %s: a listener of runs broke", flight.job.name)
 
-    def adopt(self, job: Job, run: LiveRun) -> Flight:
+    def adopt(self, job: Job, run: LiveRun) -> ActiveRun:
         """A run lives that a daemon before this one began: from now on it counts like one of ours.
 
         Whoever calls this ends it when its ``cancellation`` asks for that, and calls ``release``.
         """
         if self.slots is not None:
             self.slots.adopt(job, run.key.run_id)
-        flight = Flight(job, run.key, Cancellation(), run.started_at, run=run)
+        flight = ActiveRun(job, run.key, Cancellation(), run.started_at, run=run)
         self._flights.setdefault(job.name, []).append(flight)
         self._live = None
         return flight
 
-    def release(self, flight: Flight, record: RunRecord | None) -> None:
+    def release(self, flight: ActiveRun, record: RunRecord | None) -> None:
         """An adopted run is over, with this row of history, or is not to be looked at any more."""
         if self.slots is not None:
             self.slots.leave(flight.key.run_id)
@@ -501,7 +501,7 @@ class Launcher:
             self.remember(record)
             self._bus.emit(RunFinished(record))
 
-    def _remove(self, flight: Flight) -> None:
+    def _remove(self, flight: ActiveRun) -> None:
         flights = self._flights[flight.job.name]
         flights.remove(flight)
         if not flights:
@@ -509,7 +509,7 @@ class Launcher:
         flight.land()
         self._live = None
 
-    def _land(self, flight: Flight, record: RunRecord | None, refusal: Decision | None) -> None:
+    def _land(self, flight: ActiveRun, record: RunRecord | None, refusal: Decision | None) -> None:
         self._hub.close(flight.key.run_id)
         if self.slots is not None:
             self.slots.leave(flight.key.run_id)

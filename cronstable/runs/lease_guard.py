@@ -75,7 +75,7 @@ class LeaseGuard:
             return
         self._follow()
         self._runs[run.key.run_id] = _Guarded(job, mode, self._deadline)
-        self.poke()
+        self.wake()
 
     def adopted(self, job: Job, run: LiveRun) -> None:
         """The same for a run that lives on from a daemon which died: only the lease of this one can cover it now.
@@ -90,9 +90,9 @@ class LeaseGuard:
         if deadline is None:
             deadline = self._clock.now().boot + ADOPTED
         self._runs[run.key.run_id] = _Guarded(job, mode, deadline)
-        self.poke()
+        self.wake()
 
-    def guards(self, run_id: str) -> bool:
+    def must_end_before_release(self, run_id: str) -> bool:
         """Whether the run has to be over before this daemon lets go of its lease."""
         return self._cluster.elects and run_id in self._runs
 
@@ -105,7 +105,7 @@ class LeaseGuard:
         """It is over, in time."""
         self.gone(record.key.run_id)
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now: the leadership changed."""
         self._sleep.cancel()
 

@@ -12,7 +12,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.plugin.contract.host import Threads
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
-from cronstable.process.user import Identity, IdentityError, resolve_identity
+from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
 
 T = TypeVar("T")
 
@@ -52,7 +52,7 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     )
 
 
-async def _identity(user: str | int | None, group: str | int | None, threads: Threads) -> Identity:
+async def _identity(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:
     try:
         return await _look_up(
             threads, lambda: resolve_identity(user, group, effective_uid=os.geteuid()), "the account database"

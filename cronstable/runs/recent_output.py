@@ -53,7 +53,7 @@ class _Buffer:
         return list(islice((line for line in tail if line.number > number), READ_AT_ONCE))
 
 
-class OutputHub:
+class RecentOutput:
     """Keeps the last lines of living runs and of the most recently finished ones."""
 
     def __init__(self) -> None:

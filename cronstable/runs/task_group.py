@@ -18,8 +18,8 @@ class Starter(Protocol):
         ...
 
 
-class Crowd:
-    """Tasks of which nobody asks for a single one. Made by ``crowd()``.
+class LightTaskGroup:
+    """Tasks of which nobody asks for a single one. Made by ``light_task_group()``.
 
     A task group of anyio makes a handle, a cancel scope and an event for each task, which is four fifths of what a
     task costs it, and a fifth of what a run that only waits for its command costs the daemon (decision 0037).
@@ -73,14 +73,14 @@ class Crowd:
 
 
 @asynccontextmanager
-async def crowd() -> AsyncIterator[Crowd]:
+async def light_task_group() -> AsyncIterator[LightTaskGroup]:
     """Tasks that live inside the block, like those of a task group.
 
     Leaving the block waits for them all. Cancelling its ``cancel_scope``, or whatever is around it, cancels each task
     once and waits for it; so does an error that leaves the block or a task, and it is raised when they are gone.
     """
     async with anyio.create_task_group() as around:
-        members = Crowd(around.cancel_scope)
+        members = LightTaskGroup(around.cancel_scope)
         around.start_soon(members.keep)
         yield members
         members.close()

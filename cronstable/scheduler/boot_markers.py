@@ -33,7 +33,7 @@ class Keeper(Protocol):
     async def read(self, stream: str, *, limit: int | None = None) -> Sequence[Mapping[str, Json]] | None: ...
 
 
-class BootMarks:
+class BootMarkers:
     """Knows whether an @reboot job ran in this boot. ``survives``: whether a run of before this daemon lives on."""
 
     def __init__(

@@ -33,7 +33,7 @@ from cronstable.scheduler.rules.missed import (
     owed,
 )
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
@@ -75,7 +75,7 @@ class MissedRuns:
     def __init__(
         self,
         *,
-        keeper: StateKeeper,
+        keeper: StateClient,
         scheduler: Scheduler,
         cluster: ClusterManager,
         launcher: Launcher,

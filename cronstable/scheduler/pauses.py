@@ -12,7 +12,7 @@ from cronstable.model.job import Json
 from cronstable.plugin.contract.host import Pause
 from cronstable.scheduler.rules.pauses import Interval, changed, forget, paused_since, record, replay
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
 LOOK_EVERY: Final[Seconds] = 15.0
@@ -24,7 +24,7 @@ REMEMBERED: Final[Seconds] = 604_800.0
 class Pauses:
     """Every change of a pause goes through here; what is in force stands in the scheduler."""
 
-    def __init__(self, *, keeper: StateKeeper, scheduler: Scheduler, clock: Clock) -> None:
+    def __init__(self, *, keeper: StateClient, scheduler: Scheduler, clock: Clock) -> None:
         self._keeper = keeper
         self._scheduler = scheduler
         self._clock = clock

@@ -15,7 +15,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Trigger
 from cronstable.runs.launcher import Launcher
-from cronstable.scheduler.boot_markers import BootMarks
+from cronstable.scheduler.boot_markers import BootMarkers
 from cronstable.scheduler.rules.reboot import Start, after_marking
 from cronstable.scheduler.scheduler import Scheduler
 
@@ -23,7 +23,7 @@ RECHECK: Seconds = 1.0
 MARK_DEADLINE: Seconds = 30.0
 
 
-class RebootKeeper:
+class RebootJobs:
     """Runs the @reboot jobs of this boot: at once where nothing has to be agreed, else when the gate allows.
 
     With a state store, what nothing has to be agreed about runs once for each boot of the operating system, however
@@ -45,7 +45,7 @@ class RebootKeeper:
         self._complained: set[str] = set()
         self._wake = anyio.Event()
         self.ran: frozenset[str] = frozenset()
-        self.marks: BootMarks | None = None
+        self.marks: BootMarkers | None = None
 
     @property
     def pending(self) -> frozenset[str]:
@@ -67,7 +67,7 @@ class RebootKeeper:
                 self._scheduler.launch(job, Trigger.REBOOT, None)
                 self.ran |= {job.name}
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now."""
         self._wake.set()
 

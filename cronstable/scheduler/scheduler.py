@@ -19,7 +19,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import Trigger
 from cronstable.plugin.contract.host import Pause
 from cronstable.runs.launcher import Launcher
-from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Agenda, Due, Missed
+from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 
 SPAWN_GATE = 16
 """Launches between two turns of the event loop (reference 2.2)."""
@@ -50,7 +50,7 @@ class Scheduler:
         self._cluster = cluster
         self._launcher = launcher
         self._log = log
-        self._agenda = Agenda()
+        self._agenda = DueQueue()
         self._sleep = anyio.CancelScope()
         self._before: Instant | None = None
         self._next_fires: Mapping[str, EpochSeconds | None] = MappingProxyType({})
@@ -77,7 +77,7 @@ class Scheduler:
         self._dirty = True
         loaded, self._loaded = self._loaded, anyio.Event()
         loaded.set()
-        self.poke()
+        self.wake()
 
     async def loaded(self) -> None:
         """Wait until another job set is loaded."""
@@ -90,7 +90,7 @@ class Scheduler:
             self._dirty = False
         return self._next_fires
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now: the job set, the leadership or the intent to stop changed."""
         self._sleep.cancel()
 

@@ -90,7 +90,7 @@ class _NoAnswer(Exception):
         self.readable = readable
 
 
-class StateKeeper:
+class StateClient:
     """Alive whether or not there is a ``state`` section. All methods belong to the daemon's loop, and none raises."""
 
     def __init__(self, *, make: MakeStore, host: Host, clock: Clock, rng: Rng, log: logging.Logger) -> None:

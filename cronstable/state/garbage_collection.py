@@ -7,7 +7,7 @@ from typing import Final
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.host import Rng
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.rules.retention import Manifest, Retention, manifest_of
 
 FIRST: Final[Seconds] = 3600.0
@@ -18,7 +18,7 @@ EVERY: Final[Seconds] = 86_400.0
 class Collector:
     """Every node collects; what one of them dropped the others do not find."""
 
-    def __init__(self, *, keeper: StateKeeper, clock: Clock, rng: Rng, log: logging.Logger) -> None:
+    def __init__(self, *, keeper: StateClient, clock: Clock, rng: Rng, log: logging.Logger) -> None:
         self._keeper = keeper
         self._clock = clock
         self._rng = rng

@@ -14,7 +14,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.runs.launcher import HISTORY, Launcher
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, merge_rows, run_of, run_row, stream
 
 AS_FAR: Final = 1000
@@ -36,7 +36,7 @@ class RunHistory:
     def __init__(
         self,
         *,
-        keeper: StateKeeper,
+        keeper: StateClient,
         launcher: Launcher,
         clock: Clock,
         jobs: Callable[[], Mapping[str, Job]],

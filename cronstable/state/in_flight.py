@@ -17,8 +17,8 @@ from cronstable.model.job import ConcurrencyPolicy, Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import Ids
 from cronstable.process.process_table import ProcessTable
-from cronstable.runs.launcher import Flight, Launcher
-from cronstable.state.client import StateKeeper
+from cronstable.runs.launcher import ActiveRun, Launcher
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
@@ -97,7 +97,7 @@ class InFlight:
     def __init__(
         self,
         *,
-        keeper: StateKeeper,
+        keeper: StateClient,
         launcher: Launcher,
         history: RunHistory,
         table: ProcessTable,
@@ -121,7 +121,7 @@ class InFlight:
         self._start = table.mark(pid) or ""
         self._runs: dict[str, set[str]] = {}
         self._digests: dict[str, tuple[Job, str]] = {}
-        self._adopted: list[Flight] = []
+        self._adopted: list[ActiveRun] = []
         self._tasks: TaskGroup | None = None
         self._settled = anyio.Event()
         self.on_adopted: Callable[[Job, LiveRun], None] = lambda job, run: None
@@ -306,7 +306,7 @@ class InFlight:
         self._tasks.start_soon(self._watch, flight, left)
         self.on_adopted(job, run)
 
-    async def _watch(self, flight: Flight, left: Left) -> None:
+    async def _watch(self, flight: ActiveRun, left: Left) -> None:
         limit = flight.job.options.execution_timeout
         with flight.cancellation.scope():
             while self._lives(left.process) and flight in self._adopted:
@@ -321,7 +321,7 @@ class InFlight:
             self._close(flight.job.name, left.proc, left.key.run_id, "gone")
             self._release(flight, self._lost(left, outcome))
 
-    async def _end(self, flight: Flight, left: Left) -> None:
+    async def _end(self, flight: ActiveRun, left: Left) -> None:
         """SIGTERM to its group, then SIGKILL to what is left of it; nothing when its process is not seen to live."""
         pid, grace = left.process[0], flight.cancellation.grace
         if not self._lives(left.process):
@@ -343,7 +343,7 @@ class InFlight:
         while self._lives(left.process) and flight in self._adopted:
             await self._clock.sleep(LOOK_OFTEN)
 
-    def _release(self, flight: Flight, record: RunRecord | None) -> None:
+    def _release(self, flight: ActiveRun, record: RunRecord | None) -> None:
         self._adopted.remove(flight)
         self._launcher.release(flight, record)
         self.on_gone(flight.key.run_id)

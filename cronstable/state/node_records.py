@@ -9,7 +9,7 @@ from typing import Final, Protocol
 from cronstable.config import Config
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.metrics import JobTally, Tally
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.rules.counters import PARTS, by_part, jobs_of, record
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest, manifests_kept
@@ -32,7 +32,7 @@ class Counts(Protocol):
 class Counters:
     """Writes the counts of jobs that changed every 15 s, after those of before the start were read back."""
 
-    def __init__(self, *, keeper: StateKeeper, counts: Counts, clock: Clock, node: Callable[[], str]) -> None:
+    def __init__(self, *, keeper: StateClient, counts: Counts, clock: Clock, node: Callable[[], str]) -> None:
         self._keeper = keeper
         self._counts = counts
         self._clock = clock
@@ -90,7 +90,7 @@ class Manifests:
     """Says every six hours which jobs there are, so that a collection can tell what nobody has any more."""
 
     def __init__(
-        self, *, keeper: StateKeeper, config: Callable[[], Config], clock: Clock, node: Callable[[], str]
+        self, *, keeper: StateClient, config: Callable[[], Config], clock: Clock, node: Callable[[], str]
     ) -> None:
         self._keeper = keeper
         self._config = config

@@ -15,9 +15,9 @@ from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable, redact, sources
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, stream
-from cronstable.system.delivery_queue import Courier, Refusal
+from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
 LONGEST: Final = 384 * 1024
 """Bytes of one stream of one run; the end is kept, as it says how the run went."""
@@ -29,13 +29,13 @@ class Archive:
     """Implements the launcher's ``RunListener``. Nothing of a run is kept whose secrets could not be looked up."""
 
     def __init__(
-        self, *, keeper: StateKeeper, host: Host, config: Callable[[], Config], environ: Mapping[str, str]
+        self, *, keeper: StateClient, host: Host, config: Callable[[], Config], environ: Mapping[str, str]
     ) -> None:
         self._keeper = keeper
         self._threads = host.threads
         self._config = config
         self._environ = environ
-        self._courier = Courier("archived output", log=host.log, deadline=READ_WITHIN + 1)
+        self._courier = DeliveryQueue("archived output", log=host.log, deadline=READ_WITHIN + 1)
         self._at_start: dict[str, frozenset[str] | None] = {}
 
     def bind(self, tasks: TaskGroup) -> None:

@@ -47,7 +47,7 @@ from cronstable.state.rules.slots import (
     leave,
     renewed,
 )
-from cronstable.system.background_tasks import Chores
+from cronstable.system.background_tasks import BackgroundTasks
 
 DEFAULT_TTL: Final[Seconds] = 30.0
 _POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
@@ -85,7 +85,7 @@ class Slots:
         keeper: Keeper,
         leases: StoreLeases,
         runs: Runs,
-        chores: Chores,
+        chores: BackgroundTasks,
         clock: Clock,
         log: logging.Logger,
         node: Callable[[], str],

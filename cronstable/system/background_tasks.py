@@ -13,7 +13,7 @@ from cronstable.model.clock import Seconds
 Chore: TypeAlias = Callable[[], Coroutine[None, None, None]]
 
 
-class Chores:
+class BackgroundTasks:
     """Starts them, and knows when none is left."""
 
     def __init__(self) -> None:

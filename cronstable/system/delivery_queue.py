@@ -16,10 +16,10 @@ LIMIT = 2000
 ABREAST = 50
 """Errands under way at a time: fewer than the HTTP client has connections."""
 
-Errand = Callable[[], Awaitable[None]]
+Delivery = Callable[[], Awaitable[None]]
 
 
-class Courier:
+class DeliveryQueue:
     """Runs errands: those of one key one after the other, those of different keys side by side.
 
     An errand has ``deadline`` seconds. What goes wrong with it is logged once until one of the same key goes well
@@ -32,7 +32,7 @@ class Courier:
         self._deadline = deadline
         self._limit = limit
         self._tasks: TaskGroup | None = None
-        self._queues: dict[str, deque[Errand]] = {}
+        self._queues: dict[str, deque[Delivery]] = {}
         self._waiting = 0
         self._failing: set[str] = set()
         self._idle = anyio.Event()
@@ -43,7 +43,7 @@ class Courier:
         """Say which task group errands live in; before that, none are taken."""
         self._tasks = tasks
 
-    def post(self, key: str, errand: Errand) -> None:
+    def post(self, key: str, errand: Delivery) -> None:
         """Take an errand for ``key``; returns at once."""
         if self._tasks is None:
             return

@@ -14,7 +14,7 @@ from cronstable.api import Host, Service, Started
 from cronstable.builtin.web.server.app import Api
 from cronstable.builtin.web.server.auth import Guard
 from cronstable.builtin.web.server.listeners import Listeners
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
 
 PASS: Final = 60.0
@@ -64,7 +64,7 @@ class WebService:
         """
         settings = self._settings
         guard = Guard(settings.tokens, settings.anonymous, host.clock, host.log)
-        contexts = Contexts()
+        contexts = TlsContexts()
         api = Api(host, settings, guard, contexts)
         runner = web.AppRunner(
             api.application(),

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.claims.rules.unfinished_runs import Entry, Watch, blocking, cancelled, encode, observe, started
+from cronstable.claims.rules.unfinished_runs import UnfinishedRuns, Watch, blocking, cancelled, encode, observe, started
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Request
 from cronstable.frozen import dataclass, replace
 from cronstable.model.clock import Seconds
@@ -28,7 +28,7 @@ MINDS: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
 
 
 @dataclass(frozen=True, slots=True)
-class Inheritance:
+class ReturnedClaims:
     """Run ids that a released lease gives back, for the term that is won right after it was seen released.
 
     ``seen``: what the lease showed last; ``returned``: what the term ``fence`` got. ``unsettled``: the nonces of
@@ -40,7 +40,7 @@ class Inheritance:
     returned: tuple[str, ...] = ()
     unsettled: tuple[str, ...] = ()
 
-    def note(self, request: Request, event: Event) -> Inheritance:
+    def note(self, request: Request, event: Event) -> ReturnedClaims:
         """Take in how a request went."""
         if not isinstance(event, Answered):
             if isinstance(request, Acquire) and request.over is None:
@@ -50,13 +50,13 @@ class Inheritance:
             case Vacant(returned=returned):
                 return replace(self, seen=returned)
             case Held(grant) if isinstance(request, Acquire):
-                return Inheritance((), grant.fence, self.seen if request.over is None else ())
+                return ReturnedClaims((), grant.fence, self.seen if request.over is None else ())
             case Seen(record) if record.nonce in self.unsettled:
-                return Inheritance((), record.fence, self.seen)
+                return ReturnedClaims((), record.fence, self.seen)
             case Unreadable() if self.unsettled:
                 return self
             case _:
-                return Inheritance((), self.fence, self.returned) if self.seen or self.unsettled else self
+                return ReturnedClaims((), self.fence, self.returned) if self.seen or self.unsettled else self
 
     def term(self, grant: Grant | None) -> HeldTerm | None:
         """The term of ``grant``, with what it inherited."""
@@ -89,7 +89,11 @@ class Handover:
     ) -> bytes:
         """What this process says, as it stands in the store; empty when it has nothing to say any more."""
         self._told = bool(runs or cancel or begun)
-        return encode(Entry(self._token, nonce, MappingProxyType(dict(runs)), cancel, begun)) if self._told else b""
+        return (
+            encode(UnfinishedRuns(self._token, nonce, MappingProxyType(dict(runs)), cancel, begun))
+            if self._told
+            else b""
+        )
 
     def is_quiet(self, boot: float) -> bool:
         """Nobody who lives has anything to say of runs that go on."""
@@ -194,7 +198,7 @@ class Handover:
         """
         if self._tended is not None and boot < self._tended + self.refresh_every:
             return False
-        if not self._told and not begun and not minded(running):
+        if not self._told and not begun and not runs_to_announce(running):
             return False
         self._tended = boot
         return True
@@ -206,7 +210,7 @@ class Handover:
         return [(job, run) for run, job in running.items() if run in wanted]
 
 
-def minded(running: Mapping[str, Job], unspawned: Collection[str] = ()) -> dict[str, str]:
+def runs_to_announce(running: Mapping[str, Job], unspawned: Collection[str] = ()) -> dict[str, str]:
     """Run to job, of what somebody elsewhere has to mind. ``unspawned``: on their way, not to be taken for started."""
     return {
         run: job.name

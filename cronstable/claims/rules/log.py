@@ -31,15 +31,14 @@ from cronstable.claims.rules.types import (
     Dropped,
     Ended,
     Event,
-    Flight,
     Found,
-    Handed,
     Head,
     Ledger,
     Loaded,
     Logged,
     Look,
     Looked,
+    PendingAppend,
     Phase,
     Read,
     Ready,
@@ -51,6 +50,7 @@ from cronstable.claims.rules.types import (
     StandDown,
     Start,
     Term,
+    WaitingInLauncher,
     Wants,
 )
 from cronstable.frozen import replace
@@ -156,7 +156,7 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
             return _answered(state, event, now)
         case Spawned(run_id, lives):
             return _spawned(_without(state, run_id), run_id, lives, now), ()
-        case Handed(run_id, waits):
+        case WaitingInLauncher(run_id, waits):
             pending = tuple(replace(c, handed=waits) if c.run_id == run_id else c for c in state.pending)
             return replace(state, pending=pending), ()
         case Dropped(run_id, reason):
@@ -344,7 +344,7 @@ def _head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, now: I
 
 def _send(state: ClaimState, number: int, record: Record) -> Result:
     data = claim_records.encode(record)
-    return replace(state, flight=Flight(number, record, data)), (Append(number, data),)
+    return replace(state, flight=PendingAppend(number, record, data)), (Append(number, data),)
 
 
 # -- working ----------------------------------------------------------------------------------------------------------
@@ -508,12 +508,12 @@ def _answered(state: ClaimState, event: Answer, now: Instant) -> Result:
             assert_never(event.appended)
 
 
-def is_mine(data: bytes, flight: Flight) -> bool:
+def is_mine(data: bytes, flight: PendingAppend) -> bool:
     """Whether what stands there is this very append: the bytes carry its nonce (claims.md 4)."""
     return data == flight.data
 
 
-def _won(state: ClaimState, term: Term, flight: Flight, now: Instant) -> Result:
+def _won(state: ClaimState, term: Term, flight: PendingAppend, now: Instant) -> Result:
     record = flight.record
     ledger = claim_records.apply(state.ledger, flight.number, record)
     state = replace(state, ledger=ledger, flight=None)

@@ -16,7 +16,18 @@ from cronstable.claims.rules import sweep
 from cronstable.claims.rules.known_jobs import known_now
 from cronstable.claims.rules.session import SWEEP_EVERY, Session
 from cronstable.claims.rules.sweep import Local, Rules, is_claimable
-from cronstable.claims.rules.types import CHUNK, SKIPS, Claim, Dropped, Handed, Phase, Skip, Spawned, Start, Wants
+from cronstable.claims.rules.types import (
+    CHUNK,
+    SKIPS,
+    Claim,
+    Dropped,
+    Phase,
+    Skip,
+    Spawned,
+    Start,
+    WaitingInLauncher,
+    Wants,
+)
 from cronstable.frozen import dataclass, replace
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -25,7 +36,7 @@ from cronstable.model.runs import Trigger
 
 SPAWNING: Final = 16
 """Late or not, so many are on their way to a process at a time (claims.md 12)."""
-PATIENCE: Final[Seconds] = 1.0
+LAUNCH_TIMEOUT: Final[Seconds] = 1.0
 """For launches that wait for a slow disk or for the run before: after that the next chunk may be claimed."""
 
 FINAL: Final = frozenset({Reason.DISABLED, Reason.PAUSED, Reason.LAST_NOT_SUCCEEDED, Reason.STORE_UNAVAILABLE})
@@ -36,7 +47,7 @@ Key: TypeAlias = tuple[str, EpochSeconds, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
+class LocalFacts:
     """What only the process around can say. ``occupied``: a run of the job is under way or waits here.
 
     ``paused``: T of the job lies in a pause.
@@ -57,7 +68,7 @@ class Launch:
     first_run_id: str | None
 
 
-class Desk:
+class PendingClaims:
     """``older``: keys of occurrences from before the window that are to be claimed as attempt 1 (claims.md 15)."""
 
     def __init__(self, older: Collection[Key] = ()) -> None:
@@ -89,7 +100,7 @@ class Desk:
         session.swept_at = float("-inf")
         for claim in session.state.pending:
             if key_of(claim.start) == key and claim.run_id not in self._launching:
-                session.feed(Handed(claim.run_id, waits=False), now)
+                session.feed(WaitingInLauncher(claim.run_id, waits=False), now)
 
     def forget_retries(self, session: Session | None, job: str, now: Instant) -> None:
         """Nothing of ``job`` is to be tried again: what was claimed for that gets its reason in the log."""
@@ -134,7 +145,7 @@ class Desk:
 
     # -- what is to be claimed ----------------------------------------------------------------------------------------
 
-    def wants(self, session: Session, around: Around, now: Instant) -> Wants:
+    def wants(self, session: Session, around: LocalFacts, now: Instant) -> Wants:
         """The next piece of the last sweep, or of a new one: a sweep looks at everything, an append takes a chunk.
 
         ``lost`` of it is told once.
@@ -167,7 +178,7 @@ class Desk:
             settled=session.handover.is_settled,
         )
 
-    def _sweep(self, session: Session, around: Around, now: Instant, opened_at: float) -> Wants:
+    def _sweep(self, session: Session, around: LocalFacts, now: Instant, opened_at: float) -> Wants:
         jobs = session.jobs
 
         def blocked(name: str) -> bool:
@@ -214,7 +225,7 @@ class Desk:
         first_run_id = self._retries.get(key)
         if is_retry(start) and first_run_id is None:
             # Its ladder waits once more, and asks for the same attempt again: nothing else is held up for it.
-            session.feed(Handed(run_id), now)
+            session.feed(WaitingInLauncher(run_id), now)
             return None
         self._launching[run_id] = None
         return Launch(job, _decision(claim), _trigger(start), 0 if key in self._older else start.attempt, first_run_id)
@@ -226,11 +237,11 @@ class Desk:
         """
         if refusal is None:
             if waits:
-                session.feed(Handed(claim.run_id), now)
+                session.feed(WaitingInLauncher(claim.run_id), now)
             return False
         self._launching.pop(claim.run_id, None)
         if self.withdrawn(claim.start):
-            session.feed(Handed(claim.run_id), now)
+            session.feed(WaitingInLauncher(claim.run_id), now)
             return True
         session.feed(Dropped(claim.run_id, refusal.reason), now)
         return False
@@ -241,9 +252,9 @@ class Desk:
         return [claim for claim in batch if claim.run_id in self._launching and claim.run_id not in handed]
 
     def hold_up_no_longer(self, session: Session, batch: Iterable[Claim], now: Instant) -> None:
-        """``PATIENCE`` is over: what is still on its way goes on alone."""
+        """``LAUNCH_TIMEOUT`` is over: what is still on its way goes on alone."""
         for claim in self.awaited(session, batch):
-            session.feed(Handed(claim.run_id), now)
+            session.feed(WaitingInLauncher(claim.run_id), now)
 
     def has_unlaunched(self, session: Session) -> bool:
         """Whether something that was won could not be launched, and is to be tried again."""
@@ -284,7 +295,7 @@ class Desk:
             return to_say
         if refusal is not None and refusal.verdict is Verdict.DEFER:
             # A retry's ladder was told, and asks again; the others are simply launched again.
-            session.feed(Handed(claim.run_id, waits=is_retry(claim.start)), now)
+            session.feed(WaitingInLauncher(claim.run_id, waits=is_retry(claim.start)), now)
         else:
             reason = Reason.START_FAILED if refusal is None else refusal.reason
             session.feed(Dropped(claim.run_id, reason), now)

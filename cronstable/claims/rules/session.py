@@ -20,7 +20,7 @@ from cronstable.scheduler.rules.missed import definition
 SWEEP_EVERY: Final[Seconds] = 1.0
 PAUSE: Final[Seconds] = 0.2
 """Between two tries at a store that does not answer, or shows less than it must have."""
-SILENT: Final[Seconds] = 2.0
+SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
 """The same once it was silent, or its log full, before, give or take a fifth: all nodes of a fleet ask the same store,
 and each of them for its lease as well (DESIGN 6, L4)."""
 STAND_DOWN: Final[Seconds] = 60.0
@@ -90,7 +90,7 @@ class Session:
         """Whether something may be claimed and started at this instant, given whether the lease may be acted on."""
         return leads and self.term is not None and not self.closing
 
-    def unsaid(self, boot: float) -> tuple[str, ...]:
+    def not_yet_logged(self, boot: float) -> tuple[str, ...]:
         """What was started and cannot be said in the log by this process: it is told in its entry (claims.md 16)."""
         tells = self.closing or (self.term is None and boot < self._ended_at + TELL_FOR)
         return (*self.state.begun, *self.state.spawning)[:SKIPS] if tells else ()
@@ -134,7 +134,7 @@ class Session:
         ``share``: a random number from 0 to 1.
         """
         self._silent = 0 if answered else self._silent + 1
-        return PAUSE if self._silent < 2 else SILENT * (0.8 + 0.4 * share)
+        return PAUSE if self._silent < 2 else SILENT_STORE_INTERVAL * (0.8 + 0.4 * share)
 
     def heard(self) -> None:
         """The store answered."""

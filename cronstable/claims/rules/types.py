@@ -207,7 +207,7 @@ class Claim:
 
 
 @dataclass(frozen=True, slots=True)
-class Flight:
+class PendingAppend:
     """The append under way: the same number and bytes until it is settled (claims.md 3).
 
     ``doubted_at``: boot instant at which an answer to it last failed to come, None before: it may stand there.
@@ -274,7 +274,7 @@ class ClaimState:
     window: Seconds
     ledger: Ledger = Ledger()
     term: Term | None = None
-    flight: Flight | None = None
+    flight: PendingAppend | None = None
     pending: tuple[Claim, ...] = ()
     dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     returning: tuple[str, ...] = ()
@@ -380,7 +380,7 @@ class Spawned:
 
 
 @dataclass(frozen=True, slots=True)
-class Handed:
+class WaitingInLauncher:
     """The launcher took this run, and it waits there for a run before it; ``waits`` False: it is not there any more."""
 
     run_id: str
@@ -395,7 +395,7 @@ class Dropped:
     reason: str
 
 
-Event: TypeAlias = Loaded | Began | Ended | Ready | Looked | Found | Answer | Spawned | Handed | Dropped
+Event: TypeAlias = Loaded | Began | Ended | Ready | Looked | Found | Answer | Spawned | WaitingInLauncher | Dropped
 
 
 # -- commands ---------------------------------------------------------------------------------------------------------

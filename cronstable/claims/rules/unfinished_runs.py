@@ -15,7 +15,7 @@ VERSION: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class UnfinishedRuns:
     """What one process says. ``runs``: run id to job, still under way there; ``cancel``: run ids it wants ended.
     ``begun``: run ids that it started in a term that is over, and could not say in the log.
 
@@ -29,7 +29,7 @@ class Entry:
     begun: tuple[str, ...] = ()
 
 
-def encode(entry: Entry) -> bytes:
+def encode(entry: UnfinishedRuns) -> bytes:
     """The entry as it stands in the store."""
     document: dict[str, object] = {
         "v": VERSION,
@@ -43,7 +43,7 @@ def encode(entry: Entry) -> bytes:
     return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
 
 
-def decode(data: bytes) -> Entry | None:
+def decode(data: bytes) -> UnfinishedRuns | None:
     """Read an entry; None for what is none, which blocks nobody."""
     try:
         document = json.loads(data)
@@ -54,14 +54,14 @@ def decode(data: bytes) -> Entry | None:
             return None
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return None
-    return Entry(token, nonce, MappingProxyType(dict(runs)), tuple(cancel), tuple(begun))
+    return UnfinishedRuns(token, nonce, MappingProxyType(dict(runs)), tuple(cancel), tuple(begun))
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
     """An entry, and since which boot instant it has stood unchanged before our eyes."""
 
-    entry: Entry
+    entry: UnfinishedRuns
     since: float
 
 

@@ -30,7 +30,7 @@ from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.plugin.manager import Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
@@ -317,7 +317,7 @@ def _host() -> DaemonHost:
         threads=ThreadLanes(),
         processes=HostProcesses(PosixSpawner(), clock, os.environ),
     )
-    return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=OutputHub())
+    return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=RecentOutput())
 
 
 def _with_store(path: str, work: Work) -> None:

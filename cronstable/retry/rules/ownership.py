@@ -130,7 +130,9 @@ def _is_ours(tail: Tail, mine: Pending, tries: Sequence[Settled], *, landed: boo
     return still_mine(tail.records, mine, tries) or (not landed and mine not in tail.records)
 
 
-def claim(seen: RetryRecord, record: Pending | Settled, obsolete: Settled) -> Generator[Ask, Answered, Written | None]:
+def take_over(
+    seen: RetryRecord, record: Pending | Settled, obsolete: Settled
+) -> Generator[Ask, Answered, Written | None]:
     """Put ``record`` in the place of ``seen``, if that is still the newest; None when it is not, or cannot be had now.
 
     An attempt that was launched after all gets ``obsolete`` instead. Without an answer nothing is taken over: the next
@@ -149,7 +151,7 @@ def claim(seen: RetryRecord, record: Pending | Settled, obsolete: Settled) -> Ge
     return written if isinstance(written, Written) else None
 
 
-def let_go(
+def hand_over(
     mine: Pending, record: Handoff | Settled, tries: Sequence[Settled]
 ) -> Generator[Ask, Answered, Written | None]:
     """Hand an attempt over, or write down that it is not to be made, if it is still ours; None when it is not.

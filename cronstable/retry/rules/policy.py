@@ -97,7 +97,7 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True)
-class Ladder:
+class RetrySequence:
     """What is under way for one job.
 
     ``first``: attempt 0, whose occurrence all attempts belong to. ``attempt``: the one that was started last.
@@ -234,7 +234,7 @@ class GiveUp:
 Action: TypeAlias = Nothing | Arm | Defer | Relaunch | Abandon | GiveUp
 
 
-def step(ladder: Ladder | None, event: RetryEvent, now: float) -> tuple[Ladder | None, Action]:
+def step(ladder: RetrySequence | None, event: RetryEvent, now: float) -> tuple[RetrySequence | None, Action]:
     """The ladder of one job after ``event`` at the boot instant ``now``, and what follows from it."""
     match event:
         case Admitted(key, policy):
@@ -260,24 +260,24 @@ def step(ladder: Ladder | None, event: RetryEvent, now: float) -> tuple[Ladder |
             assert_never(event)
 
 
-def _admit(ladder: Ladder | None, key: RunKey, policy: RetryPolicy) -> Ladder | None:
+def _admit(ladder: RetrySequence | None, key: RunKey, policy: RetryPolicy) -> RetrySequence | None:
     match key.trigger:
         case Trigger.CATCHUP:
             return ladder
         case Trigger.MANUAL | Trigger.RETRY if ladder is not None:
             return replace(ladder, members=ladder.members | {key.run_id})
         case _:
-            return Ladder(policy, key, key.attempt, frozenset({key.run_id}))
+            return RetrySequence(policy, key, key.attempt, frozenset({key.run_id}))
 
 
-def _fail(ladder: Ladder | None, key: RunKey, now: float) -> tuple[Ladder | None, Action]:
+def _fail(ladder: RetrySequence | None, key: RunKey, now: float) -> tuple[RetrySequence | None, Action]:
     if ladder is None or key.run_id not in ladder.members:
         return ladder, GiveUp()
     left = replace(ladder, members=ladder.members - {key.run_id})
     return (left, Nothing()) if left.waiting is not None else _next(left, now)
 
 
-def _next(ladder: Ladder, now: float) -> tuple[Ladder | None, Action]:
+def _next(ladder: RetrySequence, now: float) -> tuple[RetrySequence | None, Action]:
     attempt = ladder.attempt + 1
     if not ladder.policy.allows(attempt):
         return None, GiveUp()
@@ -286,19 +286,19 @@ def _next(ladder: Ladder, now: float) -> tuple[Ladder | None, Action]:
     return replace(ladder, waiting=wait, deferrals=0), Arm(wait)
 
 
-def _resume(event: Resumed, now: float) -> Ladder:
+def _resume(event: Resumed, now: float) -> RetrySequence:
     wait = Wait(event.attempt, now + event.delay, event.policy.delay(event.attempt, event.first.run_id))
-    return Ladder(event.policy, event.first, event.attempt - 1, waiting=wait)
+    return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
 
 
-def _drop(ladder: Ladder | None, key: RunKey) -> Ladder | None:
+def _drop(ladder: RetrySequence | None, key: RunKey) -> RetrySequence | None:
     if ladder is None or key.run_id not in ladder.members:
         return ladder
     left = replace(ladder, members=ladder.members - {key.run_id})
     return left if left.members or left.waiting is not None else None
 
 
-def _due(ladder: Ladder | None, answer: Answer, now: float) -> tuple[Ladder | None, Action]:
+def _due(ladder: RetrySequence | None, answer: Answer, now: float) -> tuple[RetrySequence | None, Action]:
     if ladder is None or ladder.waiting is None:
         return ladder, Nothing()
     wait = ladder.waiting
@@ -313,7 +313,9 @@ def _due(ladder: Ladder | None, answer: Answer, now: float) -> tuple[Ladder | No
             assert_never(answer)
 
 
-def _refuse(ladder: Ladder | None, key: RunKey | None, answer: Answer, now: float) -> tuple[Ladder | None, Action]:
+def _refuse(
+    ladder: RetrySequence | None, key: RunKey | None, answer: Answer, now: float
+) -> tuple[RetrySequence | None, Action]:
     if ladder is None or ladder.waiting is not None or (key is not None and key.run_id not in ladder.members):
         return ladder if key is None else _drop(ladder, key), Nothing()
     left = ladder if key is None else replace(ladder, members=ladder.members - {key.run_id})
@@ -322,7 +324,7 @@ def _refuse(ladder: Ladder | None, key: RunKey | None, answer: Answer, now: floa
     return _defer(left, Wait(left.attempt, now, left.policy.delay(left.attempt, left.first.run_id)), now)
 
 
-def _defer(ladder: Ladder, wait: Wait, now: float) -> tuple[Ladder, Action]:
+def _defer(ladder: RetrySequence, wait: Wait, now: float) -> tuple[RetrySequence, Action]:
     later = replace(wait, due=now + max(wait.delay, SHORTEST_DEFERRAL))
     return replace(ladder, waiting=later, deferrals=ladder.deferrals + 1), Defer(later, again=ladder.deferrals > 0)
 

@@ -49,7 +49,7 @@ class _Entry:
     fired_at: EpochSeconds | None = None
 
 
-class Agenda:
+class DueQueue:
     """Next fires of a job set, as UTC instants (reference 2.2).
 
     Rules: seeding looks strictly into the future; a slot is advanced before it is handed out, so it is handed out at

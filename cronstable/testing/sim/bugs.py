@@ -16,7 +16,7 @@ from typing import Final
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import sweep
 from cronstable.claims.rules import types as claim_values
-from cronstable.claims.rules.pending import Desk
+from cronstable.claims.rules.pending import PendingClaims
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import Horizon, Local, Rules
 from cronstable.claims.rules.types import (
@@ -228,7 +228,7 @@ def only_from_now_on(
 
 
 def start_without_a_last_look(
-    self: Desk, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant
+    self: PendingClaims, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant
 ) -> Decision:
     """What was won is spawned, however long ago that was."""
     session.feed(Spawned(claim.run_id), now)
@@ -282,7 +282,7 @@ BUGS: Final[tuple[Bug, ...]] = (
         kinds=(Kind.CLOCK, Kind.STORE),
     ),
     Bug("only-from-now-on", "", ((sweep, "sweep", only_from_now_on),)),
-    Bug("start-without-a-last-look", "", ((Desk, "permit", start_without_a_last_look),)),
+    Bug("start-without-a-last-look", "", ((PendingClaims, "permit", start_without_a_last_look),)),
     Bug("store-renews-anything", "", store=planted.RenewsAnything),
     Bug("store-gives-a-held-lease-away", "", store=planted.GivesAHeldLeaseAway),
     Bug("store-takes-over-blindly", "", store=planted.TakesOverBlindly),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cronstable.claims.rules.handover import LOOK_EVERY, minded
+from cronstable.claims.rules.handover import LOOK_EVERY, runs_to_announce
 from cronstable.claims.rules.session import Session
 from cronstable.model.lease import Fenced, Full, HeldTerm, Span, Unknown, Won
 from cronstable.testing.sim.engine import Ask, Reply, Steps, pause
@@ -128,7 +128,9 @@ class Entries:
 
     def leave(self) -> Steps[None]:
         """See ``Entries.leave``."""
-        yield from self._say(minded(self._process.runs.running(), self._session.unspawned), (), self._unsaid())
+        yield from self._say(
+            runs_to_announce(self._process.runs.running(), self._session.unspawned), (), self._unsaid()
+        )
 
     def drain(self) -> Steps[None]:
         """See ``Entries.drain``."""
@@ -153,4 +155,4 @@ class Entries:
         yield from self._door.put_entry(self._handover.entry(self._dice.token(8), runs, cancel, begun))
 
     def _unsaid(self) -> tuple[str, ...]:
-        return self._session.unsaid(self._process.now().boot)
+        return self._session.not_yet_logged(self._process.now().boot)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, assert_never
 from cronstable.claims.driver import STOP_WITHIN
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules.handover import LOOK_EVERY, Handover
-from cronstable.claims.rules.pending import PATIENCE, Around, Desk, starts_alone
+from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, LocalFacts, PendingClaims, starts_alone
 from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
 from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.rules.types import (
@@ -61,8 +61,8 @@ class ClaimsSide:
             process.node.name, token, handover, window=world.window, mode=world.mode, limit=world.limit
         )
         self.entries = Entries(process, self.door, self._session)
-        self._desk = Desk()
-        self._around = Around(process.runs.occupied)
+        self._desk = PendingClaims()
+        self._around = LocalFacts(process.runs.occupied)
         self.settled = False
         self._settled = Signal()
         self._wake = Signal()
@@ -75,7 +75,7 @@ class ClaimsSide:
         """See ``ClaimsDriver.takes``."""
         if not is_claimable(job) or not self._desk.takes(job, scheduled_at, quorate=self._quorate()):
             return False
-        self.poke()
+        self.wake()
         return True
 
     def retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool:
@@ -87,7 +87,7 @@ class ClaimsSide:
             return True
         key = (job.name, scheduled_at, attempt)
         self._desk.retry(self._session, key, first_run_id, self._process.now())
-        self.poke()
+        self.wake()
         return True
 
     def forget_retries(self, job: str) -> None:
@@ -97,9 +97,9 @@ class ClaimsSide:
     def started(self, job: Job, run_id: str) -> None:
         """See ``ClaimsDriver.started``."""
         if self._desk.lives(self._session, job.name, run_id, self._process.now()):
-            self.poke()
+            self.wake()
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         """Look again now."""
         self._woken = True
         self._wake.set()
@@ -199,7 +199,7 @@ class ClaimsSide:
             session.closing
             or state.flight is not None
             or not (self._desk.is_idle and session.handover.is_quiet(now.boot))
-            or session.unsaid(now.boot)
+            or session.not_yet_logged(now.boot)
         ):
             return False
         if session.term is None:
@@ -325,7 +325,7 @@ class ClaimsSide:
         for batch in desk.batches(claims):
             for claim in batch:
                 self._launch(claim)
-            end = self._process.now().boot + PATIENCE
+            end = self._process.now().boot + LAUNCH_TIMEOUT
             while desk.awaited(session, batch):
                 yield from pause(self._node, max(0.0, end - self._process.now().boot), self._settled)
                 if self._process.now().boot >= end:
@@ -368,7 +368,7 @@ class ClaimsSide:
         again = self._desk.over(self._session, claim, refusal, self._process.now())
         self._settled.set()
         if again:
-            self.poke()
+            self.wake()
 
     def _start_alone(self) -> None:
         runs = self._process.runs

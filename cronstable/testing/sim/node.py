@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
-from cronstable.claims.rules.handover import Inheritance
+from cronstable.claims.rules.handover import ReturnedClaims
 from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import (
     Acquire,
@@ -159,7 +159,7 @@ class LeaseSide:
         )
         self.free = Lock()
         self._sleep = Signal()
-        self._inheritance = Inheritance()
+        self._inheritance = ReturnedClaims()
         self.given_back: tuple[str, ...] = ()
         self.renewals: tuple[float, ...] = ()
         """When the last three renewals left, in world seconds."""
@@ -292,5 +292,5 @@ class LeaseSide:
                     pass
         changed = (before.grant is None) != (self.state.grant is None) or before.quorate != self.state.quorate
         if changed and self._process.claims is not None:
-            self._process.claims.poke()
+            self._process.claims.wake()
         return commands

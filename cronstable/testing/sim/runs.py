@@ -14,10 +14,10 @@ from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Re
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, RunKey, Trigger
 from cronstable.retry.rules import policy
-from cronstable.retry.rules.policy import Answer, Ladder, Relaunch, RetryEvent
+from cronstable.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySequence
 from cronstable.runs.launcher import REPLACE_GRACE, SILENT_SKIPS
 from cronstable.runs.rules.overlap import Enqueue, Full, Replace, Skip, decide_overlap
-from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Agenda, Due, Missed
+from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 from cronstable.scheduler.scheduler import LONGEST_SLEEP
 from cronstable.testing.sim.engine import Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
@@ -59,9 +59,9 @@ class RunsSide:
         self._node = process.node
         self._dice = process.dice.child("runs")
         self._flights: dict[str, list[Flight]] = {}
-        self._ladders: dict[str, Ladder] = {}
+        self._ladders: dict[str, RetrySequence] = {}
         self._retry_wake = Signal()
-        self._agenda = Agenda()
+        self._agenda = DueQueue()
         self._agenda.load(self._world.jobs.values(), process.now().wall)
         self._before: Instant | None = None
         self.decisions = DecisionRing()
@@ -315,7 +315,7 @@ class RunsSide:
             dues = [ladder.waiting.due for ladder in self._ladders.values() if ladder.waiting is not None]
             yield Sleep(max(now + 0.001, min(dues, default=now + RETRIES_REST)), self._retry_wake)
 
-    def _attempt(self, name: str, ladder: Ladder) -> None:
+    def _attempt(self, name: str, ladder: RetrySequence) -> None:
         job = self._world.jobs[name]
         answer, decision = self._ask(job)
         action = self._ladder(name, policy.Due(answer))

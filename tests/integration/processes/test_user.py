@@ -18,7 +18,7 @@ import pytest
 from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord
 from cronstable.process import exec_helper
 from cronstable.process.spawn import PosixSpawner, SpawnFailed, SpawnSpec
-from cronstable.process.user import Identity
+from cronstable.process.user import ProcessUser
 from cronstable.runs import runner
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -159,7 +159,7 @@ async def test_a_helper_that_dies_is_a_failed_launch_and_not_the_jobs_exit_code(
     monkeypatch: pytest.MonkeyPatch, spawner: PosixSpawner
 ) -> None:
     monkeypatch.setattr(sys, "executable", "/bin/false")
-    process = spawner.spawn(SpawnSpec(("true",), {}, identity=Identity(54321, 54321, (54321,))))
+    process = spawner.spawn(SpawnSpec(("true",), {}, identity=ProcessUser(54321, 54321, (54321,))))
     with anyio.fail_after(10), pytest.raises(SpawnFailed, match="without an answer"):
         await process.started()
     with anyio.fail_after(10):

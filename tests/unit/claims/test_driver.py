@@ -15,10 +15,10 @@ import anyio
 import pytest
 
 from cronstable.claims.driver import ClaimsDriver
-from cronstable.claims.lazy_driver import ClaimSeat
+from cronstable.claims.lazy_driver import LazyClaimsDriver
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.handover import LOOK_EVERY
-from cronstable.claims.rules.pending import Desk
+from cronstable.claims.rules.pending import PendingClaims
 from cronstable.cron.expression import Schedule
 from cronstable.election.rules.lease_state import LeaseTiming
 from cronstable.leadership import LeaseBackend
@@ -32,7 +32,7 @@ from cronstable.plugin.descriptors import Capability
 from cronstable.retry.retries import Retries
 from cronstable.retry.rules.policy import Resumed, retry_policy
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -116,13 +116,13 @@ class Node:
             clock=self.clock,
             ids=self.host.ids,
             bus=bus,
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=LOG,
             node=name,
             decisions=DecisionRing(),
         )
         self.scheduler = Scheduler(clock=self.clock, cluster=members, launcher=self.launcher, log=LOG)
-        self.claims = ClaimSeat(self.clock, members, self.make_claims)
+        self.claims = LazyClaimsDriver(self.clock, members, self.make_claims)
         self.scheduler.claimer = self.claims
         self.retries = Retries(
             clock=self.clock, scheduler=self.scheduler, cluster=members, launcher=self.launcher, log=LOG
@@ -231,7 +231,7 @@ class Node:
         """SIGTERM."""
         self.launcher.stopping = True
         self.retries.stop()
-        self.scheduler.poke()
+        self.scheduler.wake()
         self.working.cancel()
         await self.over.wait()
 
@@ -971,7 +971,7 @@ def test_a_bug_costs_a_second_and_not_the_daemon(monkeypatch: pytest.MonkeyPatch
             await f.node()
             await f.until_wall(1.5)
             with monkeypatch.context() as patch:
-                patch.setattr(Desk, "wants", lambda *_: 1 / 0)
+                patch.setattr(PendingClaims, "wants", lambda *_: 1 / 0)
                 await anyio.sleep(3)
             await f.until_wall(9.5)
             assert sorted(f.times())[-9:] == list(range(1, 10))
@@ -987,7 +987,7 @@ def test_what_was_started_before_a_bug_is_not_taken_for_lost_after_it(monkeypatc
             await f.until_wall(1.5)
             assert [start.attempt for start in f.starts] == [0]
             with monkeypatch.context() as patch:
-                patch.setattr(Desk, "wants", lambda *_: 1 / 0)
+                patch.setattr(PendingClaims, "wants", lambda *_: 1 / 0)
                 await anyio.sleep(3)
             await f.until_wall(50)
             assert [start.attempt for start in f.starts] == [0]

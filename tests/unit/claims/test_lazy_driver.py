@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.claims.lazy_driver import ClaimSeat
+from cronstable.claims.lazy_driver import LazyClaimsDriver
 from cronstable.model.decision import Decision
 from cronstable.model.job import Job
 from cronstable.testing.clock import VirtualClock
@@ -53,7 +53,7 @@ class Driver:
     def load(self) -> None:
         self.told.append("load")
 
-    def poke(self) -> None:
+    def wake(self) -> None:
         self.told.append("poke")
 
     async def run(self) -> None:
@@ -69,7 +69,7 @@ class Driver:
         self.told.append("leave")
 
 
-def seat() -> tuple[ClaimSeat, Any, list[Driver]]:
+def seat() -> tuple[LazyClaimsDriver, Any, list[Driver]]:
     cluster: Any = Cluster()
     made: list[Driver] = []
 
@@ -77,13 +77,13 @@ def seat() -> tuple[ClaimSeat, Any, list[Driver]]:
         made.append(Driver())
         return made[-1]
 
-    return ClaimSeat(VirtualClock(), cluster, make), cluster, made
+    return LazyClaimsDriver(VirtualClock(), cluster, make), cluster, made
 
 
-async def ask_everything(claims: ClaimSeat) -> tuple[object, ...]:
+async def ask_everything(claims: LazyClaimsDriver) -> tuple[object, ...]:
     job: Any = "job"
     run: Any = "run"
-    claims.poke()
+    claims.wake()
     claims.load()
     claims.forget_retries("forgotten")
     claims.started(job, run)
@@ -117,12 +117,12 @@ async def test_it_runs_from_the_moment_that_an_election_with_a_claim_log_does(ho
     job: Any = "job"
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(claims.run)
-        claims.poke()
+        claims.wake()
         await anyio.wait_all_tasks_blocked()
         assert made == [], "a change of leadership without a log is none of its business"
         cluster.claims = object()
         if how == "poked":
-            claims.poke()
+            claims.wake()
         else:
             assert claims.owns(job)
         await anyio.wait_all_tasks_blocked()

@@ -9,15 +9,15 @@ import pytest
 
 from cronstable.cli import serve
 from cronstable.cli.main import run
-from cronstable.cli.serve import Wishes
+from cronstable.cli.serve import DaemonOptions
 
 
 @pytest.fixture
-def wishes(monkeypatch: pytest.MonkeyPatch) -> list[Wishes]:
+def wishes(monkeypatch: pytest.MonkeyPatch) -> list[DaemonOptions]:
     """What the daemon would have been started with."""
-    seen: list[Wishes] = []
+    seen: list[DaemonOptions] = []
 
-    def remember(wish: Wishes) -> int:
+    def remember(wish: DaemonOptions) -> int:
         seen.append(wish)
         return 0
 
@@ -27,13 +27,13 @@ def wishes(monkeypatch: pytest.MonkeyPatch) -> list[Wishes]:
     return seen
 
 
-def test_without_options_the_log_is_text_and_a_stop_waits(wishes: list[Wishes], tmp_path: Path) -> None:
+def test_without_options_the_log_is_text_and_a_stop_waits(wishes: list[DaemonOptions], tmp_path: Path) -> None:
     assert run(["-c", str(tmp_path)]) == 0
-    assert wishes == [Wishes(str(tmp_path), "INFO", "text", "text", None)]
+    assert wishes == [DaemonOptions(str(tmp_path), "INFO", "text", "text", None)]
 
 
 def test_options_and_variables_say_the_same_and_the_option_wins(
-    wishes: list[Wishes], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    wishes: list[DaemonOptions], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     assert run(["-c", str(tmp_path), "--log-format", "json", "--shutdown-grace", "2.5"]) == 0
     monkeypatch.setenv("CRONSTABLE_LOG_FORMAT", "json")
@@ -45,7 +45,7 @@ def test_options_and_variables_say_the_same_and_the_option_wins(
 
 @pytest.mark.parametrize("seconds", ["soon", "-1", "nan", "inf", "1e999"])
 def test_a_deadline_that_is_none_is_a_usage_error(
-    wishes: list[Wishes], tmp_path: Path, capsys: pytest.CaptureFixture[str], seconds: str
+    wishes: list[DaemonOptions], tmp_path: Path, capsys: pytest.CaptureFixture[str], seconds: str
 ) -> None:
     assert run(["-c", str(tmp_path), f"--shutdown-grace={seconds}"]) == 2
     assert "number of seconds" in capsys.readouterr().err
@@ -54,7 +54,11 @@ def test_a_deadline_that_is_none_is_a_usage_error(
 
 @pytest.mark.parametrize("how", ["option", "variable"])
 def test_a_log_format_that_is_none_is_a_usage_error(
-    wishes: list[Wishes], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path, how: Any
+    wishes: list[DaemonOptions],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    tmp_path: Path,
+    how: Any,
 ) -> None:
     arguments = ["-c", str(tmp_path)]
     if how == "option":

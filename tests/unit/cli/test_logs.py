@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.cli import client, logs
-from cronstable.cli.client import PATIENCE, STREAM_SILENCE, Node
+from cronstable.cli.client import NODE_TIMEOUT, STREAM_SILENCE, Node
 from cronstable.cli.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
@@ -166,4 +166,4 @@ def test_the_silence_of_a_stream_is_counted_by_its_own_measure_although_its_answ
             assert [message.event for message in stream] == ["end"]
         wire.close()
     assert wire.waits == [STREAM_SILENCE, *after]
-    assert PATIENCE < STREAM_SILENCE
+    assert NODE_TIMEOUT < STREAM_SILENCE

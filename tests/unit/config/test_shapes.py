@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from cronstable.config import validate
-from cronstable.config.conversion import Rule, Walk, convert
+from cronstable.config.conversion import Converter, Rule, convert
 from cronstable.config.document import Map, Seq, parse
 from cronstable.config.schema import compose
 from cronstable.config.validate import Validator
@@ -85,7 +85,7 @@ def test_text_that_a_schema_can_tell_apart_is_part_of_the_shape(schema: dict[str
         document = parse("f", f"v: {node}\n".encode())
         assert document.root is not None
         root = {"type": "object", "properties": {"v": schema}}
-        return Walk(document.positions).mapping(document.root, Rule(root, root, True))
+        return Converter(document.positions).mapping(document.root, Rule(root, root, True))
 
     assert shape("a") != shape("b")
 
@@ -113,7 +113,7 @@ def test_plain_text_is_left_out_of_the_shape(validator: Validator) -> None:
         "f", b"jobs:\n  - {name: a, command: [x]}\n  - {name: b, command: [y]}\n  - {name: c, command: z}\n"
     )
     assert document.root is not None
-    walk = Walk(document.positions)
+    walk = Converter(document.positions)
     jobs = document.root["jobs"]
     assert isinstance(jobs, Seq)
     one, two, other = (walk.mapping(job, validator.job_rule) for job in jobs if isinstance(job, Map))

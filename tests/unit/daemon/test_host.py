@@ -10,7 +10,7 @@ from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Actor, Command, CommandOutcome, Done, FleetReport, Host, HostSnapshot
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock
@@ -20,7 +20,7 @@ from cronstable.testing.host import FakeHost
 def daemon_host(ring: DecisionRing, window: Callable[[str], float] | None = None) -> Host:
     fake = FakeHost(VirtualClock(), fs=SystemFiles())
     seams = Seams(fake.clock, fake.rng, fake.ids, fake.fs, fake.http, fake.threads, fake.processes)
-    host = DaemonHost(seams=seams, log=fake.log, bus=EventBus(fake.log), hub=OutputHub())
+    host = DaemonHost(seams=seams, log=fake.log, bus=EventBus(fake.log), hub=RecentOutput())
 
     def snapshot() -> HostSnapshot:
         return fake.snapshot()

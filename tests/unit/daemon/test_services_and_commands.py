@@ -36,7 +36,7 @@ from cronstable.plugin.contract.host import (
 from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -121,7 +121,7 @@ class Bench:
             clock=self.clock,
             ids=Ids(),
             bus=bus,
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=LOG,
             node="node-a",
             decisions=DecisionRing(),

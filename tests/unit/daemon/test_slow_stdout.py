@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cronstable.daemon.run_factory import PATIENCE, Lines
-from cronstable.runs.recent_output import OutputHub
+from cronstable.daemon.run_factory import STDOUT_TIMEOUT, Lines
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 
@@ -21,7 +21,7 @@ def test_a_reader_that_never_reads_costs_a_job_its_patience_once_and_again_only_
     async def play() -> None:
         console: Any = Reader()
         clock = VirtualClock.of_loop()
-        lines = Lines(console, OutputHub(), clock)
+        lines = Lines(console, RecentOutput(), clock)
 
         async def ready() -> None:
             before = clock.now().boot
@@ -33,4 +33,4 @@ def test_a_reader_that_never_reads_costs_a_job_its_patience_once_and_again_only_
             await ready()
 
     run_virtual(play)
-    assert [round(w / PATIENCE, 1) for w in waited] == [0, 1, 0, 0, 0, 1]
+    assert [round(w / STDOUT_TIMEOUT, 1) for w in waited] == [0, 1, 0, 0, 0, 1]

@@ -11,15 +11,15 @@ import anyio
 import pytest
 
 from cronstable.daemon.daemon import Daemon
-from cronstable.runs.deferred_ends import Backlog
+from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 
 @pytest.mark.anyio
 async def test_the_ends_that_a_burst_holds_back_are_told_as_from_before_the_stop() -> None:
-    launcher = SimpleNamespace(ends=Backlog(), stopping=False, busy=1)
+    launcher = SimpleNamespace(ends=DeferredEnds(), stopping=False, busy=1)
     nothing = SimpleNamespace(
-        stop=lambda: None, let_go=lambda keep: None, poke=lambda: None, guards=lambda run_id: False
+        stop=lambda: None, let_go=lambda keep: None, wake=lambda: None, must_end_before_release=lambda run_id: False
     )
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),

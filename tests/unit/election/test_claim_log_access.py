@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import anyio
 import pytest
 
-from cronstable.election.claim_log_access import ClaimDoor
+from cronstable.election.claim_log_access import FencedClaimLog
 from cronstable.model.lease import Appended, Grant, HeldTerm, Holder, Span, StoreUnavailable, Unknown, Won
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
@@ -64,7 +64,7 @@ class Case:
     def __init__(self) -> None:
         self.host = FakeHost(VirtualClock.of_loop(), "a")
         self.keeper, self.log = Keeper(), Log()
-        self.door = ClaimDoor(self.log, self.keeper, self.host, op_timeout=2.0, ttl=TTL, worst_handover=9.0)
+        self.door = FencedClaimLog(self.log, self.keeper, self.host, op_timeout=2.0, ttl=TTL, worst_handover=9.0)
 
     async def try_for(self, seconds: float) -> None:
         for _ in range(int(seconds)):

@@ -21,7 +21,7 @@ from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord
 from cronstable.monitoring.lateness import LatenessWatch
 from cronstable.plugin.contract.host import Pause, Report
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -76,7 +76,7 @@ class World:
             clock=self.clock,
             ids=SeededIds(),
             bus=EventBus(log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=log,
             node="node-a",
             decisions=DecisionRing(),

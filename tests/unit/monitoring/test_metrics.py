@@ -17,7 +17,7 @@ from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.metrics import DURATION_BOUNDS, Histogram, JobTally, NotifierTally, Observed
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
-from cronstable.monitoring.metrics import LOOK, LOOKS, TallyKeeper, duration_bounds
+from cronstable.monitoring.metrics import LOOK, LOOKS, MetricsCollector, duration_bounds
 from cronstable.monitoring.reports import Counts
 from cronstable.plugin.contract.host import Report
 from cronstable.system.event_bus import BACKLOG, EventBus
@@ -26,8 +26,8 @@ from cronstable.testing.clock import VirtualClock
 NOON = 1_800_000_000.0
 
 
-def keeper() -> TallyKeeper:
-    return TallyKeeper(clock=VirtualClock(wall=NOON))
+def keeper() -> MetricsCollector:
+    return MetricsCollector(clock=VirtualClock(wall=NOON))
 
 
 def finished(outcome: Outcome = Outcome.SUCCESS, took: float | None = 2.0, **more: object) -> RunFinished:
@@ -91,7 +91,7 @@ def test_decisions_are_counted_by_verdict_reason_and_whether_they_are_final() ->
 
 def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
     counts = {"mail": Counts(sent=3, failed=1, dropped=2)}
-    tally = TallyKeeper(clock=VirtualClock(wall=NOON), transitions=lambda: (4, 5), delivered=lambda: counts)
+    tally = MetricsCollector(clock=VirtualClock(wall=NOON), transitions=lambda: (4, 5), delivered=lambda: counts)
     for trigger in (Trigger.RETRY, Trigger.CATCHUP, Trigger.SCHEDULE):
         tally.heard(RunStarted(LiveRun(RunKey("r", "a", None, 1, trigger), 7, NOON)))
     tally.heard(LeaderChanged(True, "n", "elected", NOON, "n"))
@@ -180,7 +180,7 @@ class LateClock:
 @pytest.mark.anyio
 async def test_the_lag_of_the_event_loop_is_the_last_one_and_the_worst_of_a_minute() -> None:
     async def seen(*late: float) -> tuple[float, float]:
-        tally = TallyKeeper(clock=LateClock(*late))
+        tally = MetricsCollector(clock=LateClock(*late))
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(tally.run)
             await anyio.wait_all_tasks_blocked()

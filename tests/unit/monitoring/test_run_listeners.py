@@ -18,7 +18,7 @@ from cronstable.monitoring.check_ins import TAIL, CheckIns, address, monitor_of,
 from cronstable.monitoring.resources import Monitoring, ResourceMonitor, Usage, monitoring_of
 from cronstable.monitoring.statsd import Statsd, end_figures, start_figures
 from cronstable.plugin.contract.host import HttpResponse
-from cronstable.system.delivery_queue import Courier
+from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, InlineThreads
 
@@ -60,7 +60,7 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
 
         async def scenario() -> None:
             host = FakeHost(VirtualClock.of_loop())
-            courier = Courier("statsd", log=host.log, deadline=3)
+            courier = DeliveryQueue("statsd", log=host.log, deadline=3)
             async with anyio.create_task_group() as tasks:
                 courier.bind(tasks)
                 sender = Statsd(courier=courier, threads=host.threads)
@@ -113,7 +113,7 @@ def check_in(monitor: Json, *ends: RunRecord, switch: Switch | None = None) -> t
 
     async def scenario() -> FakeHost:
         host = FakeHost(VirtualClock.of_loop(), http=to)
-        courier = Courier("check-in", log=host.log, deadline=15)
+        courier = DeliveryQueue("check-in", log=host.log, deadline=15)
         async with anyio.create_task_group() as tasks:
             courier.bind(tasks)
             listener = CheckIns(courier=courier, host=host)

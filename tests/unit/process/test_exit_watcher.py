@@ -9,10 +9,10 @@ import os
 import anyio
 import pytest
 
-from cronstable.process.exit_watcher import Exits
+from cronstable.process.exit_watcher import ExitWatcher
 
 
-async def heard(exits: Exits) -> bool:
+async def heard(exits: ExitWatcher) -> bool:
     """Watch one end, let it come, and say whether it was told."""
     reading, writing = os.pipe()
     over = anyio.Event()
@@ -35,7 +35,7 @@ async def test_a_loop_that_can_watch_nothing_more_for_a_moment_costs_later_ends_
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "no watch left")
 
-    exits = Exits()
+    exits = ExitWatcher()
     with monkeypatch.context() as for_now:
         for_now.setattr(asyncio.get_running_loop(), "add_reader", full)
         with pytest.raises(OSError, match="no watch left"):
@@ -45,7 +45,7 @@ async def test_a_loop_that_can_watch_nothing_more_for_a_moment_costs_later_ends_
 
 @pytest.mark.anyio
 async def test_an_end_that_breaks_keeps_no_other_from_being_told() -> None:
-    exits, told = Exits(), anyio.Event()
+    exits, told = ExitWatcher(), anyio.Event()
     broken: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: broken.append(context["exception"]))
 

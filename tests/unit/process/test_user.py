@@ -8,7 +8,7 @@ import pwd
 
 import pytest
 
-from cronstable.process.user import Identity, IdentityError, resolve_identity
+from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
 
 ANNA = pwd.struct_passwd(("anna", "x", 1001, 100, "", "/home/anna", "/bin/sh"))
 
@@ -36,15 +36,15 @@ HOME = (("HOME", "/home/anna"), ("LOGNAME", "anna"), ("USER", "anna"))
 @pytest.mark.parametrize(
     ("user", "group", "expected"),
     [
-        ("anna", None, Identity(1001, 100, (100, 27), HOME)),
-        (1001, None, Identity(1001, 100, (100, 27), HOME)),
-        ("anna", "backup", Identity(1001, 34, (34, 27), HOME)),
-        ("anna", 7, Identity(1001, 7, (7, 27), HOME)),
-        (4000, 7, Identity(4000, 7, (7,))),
-        (None, "backup", Identity(None, 34, (34,))),
+        ("anna", None, ProcessUser(1001, 100, (100, 27), HOME)),
+        (1001, None, ProcessUser(1001, 100, (100, 27), HOME)),
+        ("anna", "backup", ProcessUser(1001, 34, (34, 27), HOME)),
+        ("anna", 7, ProcessUser(1001, 7, (7, 27), HOME)),
+        (4000, 7, ProcessUser(4000, 7, (7,))),
+        (None, "backup", ProcessUser(None, 34, (34,))),
     ],
 )
-def test_names_become_numbers(user: str | int | None, group: str | int | None, expected: Identity) -> None:
+def test_names_become_numbers(user: str | int | None, group: str | int | None, expected: ProcessUser) -> None:
     assert resolve_identity(user, group, effective_uid=0) == expected
 
 

@@ -20,17 +20,17 @@ from cronstable.model.job import ClusterPolicy, Job, JobOptions, Json
 from cronstable.model.lease import HeldTerm
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.host import Actor, CancelRun, Done, LeaseStore, StartRun
-from cronstable.retry.persistence import RetryStore
-from cronstable.retry.record_log import RetryDoor
+from cronstable.retry.persistence import SavedRetries
+from cronstable.retry.record_log import RetryLog
 from cronstable.retry.retries import Retries
-from cronstable.retry.scan import Around, RetryScan
+from cronstable.retry.scan import RetryScan, ScanContext
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.rules import records
 from cronstable.state.rules.records import WriteKind
-from cronstable.system.background_tasks import Chores
+from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual
 
@@ -191,7 +191,7 @@ class Node:
             clock=clock,
             ids=ids,
             bus=EventBus(log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=log,
             node=name,
             decisions=DecisionRing(),
@@ -208,7 +208,7 @@ class Node:
             shutdown=self.stop,
             cancel_retry=self.retries.cancel,
         )
-        door = RetryDoor(
+        door = RetryLog(
             keeper=self.keeper,
             cluster=cluster,  # type: ignore[arg-type]  # as above
             jobs=lambda: self.scheduler.jobs,
@@ -217,9 +217,9 @@ class Node:
             log=log,
             node=lambda: name,
         )
-        self.chores = Chores()
-        self.store = RetryStore(door=door, ladders=self.retries, chores=self.chores, clock=clock)
-        around = Around(self.scheduler, cluster, self.retries, self._last, self._boot_id)  # type: ignore[arg-type]  # as above
+        self.chores = BackgroundTasks()
+        self.store = SavedRetries(door=door, ladders=self.retries, chores=self.chores, clock=clock)
+        around = ScanContext(self.scheduler, cluster, self.retries, self._last, self._boot_id)  # type: ignore[arg-type]  # as above
         self.scan = RetryScan(door=door, store=self.store, around=around, rng=Rng(), log=log)
         self.retries.memory = self.store
         self._scope = anyio.CancelScope()
@@ -464,7 +464,7 @@ def takeover(policy: ClusterPolicy, until: float, *, kill: float = 20.0) -> Scri
         nodes["a"].kill()
         await till(30)
         fleet.leader = "b"
-        nodes["b"].scan.poke()
+        nodes["b"].scan.wake()
         await till(until)
         assert nodes["b"].said("is taken over from a") == ("b" in {name for name, _, _ in fleet.starts})
 
@@ -511,7 +511,7 @@ def test_a_living_node_that_lost_the_job_hands_the_rest_over_and_has_no_row_of_i
         fleet.leader = "b"
         await till(62)
         assert nodes["a"].said("retry 1 is handed over")
-        nodes["b"].scan.poke()
+        nodes["b"].scan.wake()
         await till(65)
         outcomes = [record.outcome for record in nodes["a"].launcher.history()["job"]]
         assert outcomes == [Outcome.FAILURE]
@@ -533,7 +533,7 @@ def test_two_nodes_that_both_may_start_a_job_never_make_an_attempt_twice() -> No
         for second in range(10, 600, 7):
             await till(second)
             for node in nodes.values():
-                node.scan.poke()
+                node.scan.wake()
 
     fleet = play(script, fenced=True)
     retried = [attempt for attempt in fleet.attempts() if attempt]
@@ -552,7 +552,7 @@ def test_an_attempt_that_something_kept_from_starting_is_not_lost_for_the_others
         await till(70)
         nodes["a"].kill()
         fleet.leader = "b"
-        nodes["b"].scan.poke()
+        nodes["b"].scan.wake()
         await till(125)
 
     fleet = play(script, fenced=True)

@@ -26,7 +26,7 @@ from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, Tri
 from cronstable.plugin.contract.host import Actor, CancelRun, Done, Pause, Refused, StartRun
 from cronstable.retry.retries import Retries
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -93,7 +93,7 @@ class World:
             clock=self.clock,
             ids=Ids(),
             bus=EventBus(log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=log,
             node="node-a",
             decisions=DecisionRing(),

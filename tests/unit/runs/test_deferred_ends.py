@@ -6,11 +6,11 @@ from functools import partial
 
 import pytest
 
-from cronstable.runs.deferred_ends import Backlog
+from cronstable.runs.deferred_ends import DeferredEnds
 
 
 def test_what_is_held_back_is_done_in_order_once_asked_for_and_then_everything_at_once() -> None:
-    backlog, done = Backlog(), list[str]()
+    backlog, done = DeferredEnds(), list[str]()
     backlog.hold()
     for job, what in (("a", "a1"), ("b", "b1"), ("a", "a2")):
         backlog.do(job, partial(done.append, what))
@@ -23,7 +23,7 @@ def test_what_is_held_back_is_done_in_order_once_asked_for_and_then_everything_a
 
 
 def test_a_piece_that_breaks_costs_no_other() -> None:
-    backlog, done = Backlog(), list[str]()
+    backlog, done = DeferredEnds(), list[str]()
 
     def breaks() -> None:
         raise RuntimeError("broken")

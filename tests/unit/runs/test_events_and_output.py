@@ -15,7 +15,7 @@ from cronstable.runs.recent_output import (
     CHARACTERS_PER_RUN,
     FINISHED_RUNS,
     LONGEST_LINE,
-    OutputHub,
+    RecentOutput,
 )
 from cronstable.system.event_bus import BACKLOG, EventBus
 
@@ -74,7 +74,7 @@ def batch(run: str, first: int, *texts: str) -> LineBatch:
 
 
 async def test_a_reader_gets_old_lines_then_new_ones_then_the_end() -> None:
-    hub = OutputHub()
+    hub = RecentOutput()
     hub.open("r")
     hub.extend("r", batch("r", 1, "one", "two"))
     got: list[str] = []
@@ -95,11 +95,11 @@ async def test_a_reader_gets_old_lines_then_new_ones_then_the_end() -> None:
 
 
 async def test_an_unknown_run_has_no_output() -> None:
-    assert [line async for line in OutputHub().read("nobody")] == []
+    assert [line async for line in RecentOutput().read("nobody")] == []
 
 
 async def test_old_finished_runs_are_forgotten_and_living_ones_are_not() -> None:
-    hub = OutputHub()
+    hub = RecentOutput()
     hub.open("alive")
     hub.extend("alive", batch("alive", 1, "still here"))
     for n in range(FINISHED_RUNS + 5):
@@ -112,14 +112,14 @@ async def test_old_finished_runs_are_forgotten_and_living_ones_are_not() -> None
     assert [line.text async for line in hub.read("alive")] == ["still here"]
 
 
-async def collected(hub: OutputHub, run: str, after: int = 0) -> list[Line]:
+async def collected(hub: RecentOutput, run: str, after: int = 0) -> list[Line]:
     return [line async for line in hub.read(run, after)]
 
 
 async def test_what_is_kept_of_a_run_is_bounded_in_characters_as_well_and_its_last_line_is_kept_whatever_it_is() -> (
     None
 ):
-    hub = OutputHub()
+    hub = RecentOutput()
     hub.open("r")
     for number in range(1, 201):
         hub.extend("r", batch("r", number, "x" * 10_000))
@@ -133,7 +133,7 @@ async def test_what_is_kept_of_a_run_is_bounded_in_characters_as_well_and_its_la
 
 
 async def test_finished_runs_are_forgotten_oldest_first_when_they_are_large_together_and_living_ones_never() -> None:
-    hub = OutputHub()
+    hub = RecentOutput()
     hub.open("lives")
     hub.extend("lives", batch("lives", 1, "here"))
     runs = [f"r{n}" for n in range(CHARACTERS_OF_FINISHED // CHARACTERS_PER_RUN + 3)]
@@ -151,7 +151,7 @@ async def test_finished_runs_are_forgotten_oldest_first_when_they_are_large_toge
 
 
 async def test_a_reader_takes_hold_of_few_lines_at_once_and_misses_none() -> None:
-    hub = OutputHub()
+    hub = RecentOutput()
     hub.open("r")
     hub.extend("r", batch("r", 1, *[str(n) for n in range(1, 1_001)]))
     hub.close("r")

@@ -14,7 +14,7 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual
@@ -79,7 +79,7 @@ def play(*listeners: Heard, spawned: bool = False) -> Launcher:
             clock=clock,
             ids=Ids(),
             bus=EventBus(LOG),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=LOG,
             node="node-a",
             decisions=DecisionRing(),

@@ -70,7 +70,7 @@ class World:
 
     def lose(self) -> None:
         self.answer = ClusterView("fs", "a", "v1:0", quorate=True, leader="b", is_leader=False, available=False)
-        self.guard.poke()
+        self.guard.wake()
 
     def unreachable(self) -> None:
         """The deadline has passed and the store does not answer."""
@@ -297,11 +297,11 @@ def test_a_survivor_on_a_node_that_leads_goes_on_until_that_lease_is_lost() -> N
             await anyio.sleep(5)
             world.renew()
         assert world.endings == []
-        assert world.guard.guards("run")
+        assert world.guard.must_end_before_release("run")
         world.lose()
         await anyio.sleep(1)
         world.guard.gone("run")
-        assert not world.guard.guards("run")
+        assert not world.guard.must_end_before_release("run")
 
     (ended,) = (world := play(scene)).endings
     assert 25.0 <= ended.at - world.born < 25.1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from cronstable.runs.task_group import crowd
+from cronstable.runs.task_group import light_task_group
 from cronstable.testing.clock import run_virtual
 
 
@@ -17,7 +17,7 @@ def test_leaving_the_block_waits_for_all_tasks() -> None:
             await anyio.sleep(number)
             done.append(number)
 
-        async with crowd() as members:
+        async with light_task_group() as members:
             for number in (3, 1, 2):
                 members.start_soon(work, number)
         return done
@@ -28,7 +28,7 @@ def test_leaving_the_block_waits_for_all_tasks() -> None:
 def test_a_task_may_start_others_while_the_block_is_open() -> None:
     async def play() -> list[str]:
         done: list[str] = []
-        async with crowd() as members:
+        async with light_task_group() as members:
 
             async def first() -> None:
                 members.start_soon(second)
@@ -60,7 +60,7 @@ def test_a_cancellation_ends_every_task_and_lets_each_clean_up(*, inner: bool) -
                     cleaned += 1
 
         with anyio.CancelScope() as outer:
-            async with crowd() as members:
+            async with light_task_group() as members:
                 for _ in range(3):
                     members.start_soon(work)
                 await anyio.sleep(1)
@@ -88,7 +88,7 @@ def test_an_error_of_a_task_ends_the_others_and_the_block_and_is_raised() -> Non
                 ended.append("other")
 
         try:
-            async with crowd() as members:
+            async with light_task_group() as members:
                 members.start_soon(waits)
                 members.start_soon(breaks)
                 try:
@@ -115,7 +115,7 @@ def test_an_error_of_the_block_ends_the_tasks() -> None:
                 ended.append("task")
 
         async def block() -> None:
-            async with crowd() as members:
+            async with light_task_group() as members:
                 members.start_soon(waits)
                 await anyio.sleep(1)
                 raise LookupError("of the block")
@@ -129,7 +129,7 @@ def test_an_error_of_the_block_ends_the_tasks() -> None:
 
 def test_a_crowd_that_was_left_takes_no_more_tasks() -> None:
     async def play() -> None:
-        async with crowd() as members:
+        async with light_task_group() as members:
             await anyio.sleep(1)
         with pytest.raises(RuntimeError, match="closed"):
             members.start_soon(anyio.sleep, 1)

@@ -14,8 +14,8 @@ import pytest
 from cronstable.cron.expression import Schedule
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job, JobOptions, Json
-from cronstable.scheduler.boot_markers import BootMarks
-from cronstable.scheduler.reboot import RebootKeeper
+from cronstable.scheduler.boot_markers import BootMarkers
+from cronstable.scheduler.reboot import RebootJobs
 from cronstable.state.rules.records import WriteKind
 from cronstable.testing.clock import VirtualClock, run_virtual
 
@@ -87,8 +87,8 @@ class Daemon:
         self.ledger = None
         me: Any = self
         files: Any = _Files(machine)
-        self.keeper = RebootKeeper(clock=VirtualClock.of_loop(), scheduler=me, cluster=me, launcher=me, log=LOG)
-        self.keeper.marks = BootMarks(
+        self.keeper = RebootJobs(clock=VirtualClock.of_loop(), scheduler=me, cluster=me, launcher=me, log=LOG)
+        self.keeper.marks = BootMarkers(
             keeper=machine,
             clock=VirtualClock.of_loop(),
             fs=files,
@@ -122,7 +122,7 @@ class Daemon:
                 await body(self)
             await anyio.sleep(5)
             self.stopping = True
-            self.keeper.poke()
+            self.keeper.wake()
 
 
 def live(machine: Machine, *daemons: Callable[[], Daemon]) -> Machine:

@@ -19,7 +19,7 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.host import Pause
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -69,7 +69,7 @@ def starts(given: Mapping[str, Any]) -> list[float]:
             clock=clock,
             ids=SeededIds(),
             bus=EventBus(log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=log,
             node="node-a",
             decisions=DecisionRing(),

@@ -25,13 +25,13 @@ from cronstable.plugin.contract.host import Actor, Pause, Resume
 from cronstable.plugin.contract.state_store import StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.missed import MissedRuns
 from cronstable.scheduler.pauses import Pauses
 from cronstable.scheduler.rules.missed import Checkpoint
 from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import decode
 from cronstable.system.event_bus import EventBus
@@ -108,7 +108,7 @@ class World:
         self.runs: list[tuple[str, int | None, Trigger]] = []
         self.cluster, self.claimer = Cluster(), Claimer()
         self.store = Store(self.clock, contents)
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=lambda policy, host: self.store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
         self.keeper.configure(StateConfig(BACKEND, None, {}, fail_closed=fail_closed))
@@ -117,7 +117,7 @@ class World:
             clock=self.clock,
             ids=SeededIds(f"{node}{at}"),
             bus=EventBus(self.host.log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=self.host.log,
             node=node,
             decisions=DecisionRing(),

@@ -16,7 +16,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job, JobOptions
-from cronstable.scheduler.reboot import RebootKeeper
+from cronstable.scheduler.reboot import RebootJobs
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 LOG = logging.getLogger("test")
@@ -61,7 +61,7 @@ class World:
         self.started: list[str] = []
         self.records: list[tuple[str, Reason]] = []
         seen: Any = self
-        self.keeper = RebootKeeper(clock=VirtualClock.of_loop(), scheduler=seen, cluster=seen, launcher=seen, log=LOG)
+        self.keeper = RebootJobs(clock=VirtualClock.of_loop(), scheduler=seen, cluster=seen, launcher=seen, log=LOG)
 
     def view(self) -> ClusterView:
         return ClusterView("fake", "n", "v1:0", quorate=self.quorate)
@@ -91,7 +91,7 @@ def scenario(world: Callable[[], World], body: Callable[[World], Awaitable[None]
             await body(made)
             await anyio.sleep(3)
             made.stopping = True
-            made.keeper.poke()
+            made.keeper.wake()
         return made
 
     return run_virtual(run)

@@ -19,7 +19,7 @@ from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptio
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.host import Pause
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler import scheduler as scheduler_module
 from cronstable.scheduler.scheduler import Scheduler
@@ -75,7 +75,7 @@ class World:
             clock=self.clock,
             ids=Ids(),
             bus=bus,
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=LOG,
             node="node-a",
             decisions=DecisionRing(),

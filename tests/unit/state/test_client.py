@@ -20,7 +20,7 @@ from cronstable.plugin.contract.state_store import (
     Topology,
 )
 from cronstable.plugin.descriptors import StateStoreBackend
-from cronstable.state.client import Absent, Conflict, Newest, StateKeeper, Stored, Unavailable
+from cronstable.state.client import Absent, Conflict, Newest, StateClient, Stored, Unavailable
 from cronstable.state.rules.records import WriteKind, encode
 from cronstable.state.write_queue import Write, WriteQueue
 from cronstable.testing.clock import VirtualClock, run_virtual, until
@@ -133,7 +133,7 @@ class World:
         self.host = FakeHost(self.clock)
         self.stores = [store(self.clock)]
         self.made = 0
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=self._make, host=self.host, clock=self.clock, rng=SeededRng("s"), log=self.host.log
         )
 

@@ -27,9 +27,9 @@ from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredRecord, StoreInfo
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.output_archive import LONGEST, Archive, end_of
 from cronstable.state.rules.records import decode, encode, merge_rows, run_of, run_row, stream
@@ -85,7 +85,7 @@ class World:
             tuple(jobs), None, {"web": {"authToken": {"value": "web-secret"}}}, {}, None, "id", (),
             StateConfig(BACKEND, None, {}, max_runs_per_job=max_runs),
         )  # fmt: skip
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=lambda policy, host: self.store,
             host=self.host,
             clock=self.clock,
@@ -98,7 +98,7 @@ class World:
             clock=self.clock,
             ids=SeededIds(str(len(contents.streams))),
             bus=EventBus(self.host.log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=self.host.log,
             node="node-a",
             decisions=DecisionRing(),

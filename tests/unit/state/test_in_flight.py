@@ -26,9 +26,9 @@ from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredReco
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight, unfinished
 from cronstable.state.rules.records import decode, run_of
@@ -101,7 +101,7 @@ class World:
         self.host = FakeHost(self.clock)
         self.lasts = 1.0
         self.store = Store(self.clock, contents)
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=lambda policy, host: self.store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
         self.keeper.configure(StateConfig(BACKEND, None, {}))
@@ -110,7 +110,7 @@ class World:
             clock=self.clock,
             ids=SeededIds(f"{self.pid}"),
             bus=EventBus(self.host.log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=self.host.log,
             node="node-a",
             decisions=DecisionRing(),

@@ -18,9 +18,9 @@ from cronstable.model.events import RunFinished
 from cronstable.model.job import ClusterPolicy, Job, JobOptions
 from cronstable.model.metrics import Histogram, JobTally
 from cronstable.model.runs import Outcome, RunKey, RunRecord
-from cronstable.monitoring.metrics import TallyKeeper
+from cronstable.monitoring.metrics import MetricsCollector
 from cronstable.plugin.descriptors import StateStoreBackend
-from cronstable.state.client import StateKeeper
+from cronstable.state.client import StateClient
 from cronstable.state.garbage_collection import Collector
 from cronstable.state.node_records import Counters, Manifests
 from cronstable.state.rules.counters import PARTS, by_part, jobs_of, part_of, record
@@ -44,11 +44,11 @@ class World:
         self.clock = VirtualClock.of_loop()
         self.host = FakeHost(self.clock)
         store = MemoryStateStore(self.clock, contents)
-        self.keeper = StateKeeper(
+        self.keeper = StateClient(
             make=lambda policy, host: store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
         self.keeper.configure(STATE)
-        self.tally = TallyKeeper(clock=self.clock)
+        self.tally = MetricsCollector(clock=self.clock)
         self.tally.configure(None, names)
         self.counters = Counters(keeper=self.keeper, counts=self.tally, clock=self.clock, node=lambda: "node-a")
         jobs = [job(name) for name in names] + [job("every", ClusterPolicy.EVERY_NODE)]

@@ -20,14 +20,14 @@ from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import LeaseStore, SlotView
 from cronstable.runs.launcher import Launcher
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.state.client import Newest
 from cronstable.state.locks import StoreLeases
 from cronstable.state.rules import records
 from cronstable.state.rules.records import WriteKind
 from cronstable.state.slots import Slots
-from cronstable.system.background_tasks import Chores
+from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual
 
@@ -129,13 +129,13 @@ class Node:
             clock=world.clock,
             ids=ids,
             bus=EventBus(log),
-            hub=OutputHub(),
+            hub=RecentOutput(),
             log=log,
             node=name,
             decisions=DecisionRing(),
         )
         leases = StoreLeases(find=self.keeper.lease, clock=world.clock, ids=ids, log=log, node=lambda: name)
-        self.chores = Chores()
+        self.chores = BackgroundTasks()
         self.slots = Slots(
             keeper=self.keeper,
             leases=leases,

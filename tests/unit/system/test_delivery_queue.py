@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from cronstable.system.delivery_queue import ABREAST, LIMIT, Courier, Refusal
+from cronstable.system.delivery_queue import ABREAST, LIMIT, DeliveryQueue, Refusal
 from cronstable.testing.clock import run_virtual
 
 
@@ -17,7 +17,7 @@ class Bench:
         self.lines: list[tuple[str, str]] = []
         log = logging.Logger("test")
         log.addHandler(_Collect(self.lines))
-        self.courier = Courier("check-in", log=log, deadline=5.0, limit=limit)
+        self.courier = DeliveryQueue("check-in", log=log, deadline=5.0, limit=limit)
         self.done: list[str] = []
 
     def errand(self, name: str, *, takes: float = 0.0, error: Exception | None = None) -> Callable[[], Awaitable[None]]:

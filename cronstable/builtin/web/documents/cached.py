@@ -13,7 +13,7 @@ import anyio.lowlevel
 
 from cronstable.api import EpochSeconds, HostSnapshot, Job, LastRun, LiveRun, Pause, RunRecord, Seconds
 from cronstable.builtin.web.documents.as_json import cluster_document, dumps, job_parts
-from cronstable.builtin.web.server.cached_responses import Kept
+from cronstable.builtin.web.server.cached_responses import CachedBody
 from cronstable.builtin.web.server.routes import JSON
 
 FRESH: Final[Seconds] = 0.2
@@ -31,7 +31,7 @@ _JobFacts: TypeAlias = tuple[
 class Rendered:
     """A list and the weak entity tag of what it says, countdowns aside."""
 
-    kept: Kept
+    kept: CachedBody
     etag: str
 
 
@@ -70,7 +70,7 @@ class JobsDocument:
             if (kept := self.fresh(snapshot, wall)) is not None:
                 return kept
             await self._refresh(snapshot)
-            body = Kept(self._body(wall), JSON, {"ETag": self._etag, "Vary": "Accept-Encoding"})
+            body = CachedBody(self._body(wall), JSON, {"ETag": self._etag, "Vary": "Accept-Encoding"})
             self._rendered, self._rendered_at = Rendered(body, self._etag), wall
             return self._rendered
 
@@ -124,14 +124,14 @@ class StatusDocument:
         self._make = make
         self._type = content_type
         self._seen: HostSnapshot | None = None
-        self._kept = Kept(b"", content_type)
+        self._kept = CachedBody(b"", content_type)
         self._made_at = 0.0
 
-    def render(self, snapshot: HostSnapshot, wall: float) -> Kept:
+    def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
         """The document as of ``wall``."""
         fresh = 0 <= wall - self._made_at < FRESH
         if not fresh or self._seen is None or not same_in(_STATUS_PARTS, self._seen, snapshot):
-            self._kept = Kept(self._make(snapshot, wall), self._type)
+            self._kept = CachedBody(self._make(snapshot, wall), self._type)
             self._seen, self._made_at = snapshot, wall
         return self._kept
 
@@ -141,12 +141,12 @@ class ClusterDocument:
 
     def __init__(self) -> None:
         self._seen: HostSnapshot | None = None
-        self._kept = Kept(b"", JSON)
+        self._kept = CachedBody(b"", JSON)
 
-    def render(self, snapshot: HostSnapshot) -> Kept:
+    def render(self, snapshot: HostSnapshot) -> CachedBody:
         """The document now."""
         if self._seen is None or not same_in(_CLUSTER_PARTS, self._seen, snapshot):
-            self._kept, self._seen = Kept(dumps(cluster_document(snapshot)), JSON), snapshot
+            self._kept, self._seen = CachedBody(dumps(cluster_document(snapshot)), JSON), snapshot
         return self._kept
 
 

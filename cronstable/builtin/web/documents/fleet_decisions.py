@@ -10,7 +10,7 @@ import anyio
 from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds
 from cronstable.builtin.web.documents.as_json import decision_entry, dumps
 
-PATIENCE: Final[Seconds] = 3.0
+CHANNEL_TIMEOUT: Final[Seconds] = 3.0
 """A channel ends by itself after two; one that does not is not waited for."""
 NO_CHANNEL: Final = "none"
 """The ``channel`` of nodes that do not see each other."""
@@ -22,7 +22,7 @@ async def ask_others(fleet: FleetReport | None, job: str, limit: int) -> tuple[N
         return ()
     if fleet.decisions is None:
         return _nothing_of(fleet, "not asked: what the nodes tell each other does not include decisions")
-    with anyio.move_on_after(PATIENCE):
+    with anyio.move_on_after(CHANNEL_TIMEOUT):
         return tuple(await fleet.decisions(job, limit))
     return _nothing_of(fleet, "no answer in time")
 

@@ -26,7 +26,7 @@ from cronstable.api import (
     because,
 )
 from cronstable.builtin.web.documents import as_json
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import fail, json_answer
 from cronstable.builtin.web.server.routes import Route
@@ -41,10 +41,10 @@ LONGEST_NAME: Final = 100
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
 
 
-class Acting:
+class ActionEndpoints:
     """Handlers of POST."""
 
-    def __init__(self, site: Site, events: EventLog) -> None:
+    def __init__(self, site: ApiContext, events: EventLog) -> None:
         self._site = site
         self._events = events
         self._turns: dict[str, anyio.Lock] = {}

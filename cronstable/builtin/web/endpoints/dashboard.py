@@ -16,7 +16,7 @@ from aiohttp import web
 
 from cronstable.api import Reason, because
 from cronstable.builtin.web.documents.as_json import dumps
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import matches
 from cronstable.builtin.web.server.routes import JSON, Route
 
@@ -60,7 +60,7 @@ HEADERS: Final[Mapping[str, str]] = MappingProxyType(
 class Dashboard:
     """Handlers of ``/`` and ``/ui/...``. All paths in the page are relative, so it works below any prefix."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ApiContext) -> None:
         self._site = site
         self._read: dict[str, bytes] = {}
 

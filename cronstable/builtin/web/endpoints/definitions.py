@@ -10,7 +10,7 @@ from aiohttp import web
 from cronstable.api import HostSnapshot, Job, Json, definitions, seal, sealing_key
 from cronstable.builtin.web.documents import as_json
 from cronstable.builtin.web.server.auth import Caller
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import json_bytes
 from cronstable.builtin.web.server.routes import Route
 from cronstable.builtin.web.settings import CONTROL
@@ -27,7 +27,7 @@ class Definitions:
     trying, the owner of the token can find out a short value from its seal; nobody else can.
     """
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ApiContext) -> None:
         self._site = site
 
     def routes(self) -> Iterable[Route]:

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from cronstable.api import Host, HostSnapshot, Job, Json, Line, RunRecord
 from cronstable.builtin.web.documents.as_json import iso
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import KINDS, EventLog
 from cronstable.builtin.web.server.responses import fail
 from cronstable.builtin.web.server.routes import EVENTS, Query, Route
@@ -48,10 +48,10 @@ class Written:
         return found
 
 
-class Tails:
+class LogStreamEndpoints:
     """Handlers of streams."""
 
-    def __init__(self, site: Site, streams: Streams, events: EventLog) -> None:
+    def __init__(self, site: ApiContext, streams: Streams, events: EventLog) -> None:
         self._written = Written()
         self._site = site
         self._streams = streams

@@ -23,9 +23,9 @@ from cronstable.builtin.web.documents import metric_samples
 from cronstable.builtin.web.documents.cached import same_in
 from cronstable.builtin.web.documents.metric_families import Family
 from cronstable.builtin.web.documents.metric_samples import JobFacts, Sample
-from cronstable.builtin.web.server.cached_responses import Kept
+from cronstable.builtin.web.server.cached_responses import CachedBody
 from cronstable.builtin.web.server.certificates import Certificates
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import accepts, accepts_gzip
 from cronstable.builtin.web.server.routes import TEXT, Route
 from cronstable.builtin.web.server.streams import Streams
@@ -69,15 +69,15 @@ class _Page:
     jobs: dict[str, tuple[JobFacts, Lines]] = field(default_factory=dict)
     together: bytes = b""
     body: bytes = b""
-    plain: Kept | None = None
-    zipped: Kept | None = None
+    plain: CachedBody | None = None
+    zipped: CachedBody | None = None
     made_at: float = float("-inf")
 
 
 class Exposition:
     """Writes the page, one scrape at a time."""
 
-    def __init__(self, site: Site, streams: Streams, certificates: Certificates) -> None:
+    def __init__(self, site: ApiContext, streams: Streams, certificates: Certificates) -> None:
         self._site = site
         self._streams = streams
         self._certificates = certificates
@@ -110,13 +110,13 @@ class Exposition:
                 kept = self._fresh(page, packed) or await self._renewed(page, kind, packed)
         return self._site.kept(request, kept, lambda: self._fresh(page, packed))
 
-    def _fresh(self, page: _Page, packed: bool) -> Kept | None:
+    def _fresh(self, page: _Page, packed: bool) -> CachedBody | None:
         """What was written a moment ago, in the form that is asked for."""
         if not 0 <= self._site.wall() - page.made_at < FRESH:
             return None
         return page.zipped if packed and len(page.body) >= GZIP_FROM else page.plain
 
-    async def _renewed(self, page: _Page, kind: str, packed: bool) -> Kept:
+    async def _renewed(self, page: _Page, kind: str, packed: bool) -> CachedBody:
         """The page as of now, in the form that is asked for."""
         now, threads = self._site.wall(), self._site.host.threads
         if page.plain is None or not 0 <= now - page.made_at < FRESH:
@@ -127,13 +127,13 @@ class Exposition:
             else:
                 # In a thread: the first page imports the library, and others may have a thousand jobs to write.
                 await threads.run(lambda: self._make(page, kind, snapshot), timeout=OFF_LOOP, lane="web")
-            page.plain, page.zipped, page.made_at = Kept(page.body, TYPES[kind], VARY), None, now
+            page.plain, page.zipped, page.made_at = CachedBody(page.body, TYPES[kind], VARY), None, now
         if not packed or len(page.body) < GZIP_FROM:
             return page.plain
         body = await threads.run(
             lambda: gzip.compress(page.body, compresslevel=1, mtime=0), timeout=OFF_LOOP, lane="web"
         )
-        page.zipped = Kept(body, TYPES[kind], {**VARY, "Content-Encoding": "gzip"})
+        page.zipped = CachedBody(body, TYPES[kind], {**VARY, "Content-Encoding": "gzip"})
         return page.zipped
 
     def _make(self, page: _Page, kind: str, snapshot: HostSnapshot) -> None:

@@ -12,7 +12,7 @@ from aiohttp import web
 from cronstable.api import Job, Json, Schedule, ScheduleError
 from cronstable.builtin.web.documents import ical, planning
 from cronstable.builtin.web.documents.as_json import decision_entry, dumps
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import fail, json_bytes, number_of
 from cronstable.builtin.web.server.routes import CALENDAR, Query, Route
 
@@ -50,7 +50,7 @@ _TOKEN = Query("token", "a token, for programs that can send no header", {"type"
 class Planner:
     """Handlers of GET that compute with schedules, all of them off the loop."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ApiContext) -> None:
         self._site = site
 
     def routes(self) -> Iterable[Route]:

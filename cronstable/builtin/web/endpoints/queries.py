@@ -16,8 +16,8 @@ from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.documents.resources import resources_document
 from cronstable.builtin.web.documents.state_store import state_document
 from cronstable.builtin.web.documents.trends import MOST, trends_document
-from cronstable.builtin.web.server.cached_responses import Kept
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.cached_responses import CachedBody
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import (
     accepts_gzip,
     accepts_json,
@@ -50,10 +50,10 @@ FLEET: Final = Query("fleet", "whether the other nodes are asked too", {"type": 
 WORDS: Final = Query("words", "whether each has its `schedule_words`", {"type": "boolean"})
 
 
-class Reading:
+class QueryEndpoints:
     """Handlers of GET, for one site."""
 
-    def __init__(self, site: Site, load: NodeLoad) -> None:
+    def __init__(self, site: ApiContext, load: NodeLoad) -> None:
         self._site = site
         self._load = load
         self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
@@ -63,8 +63,8 @@ class Reading:
         self._status_text = StatusDocument(
             lambda s, wall: as_json.status_text(as_json.status_entries(s, wall)).encode(), PLAIN
         )
-        self._version: Kept | None = None
-        self._zipped: dict[bool, tuple[Rendered, Kept]] = {}
+        self._version: CachedBody | None = None
+        self._zipped: dict[bool, tuple[Rendered, CachedBody]] = {}
 
     def routes(self) -> Iterable[Route]:
         """Every endpoint of this module."""
@@ -115,7 +115,7 @@ class Reading:
     async def version(self, request: web.Request) -> web.StreamResponse:
         """GET /version."""
         if self._version is None:
-            self._version = Kept(self._site.host.snapshot().version.encode(), PLAIN)
+            self._version = CachedBody(self._site.host.snapshot().version.encode(), PLAIN)
         return self._site.kept(request, self._version, lambda: self._version)
 
     async def status(self, request: web.Request) -> web.StreamResponse:
@@ -138,7 +138,7 @@ class Reading:
         kept = await self._compressed(rendered, words) if packed and not small else rendered.kept
         return self._site.kept(request, kept, lambda: self._jobs_again(words, packed=packed))
 
-    def _jobs_again(self, words: bool, *, packed: bool) -> Kept | None:
+    def _jobs_again(self, words: bool, *, packed: bool) -> CachedBody | None:
         """The list for who takes it ``packed`` or who does not, when it was made a moment ago.
 
         It may have passed the size from which it is packed since it was asked for first.
@@ -149,7 +149,7 @@ class Reading:
         zipped = self._zipped.get(words)
         return zipped[1] if zipped is not None and zipped[0] is fresh else None
 
-    def _now(self, request: web.Request, make: Callable[[], Kept]) -> web.StreamResponse:
+    def _now(self, request: web.Request, make: Callable[[], CachedBody]) -> web.StreamResponse:
         """What costs a moment only, whenever it is asked for."""
         return self._site.kept(request, make(), make)
 
@@ -286,7 +286,7 @@ class Reading:
         reason = as_json.not_ready(self._site.host.snapshot())
         return json_answer({"status": "ready"}) if reason is None else error_answer(503, reason)
 
-    async def _compressed(self, rendered: Rendered, words: bool) -> Kept:
+    async def _compressed(self, rendered: Rendered, words: bool) -> CachedBody:
         """The list compressed, off the event loop, once per rendered list."""
         zipped = self._zipped.get(words)
         if zipped is None or zipped[0] is not rendered:
@@ -294,7 +294,7 @@ class Reading:
             body = await self._site.host.threads.run(
                 lambda: gzip.compress(plain, compresslevel=1, mtime=0), timeout=OFF_LOOP, lane="web"
             )
-            kept = Kept(body, JSON, {**rendered.kept.headers, "Content-Encoding": "gzip"})
+            kept = CachedBody(body, JSON, {**rendered.kept.headers, "Content-Encoding": "gzip"})
             self._zipped[words] = (rendered, kept)
             return kept
         return zipped[1]

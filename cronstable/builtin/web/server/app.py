@@ -13,23 +13,23 @@ from cronstable.api import Host
 from cronstable.builtin.web.documents import as_json
 from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.documents.openapi import document
-from cronstable.builtin.web.endpoints.actions import Acting
+from cronstable.builtin.web.endpoints.actions import ActionEndpoints
 from cronstable.builtin.web.endpoints.dashboard import Dashboard
 from cronstable.builtin.web.endpoints.definitions import Definitions
-from cronstable.builtin.web.endpoints.log_streams import Tails
+from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import Exposition
 from cronstable.builtin.web.endpoints.planning import Planner
-from cronstable.builtin.web.endpoints.queries import Reading
+from cronstable.builtin.web.endpoints.queries import QueryEndpoints
 from cronstable.builtin.web.server.auth import READING, Forbidden, Guard, Unauthorized, foreign_origin
-from cronstable.builtin.web.server.cached_responses import Ready
+from cronstable.builtin.web.server.cached_responses import CachedResponse
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.server.connection_limit import most_connections
-from cronstable.builtin.web.server.context import Site
+from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import Failure, error_answer, fail, tagged
 from cronstable.builtin.web.server.routes import Route
 from cronstable.builtin.web.server.streams import Streams
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
 
 MAX_BODY: Final = 64 * 1024
@@ -44,12 +44,12 @@ TOKEN_NEEDED: Final = frozenset({"/shutdown"})
 class Api:
     """The application for one host. ``events`` has to be run beside it; ``streams`` end when it shuts down."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: Contexts) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: TlsContexts) -> None:
         self._host = host
         self._contexts = contexts
         self._settings = settings
         self._guard = guard
-        self._site = Site(host, settings, guard, contexts)
+        self._site = ApiContext(host, settings, guard, contexts)
         self.repeats = self._site.sender.repeats
         self.streams = Streams(host.clock, host.log, contexts, most_connections())
         self.events = EventLog(host)
@@ -60,12 +60,12 @@ class Api:
         self._open = frozenset(route.path for route in (*self.routes, *self.pages) if route.open)
 
     def _routes(self) -> Iterable[Route]:
-        yield from Reading(self._site, self.load).routes()
+        yield from QueryEndpoints(self._site, self.load).routes()
         yield from Definitions(self._site).routes()
-        yield from Tails(self._site, self.streams, self.events).routes()
+        yield from LogStreamEndpoints(self._site, self.streams, self.events).routes()
         yield from Planner(self._site).routes()
         yield from Exposition(self._site, self.streams, Certificates(self._host, self._settings.tls)).routes()
-        yield from Acting(self._site, self.events).routes()
+        yield from ActionEndpoints(self._site, self.events).routes()
         yield Route("GET", "/openapi.json", self._openapi, "This description", (200, 304), "OpenApi")
 
     async def _openapi(self, request: web.Request) -> web.Response:
@@ -106,7 +106,7 @@ class Api:
             response = await handler(request)
         except Exception as error:  # noqa: BLE001 - whatever it is, it is answered
             response = self._explained(request, error)
-        if isinstance(response, Ready) or response.prepared:
+        if isinstance(response, CachedResponse) or response.prepared:
             return response
         await self._site.sender.send(request, response)
         return response

@@ -14,7 +14,7 @@ from cronstable.builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW
 READING = frozenset({"GET", "HEAD", "OPTIONS"})
 """Methods that change nothing: scope ``view``, and never refused for their origin."""
 
-QUIET: Seconds = 60.0
+WRONG_TOKEN_LOG_INTERVAL: Seconds = 60.0
 """Wrong tokens are logged at most once in this many seconds."""
 
 
@@ -91,7 +91,7 @@ class Guard:
             "web: refused a request from %s with a wrong token (%d more since the last such line)", peer, self._unlogged
         )
         self._unlogged = 0
-        self._quiet_until = now + QUIET
+        self._quiet_until = now + WRONG_TOKEN_LOG_INTERVAL
 
 
 def foreign_origin(method: str, origin: str | None, host: str | None, allowed: frozenset[str]) -> bool:

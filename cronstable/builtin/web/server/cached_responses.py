@@ -12,11 +12,11 @@ from aiohttp.abc import AbstractStreamWriter
 from multidict import CIMultiDict
 
 from cronstable.api import Host
-from cronstable.builtin.web.server.repeated_requests import WRITE_TIMEOUT, Again, Repeats, plain
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.repeated_requests import WRITE_TIMEOUT, Refresh, Repeats, plain
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 
 
-class Kept:
+class CachedBody:
     """A body and the headers of its own, sent until something else is to be said."""
 
     __slots__ = ("body", "headers", "made", "second")
@@ -24,14 +24,14 @@ class Kept:
     def __init__(self, body: bytes, content_type: str, headers: Mapping[str, str] | None = None) -> None:
         self.body = body
         self.headers = {"Content-Type": content_type, **(headers or {})}
-        self.made: Ready | None = None
+        self.made: CachedResponse | None = None
         self.second = -1
 
 
-class Sender:
+class ResponseSender:
     """Sends answers with the headers that all of them have, each within a deadline."""
 
-    def __init__(self, host: Host, headers: tuple[tuple[str, str], ...], contexts: Contexts) -> None:
+    def __init__(self, host: Host, headers: tuple[tuple[str, str], ...], contexts: TlsContexts) -> None:
         """``headers``: of the section; on answers of 200, 304 and 409 (reference 7.1)."""
         self._host = host
         self._headers = headers
@@ -46,7 +46,7 @@ class Sender:
             for name, value in self._headers:
                 headers[name] = value
 
-    def kept(self, request: web.Request, kept: Kept, again: Again) -> web.StreamResponse:
+    def kept(self, request: web.Request, kept: CachedBody, again: Refresh) -> web.StreamResponse:
         """200 with a kept body. A plain request gets bytes put together before; any other an answer of its own.
 
         ``again``: what to say to the same request another time.
@@ -57,13 +57,13 @@ class Sender:
             self.repeats.learn(request, again)
         return self._ready(kept)
 
-    def _ready(self, kept: Kept) -> Ready:
+    def _ready(self, kept: CachedBody) -> CachedResponse:
         second = int(self._host.clock.now().wall)
         if kept.made is None or kept.second != second:
-            kept.made, kept.second = Ready(self, self._together(kept, second)), second
+            kept.made, kept.second = CachedResponse(self, self._together(kept, second)), second
         return kept.made
 
-    def _together(self, kept: Kept, second: int) -> bytes:
+    def _together(self, kept: CachedBody, second: int) -> bytes:
         headers = CIMultiDict(kept.headers)
         headers["Content-Length"] = str(len(kept.body))
         self.decorate(headers, 200)
@@ -104,10 +104,10 @@ class Sender:
         self._host.log.debug("web: %s went away before its answer", request.remote or "a client")
 
 
-class Ready(web.StreamResponse):
+class CachedResponse(web.StreamResponse):
     """An answer that is bytes already. It remembers nothing of a request, so that one serves any number of them."""
 
-    def __init__(self, sender: Sender, data: bytes) -> None:
+    def __init__(self, sender: ResponseSender, data: bytes) -> None:
         super().__init__()
         self._sender = sender
         self.data: Final = memoryview(data)  # what the socket does not take at once is then not copied to be cut off

@@ -20,7 +20,7 @@ MOST: Final = 1024
 """Connections at once over all listeners of the service, where the limit on open files leaves room for them."""
 SHARE: Final = 2
 """One descriptor out of so many may be a connection; all others are left to the jobs."""
-QUIET: Final[Seconds] = 60.0
+REFUSAL_LOG_INTERVAL: Final[Seconds] = 60.0
 """Refused connections are logged at most once in this many seconds."""
 AT_ONCE: Final = 128
 """Connections that are refused before others have their turn."""
@@ -36,7 +36,7 @@ def most_connections() -> int:
     return MOST if soft == resource.RLIM_INFINITY else max(1, min(MOST, soft // SHARE))
 
 
-class Doors:
+class ConnectionLimit:
     """The connections of one service."""
 
     def __init__(self, clock: Clock, log: logging.Logger) -> None:
@@ -44,7 +44,7 @@ class Doors:
         self._clock = clock
         self._log = log
         # Weak: a connection whose handshake fails may be let go of without being closed.
-        self._inside: weakref.WeakSet[Visitor] = weakref.WeakSet()
+        self._inside: weakref.WeakSet[CountedConnection] = weakref.WeakSet()
         self._quiet_until = float("-inf")
         self._unlogged = 0
 
@@ -53,18 +53,18 @@ class Doors:
         """How many connections are open, those in a TLS handshake included."""
         return len(self._inside)
 
-    def door(self, listening: socket.socket) -> Door:
+    def door(self, listening: socket.socket) -> LimitedSocket:
         """``listening``, which is used up, as a socket that lets in no more than there is room for."""
-        return Door(self, listening)
+        return LimitedSocket(self, listening)
 
-    def enter(self, visitor: Visitor) -> bool:
+    def enter(self, visitor: CountedConnection) -> bool:
         """Count an accepted connection; False when there is no room for it."""
         if len(self._inside) >= self.most:
             return False
         self._inside.add(visitor)
         return True
 
-    def leave(self, visitor: Visitor) -> None:
+    def leave(self, visitor: CountedConnection) -> None:
         """Count a connection no more."""
         self._inside.discard(visitor)
 
@@ -80,13 +80,13 @@ class Doors:
             self._unlogged,
         )
         self._unlogged = 0
-        self._quiet_until = now + QUIET
+        self._quiet_until = now + REFUSAL_LOG_INTERVAL
 
 
-class Visitor(socket.socket):
+class CountedConnection(socket.socket):
     """An accepted connection, counted until its descriptor is closed, whoever closes it."""
 
-    def __init__(self, doors: Doors, accepted: socket.socket) -> None:
+    def __init__(self, doors: ConnectionLimit, accepted: socket.socket) -> None:
         super().__init__(accepted.family, accepted.type, accepted.proto, fileno=accepted.detach())
         self._doors = doors
 
@@ -96,10 +96,10 @@ class Visitor(socket.socket):
         self._doors.leave(self)
 
 
-class Door(socket.socket):
+class LimitedSocket(socket.socket):
     """A listening socket of the service. An event loop accepts on it as on any other."""
 
-    def __init__(self, doors: Doors, listening: socket.socket) -> None:
+    def __init__(self, doors: ConnectionLimit, listening: socket.socket) -> None:
         super().__init__(listening.family, listening.type, listening.proto, fileno=listening.detach())
         self._doors = doors
 
@@ -107,7 +107,7 @@ class Door(socket.socket):
         """The next connection that there is room for; ``BlockingIOError`` when there is none."""
         for _ in range(AT_ONCE):
             accepted, address = super().accept()
-            visitor = Visitor(self._doors, accepted)
+            visitor = CountedConnection(self._doors, accepted)
             if self._doors.enter(visitor):
                 return visitor, address
             visitor.close()

@@ -9,30 +9,30 @@ from aiohttp import web
 
 from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, NoSuchJob, Refused
 from cronstable.builtin.web.server.auth import Caller, Guard, Unauthorized
-from cronstable.builtin.web.server.cached_responses import Kept, Sender
-from cronstable.builtin.web.server.repeated_requests import Again
+from cronstable.builtin.web.server.cached_responses import CachedBody, ResponseSender
+from cronstable.builtin.web.server.repeated_requests import Refresh
 from cronstable.builtin.web.server.responses import fail
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
 
 COMMAND_TIMEOUT: Final = 30.0
 """Seconds that a command may take before 504."""
 
 
-class Site:
+class ApiContext:
     """One web service: its host, its settings and its guard."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: Contexts) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: TlsContexts) -> None:
         self.host = host
         self.settings = settings
         self.guard = guard
-        self.sender = Sender(host, settings.headers, contexts)
+        self.sender = ResponseSender(host, settings.headers, contexts)
 
     def wall(self) -> float:
         """Wall seconds now."""
         return self.host.clock.now().wall
 
-    def kept(self, request: web.Request, kept: Kept, again: Again) -> web.StreamResponse:
+    def kept(self, request: web.Request, kept: CachedBody, again: Refresh) -> web.StreamResponse:
         """200 with a body that is sent again and again; ``again`` is what it is at another time."""
         return self.sender.kept(request, kept, again)
 

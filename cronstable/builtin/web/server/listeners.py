@@ -17,14 +17,14 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import Host
-from cronstable.builtin.web.server.connection_limit import Doors
+from cronstable.builtin.web.server.connection_limit import ConnectionLimit
 from cronstable.builtin.web.server.repeated_requests import HEAD_TIMEOUT, Repeats
 from cronstable.builtin.web.settings import Tcp, Tls, Unix, WebSettings
 
 IO_TIMEOUT: Final = 10.0
 """Seconds for reading certificates or making a unix socket."""
 BACKLOG: Final = 128
-PATIENCE: Final = 35.0
+OLD_CERTIFICATE_TIMEOUT: Final = 35.0
 """Seconds for what is being answered under a certificate that was replaced; commands and streams need less."""
 
 
@@ -56,7 +56,7 @@ class Listeners:
         self._threads = host.threads
         self._log = host.log
         self._repeats = repeats
-        self._doors = Doors(host.clock, host.log)
+        self._doors = ConnectionLimit(host.clock, host.log)
         self._contexts = repeats.contexts
         self._open: dict[Tcp | Unix, _Open] = {}
         self._said: dict[Tcp | Unix, str] = {}
@@ -115,7 +115,7 @@ class Listeners:
         async with anyio.create_task_group() as ending:
             for one in outdated:
                 one.close()  # at once when nothing is asked on it
-                ending.start_soon(one.shutdown, PATIENCE)
+                ending.start_soon(one.shutdown, OLD_CERTIFICATE_TIMEOUT)
 
     def close(self) -> None:
         """Take no more connections."""

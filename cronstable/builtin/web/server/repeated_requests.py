@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from aiohttp import HttpVersion11, web
 
 from cronstable.api import Host, Seconds
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 
 if TYPE_CHECKING:
-    from cronstable.builtin.web.server.cached_responses import Kept
+    from cronstable.builtin.web.server.cached_responses import CachedBody
 
 MOST: Final = 64
 """Requests that are remembered; then the one that was not asked for longest is forgotten."""
@@ -37,11 +37,11 @@ HEAD_TIMEOUT: Final[Seconds] = 10.0
 
 _END: Final = b"\r\n\r\n"
 
-Again: TypeAlias = "Callable[[], Kept | None]"
+Refresh: TypeAlias = "Callable[[], CachedBody | None]"
 """What a request asked for, as of now; None when that takes more than a moment to find out."""
 Later: TypeAlias = "Callable[[Seconds, Callable[[], None]], asyncio.TimerHandle]"
 """Calls something after so many seconds."""
-Pack: TypeAlias = "Callable[[Kept], bytes | memoryview]"
+Pack: TypeAlias = "Callable[[CachedBody], bytes | memoryview]"
 """The whole answer, as it goes over the wire."""
 
 
@@ -73,12 +73,12 @@ def whole(piece: bytes) -> bool:
 class Repeats:
     """What is remembered of the requests to one service, and its connections by the library's side of them."""
 
-    def __init__(self, host: Host, contexts: Contexts, pack: Pack, later: Later = on_this_loop) -> None:
+    def __init__(self, host: Host, contexts: TlsContexts, pack: Pack, later: Later = on_this_loop) -> None:
         self.clock = host.clock
         self.log = host.log
         self.contexts = contexts
         self.pack = pack
-        self.known: OrderedDict[bytes, Again] = OrderedDict()
+        self.known: OrderedDict[bytes, Refresh] = OrderedDict()
         self.ended = False
         self.connections: dict[asyncio.Protocol, Connection] = {}
         # Who owes the head of a request, and since when; the first one has owed it for longest.
@@ -99,7 +99,7 @@ class Repeats:
         self.ended = True
         self.known.clear()
 
-    def learn(self, request: web.BaseRequest, again: Again) -> None:
+    def learn(self, request: web.BaseRequest, again: Refresh) -> None:
         """Remember what a plain request asks for. It is being answered, so whoever sends these bytes may ask it."""
         connection = self.connections.get(request.protocol)
         if self.ended or connection is None or not 0 < len(connection.piece) <= LONGEST or not whole(connection.piece):
@@ -232,7 +232,7 @@ class Connection(asyncio.Protocol):
             self._repeats.log.debug("web: a connection is ended: no request within %g s", HEAD_TIMEOUT)
             self._transport.abort()
 
-    def _answered(self, again: Again) -> bool:
+    def _answered(self, again: Refresh) -> bool:
         """Write the answer; False when the library had better do it."""
         transport, repeats = self._transport, self._repeats
         if (

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from cronstable.api import Clock, Json
 from cronstable.builtin.web.server.responses import fail
-from cronstable.builtin.web.server.tls_contexts import Contexts
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 
 MOST: Final = 512
 """Streams at once; one more is answered with 503."""
@@ -47,7 +47,7 @@ def message(event: str, data: Json, identity: str = "") -> bytes:
 class Streams:
     """All streams of one service."""
 
-    def __init__(self, clock: Clock, log: logging.Logger, contexts: Contexts, connections: int) -> None:
+    def __init__(self, clock: Clock, log: logging.Logger, contexts: TlsContexts, connections: int) -> None:
         """``connections``: how many can be open at once."""
         self._room = max(1, connections - connections // LEFT)
         self._clock = clock

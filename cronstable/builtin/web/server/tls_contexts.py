@@ -6,7 +6,7 @@ import asyncio
 import ssl
 
 
-class Contexts:
+class TlsContexts:
     """Which certificate connections are made under now. Those of an earlier one end: their clients come back.
 
     The files may have been replaced because the old key was lost, or a client's authority is not to be trusted any

@@ -29,7 +29,7 @@ from cronstable_fs.access import Access
 from cronstable_fs.claims import ClaimShelf
 from cronstable_fs.layout import Layout
 from cronstable_fs.locked_file import Attempt, LockLostError, Section
-from cronstable_fs.process_locks import SignsOfLife
+from cronstable_fs.process_locks import ProcessLocks
 from cronstable_fs.reboot import RebootShelf
 
 LANE: Final = "cronstable-fs"
@@ -70,7 +70,7 @@ class FilesystemLeaseStore:
         self._shelf = RebootShelf(host.fs, layout)
         self._claims = ClaimShelf(host.fs, layout, partial(host.log.warning, "cluster: %s"))
         self._platform = platform
-        self._signs = SignsOfLife(host.fs, layout.life, host.ids.token) if signs and platform == "linux" else None
+        self._signs = ProcessLocks(host.fs, layout.life, host.ids.token) if signs and platform == "linux" else None
         self._entry = host.ids.token(6)
         self._prune_due = False
         self._lost: tuple[str, int] | None = None
@@ -182,7 +182,7 @@ class FilesystemLeaseStore:
         except StoreUnavailable as error:
             self._host.log.debug("cluster: no sign of life, so that others would wait for the ttl: %s", error)
 
-    def _show(self, signs: SignsOfLife) -> None:
+    def _show(self, signs: ProcessLocks) -> None:
         signs.show(record.sign_of(self._read()))
 
     def _close_astray(self, answer: Observation, section: Section) -> None:
@@ -242,7 +242,7 @@ class FilesystemLeaseStore:
         sign = record.sign_of(data)
         if self._signs is not None and sign is not None:
             try:
-                self._signs.bury(sign)
+                self._signs.remove_dead(sign)
             except OSError as error:
                 self._doubt(error)
         return True

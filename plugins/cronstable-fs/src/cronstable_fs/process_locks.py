@@ -34,7 +34,7 @@ _NAME: Final = re.compile(r"[0-9a-f]{8,64}")
 
 
 @dataclass(frozen=True, slots=True)
-class Sign:
+class ProcessLock:
     """What the lease says of its holder's file. ``name``: below the directory. ``kernel``: whose lock it is.
 
     ``inode``: which file: a copy, or one that was put back, has the same name and content, but another inode.
@@ -45,7 +45,7 @@ class Sign:
     inode: str
 
 
-class SignsOfLife:
+class ProcessLocks:
     """The sign of this process, and those of others, for one lease.
 
     ``directory``: where they are. ``unique``: draws a name that nobody ever drew.
@@ -55,8 +55,8 @@ class SignsOfLife:
         self._fs = fs
         self._directory = directory
         self._unique = unique
-        self._mine: tuple[int, Sign] | None = None
-        self._astray: list[tuple[int, Sign]] = []
+        self._mine: tuple[int, ProcessLock] | None = None
+        self._astray: list[tuple[int, ProcessLock]] = []
 
     # -- of this process
 
@@ -65,7 +65,7 @@ class SignsOfLife:
         """This process has a sign."""
         return self._mine is not None
 
-    def show(self, named: Sign | None) -> None:
+    def show(self, named: ProcessLock | None) -> None:
         """See to it that this process has a sign, where one can be trusted. ``named``: by the lease as it stands.
 
         Raises ``OSError``: then it has none, and its ttl has to be waited for.
@@ -84,7 +84,7 @@ class SignsOfLife:
         try:
             # A full disk may take less than everything, and then nobody could believe the file.
             if self._fs.lock(fd) and self._fs.write(fd, _content(name)) == len(_content(name)):
-                sign = Sign(name, kernel, self._inode(fd))
+                sign = ProcessLock(name, kernel, self._inode(fd))
                 # Whoever tidies up may have had the lock before us: then the name is gone.
                 if self._inode_of(path) == sign.inode:
                     if self._mine is not None:
@@ -107,7 +107,7 @@ class SignsOfLife:
         _, sign = mine
         return self._inode_of(self._path(sign.name)) == sign.inode
 
-    def mine(self) -> Sign | None:
+    def mine(self) -> ProcessLock | None:
         """The sign of this process if it says the truth now, to be named by a lease that this process writes.
 
         A descriptor can be closed under us by a mistake anywhere in the process, which frees the lock: then there is no
@@ -126,14 +126,14 @@ class SignsOfLife:
             return None
         return sign
 
-    def let_go_astray(self, named: Sign | None) -> None:
+    def let_go_astray(self, named: ProcessLock | None) -> None:
         """Close what was removed under this process and replaced, but for the latest, and the one that the lease names.
 
         Call it inside a locked section, as ``retire``. Raises ``OSError``.
         """
         self._close(self._astray[:-ASTRAY], named)
 
-    def _close(self, astray: Sequence[tuple[int, Sign]], named: Sign | None) -> None:
+    def _close(self, astray: Sequence[tuple[int, ProcessLock]], named: ProcessLock | None) -> None:
         for entry in astray:
             fd, sign = entry
             if named is not None and named.name == sign.name:
@@ -142,7 +142,7 @@ class SignsOfLife:
             if self._inode_is(fd, sign):
                 self._fs.close(fd)
 
-    def _inode_is(self, fd: int, sign: Sign) -> bool:
+    def _inode_is(self, fd: int, sign: ProcessLock) -> bool:
         """The descriptor is still that of the file. The directory may be another one by now: it is left out."""
         try:
             device, number = self._fs.inode(fd)
@@ -151,7 +151,7 @@ class SignsOfLife:
             return False
         return sign.inode.split(":", 1)[1] == f"{device}:{number}"
 
-    def retire(self, named: Sign | None) -> None:
+    def retire(self, named: ProcessLock | None) -> None:
         """Take the sign away, unless the lease names it: that says of a process that lives that it has ended.
 
         Call it inside a locked section, so that no write of ours is on its way. Raises ``OSError``.
@@ -170,16 +170,16 @@ class SignsOfLife:
 
     # -- of others
 
-    def has_ended(self, sign: Sign) -> bool:
+    def has_ended(self, sign: ProcessLock) -> bool:
         """Whether it is proven that the process that showed ``sign`` has ended. Raises ``OSError``: no proof."""
         return self._is_free(sign) and self._kernel() == sign.kernel and self._is_one_kernel()
 
-    def bury(self, sign: Sign) -> None:
+    def remove_dead(self, sign: ProcessLock) -> None:
         """Remove the file of a process that has ended, once no lease names it. Raises ``OSError``."""
         if _NAME.fullmatch(sign.name):
             disk.unlink_present(self._fs, self._path(sign.name))
 
-    def _is_free(self, sign: Sign) -> bool:
+    def _is_free(self, sign: ProcessLock) -> bool:
         """Nobody has the lock of that very file."""
         if not _NAME.fullmatch(sign.name):
             return False
@@ -196,7 +196,7 @@ class SignsOfLife:
         finally:
             disk.close_quietly(self._fs, fd)
 
-    def _tidy(self, named: Sign | None, drawn: str) -> None:
+    def _tidy(self, named: ProcessLock | None, drawn: str) -> None:
         """Remove what the dead left behind: its lock is free and no lease names it.
 
         The name goes while we have the lock. One who made that file, and has not locked it yet, looks for the name.

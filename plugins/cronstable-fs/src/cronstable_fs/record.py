@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import Grant, Holder, LeaseRecord, Seconds, Seen, Unreadable, Vacant
-from cronstable_fs.process_locks import Sign
+from cronstable_fs.process_locks import ProcessLock
 
 MAX_BYTES: Final = 256 * 1024
 """Nothing that we write comes near this; a bigger file is not a lease."""
@@ -25,7 +25,7 @@ LARGEST_SECONDS: Final = 1e15
 """Beyond any calendar, and still exact enough for arithmetic: more is damage."""
 
 
-def encode(name: str, grant: Grant, sign: Sign | None = None) -> bytes:
+def encode(name: str, grant: Grant, sign: ProcessLock | None = None) -> bytes:
     """The bytes of a lease held under ``grant``. ``sign``: of life, of the process that writes."""
     return _dump(name, grant, grant.expires_at, grant.nonce, (), sign)
 
@@ -36,7 +36,7 @@ def encode_released(name: str, grant: Grant, nonce: str, returned: Sequence[str]
 
 
 def _dump(
-    name: str, grant: Grant, expires_at: float | None, nonce: str, returned: Sequence[str], sign: Sign | None
+    name: str, grant: Grant, expires_at: float | None, nonce: str, returned: Sequence[str], sign: ProcessLock | None
 ) -> bytes:
     document: dict[str, object] = {
         "name": name,
@@ -53,7 +53,7 @@ def _dump(
     return json.dumps(document, allow_nan=False).encode() + b"\n"
 
 
-def sign_of(data: bytes | None) -> Sign | None:
+def sign_of(data: bytes | None) -> ProcessLock | None:
     """The sign of life of a lease's holder; None where the lease names none that can be understood."""
     try:
         document = json.loads(data or b"{}")
@@ -65,7 +65,7 @@ def sign_of(data: bytes | None) -> Sign | None:
     name, kernel, inode = life.get("file"), life.get("kernel"), life.get("inode")
     if not (isinstance(name, str) and isinstance(kernel, str) and isinstance(inode, str)):
         return None
-    return Sign(name, kernel, inode)
+    return ProcessLock(name, kernel, inode)
 
 
 def decode(data: bytes | None, name: str, default_ttl: Seconds) -> Seen | Vacant | Unreadable:

@@ -10,7 +10,7 @@ import anyio
 
 from cronstable.api import ClusterView, ElectionContext, FleetReport, Host, Json, Seconds, Started
 from cronstable_gossip import decisions, payload, settings
-from cronstable_gossip.change_log import Logbook
+from cronstable_gossip.change_log import ChangeLog
 from cronstable_gossip.decision_queries import Asker
 from cronstable_gossip.load import NodeLoad
 from cronstable_gossip.membership import Node, Timing, scheme
@@ -89,7 +89,7 @@ class GossipElection:
         self._summaries = Summaries(host)
         self._asker = Asker(host.clock, self._transport, lambda: self._node.peers, me.name)
         self._what = what
-        self._logbook = Logbook(host.log, me.name, what, decides=what == "cluster", elects=me.elect_leader)
+        self._logbook = ChangeLog(host.log, me.name, what, decides=what == "cluster", elects=me.elect_leader)
         count = len(section.peers)
         self._tags: list[str | None] = [None] * count
         self._cache: list[Report | None] = [None] * count

@@ -19,7 +19,7 @@ _LEVELS: Final = {
 }
 
 
-class Logbook:
+class ChangeLog:
     """Remembers what was said last.
 
     ``what``: the word before each line; ``decides``: whether a job hangs on it; ``elects``: whether anybody is elected.

@@ -23,7 +23,7 @@ CONCURRENT: Final = 32
 PER_PEER: Final = 2
 NEXT_ADDRESS_AFTER: Final[Seconds] = 0.25
 """A name that stands for several addresses: how long one of them is waited for alone (RFC 8305)."""
-GOODBYE: Final[Seconds] = 1.0
+CLOSE_TIMEOUT: Final[Seconds] = 1.0
 
 
 class HungUp(ConnectionError):
@@ -38,7 +38,7 @@ class Answer:
     body: bytes
 
 
-class Line(asyncio.Protocol):
+class PeerConnection(asyncio.Protocol):
     """One connection, with one question at a time."""
 
     def __init__(self) -> None:
@@ -161,7 +161,7 @@ class Lines:
         self._keepalive = keepalive
         self._now = now
         self._hung_up = [partial(hung_up, index) for index in range(len(peers))]
-        self._idle: list[list[Line]] = [[] for _ in peers]
+        self._idle: list[list[PeerConnection]] = [[] for _ in peers]
         self._slots = [asyncio.Semaphore(PER_PEER) for _ in peers]
         self._all = asyncio.Semaphore(CONCURRENT)
         self._closed = False
@@ -189,7 +189,7 @@ class Lines:
             while idle:
                 idle.pop().close()
 
-    async def _ask(self, index: int, line: Line, question: bytes) -> Answer:
+    async def _ask(self, index: int, line: PeerConnection, question: bytes) -> Answer:
         answer = await line.ask(question)
         if self._closed:
             line.close()
@@ -199,7 +199,7 @@ class Lines:
             self._idle[index].append(line)
         return answer
 
-    def _take(self, index: int) -> Line | None:
+    def _take(self, index: int) -> PeerConnection | None:
         """The connection that was used last, if it can be used again."""
         idle = self._idle[index]
         oldest = self._now() - self._keepalive
@@ -211,14 +211,14 @@ class Lines:
             line.close()
         return None
 
-    async def _connect(self, peer: Address) -> Line:
+    async def _connect(self, peer: Address) -> PeerConnection:
         loop = asyncio.get_running_loop()
         name = peer.host.rstrip(".")
         try:
             found = await _resolve(peer)
             one = await aiohappyeyeballs.start_connection(found, happy_eyeballs_delay=NEXT_ADDRESS_AFTER)
             _, line = await loop.create_connection(
-                Line, sock=one, ssl=self._context, server_hostname=name, ssl_shutdown_timeout=GOODBYE
+                PeerConnection, sock=one, ssl=self._context, server_hostname=name, ssl_shutdown_timeout=CLOSE_TIMEOUT
             )
         except UnicodeError as error:
             raise OSError(f"{peer.host} is no name of a host") from error

@@ -15,7 +15,7 @@ Quick = Callable[[bytes], bytes | None]
 """Given what came in, the whole answer; None when that is the library's to read."""
 
 
-class Front(asyncio.Protocol):
+class FastResponder(asyncio.Protocol):
     """One connection from a peer.
 
     A usual question costs no task, no request object and no timer. With the first thing that is anything else the
@@ -29,7 +29,7 @@ class Front(asyncio.Protocol):
         self,
         quick: Quick,
         library: Callable[[], asyncio.Protocol],
-        gone: Callable[[Front], None],
+        gone: Callable[[FastResponder], None],
         keepalive: Seconds,
     ) -> None:
         self._quick = quick

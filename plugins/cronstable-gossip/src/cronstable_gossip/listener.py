@@ -16,7 +16,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from cronstable.api import Seconds
-from cronstable_gossip.fast_responses import Front, Quick
+from cronstable_gossip.fast_responses import FastResponder, Quick
 from cronstable_gossip.settings import Address
 
 BACKLOG: Final = 128
@@ -27,7 +27,7 @@ MOST_HANDSHAKES: Final = 128
 holds a place only until it is wanted, and who has one needs it for some milliseconds.
 """
 LONGEST_HANDSHAKE: Final[Seconds] = 10.0
-GOODBYE: Final[Seconds] = 1.0
+CLOSE_TIMEOUT: Final[Seconds] = 1.0
 """How long answers that are being sent may take once the listener closes."""
 
 _AS_WRITTEN: Final = socket.AI_PASSIVE | socket.AI_NUMERICHOST
@@ -122,7 +122,7 @@ class _Serving:
         self._handshake = handshake
         self._keepalive = keepalive
         self._closed = False
-        self._fronts: set[Front] = set()
+        self._fronts: set[FastResponder] = set()
         self._arrivals: dict[_Arrival, None] = {}
         self.server: web.Server | None = None
         self.accepting: list[asyncio.Server] = []
@@ -145,7 +145,7 @@ class _Serving:
             self._context,
             server_side=True,
             ssl_handshake_timeout=self._handshake,
-            ssl_shutdown_timeout=GOODBYE,
+            ssl_shutdown_timeout=CLOSE_TIMEOUT,
         )
 
     def protocol(self) -> asyncio.Protocol:
@@ -153,7 +153,7 @@ class _Serving:
         server = self.server
         if server is None or len(self._fronts) + len(server.connections) >= MOST_CONNECTIONS:
             return _Refused()
-        front = Front(self._answer, server, self._fronts.discard, self._keepalive)
+        front = FastResponder(self._answer, server, self._fronts.discard, self._keepalive)
         self._fronts.add(front)
         return front
 
@@ -186,8 +186,8 @@ class _Serving:
         if self.server is None:
             return
         self.server.pre_shutdown()
-        with anyio.CancelScope(shield=True), anyio.move_on_after(2 * GOODBYE + 0.5):
-            await self.server.shutdown(GOODBYE)
+        with anyio.CancelScope(shield=True), anyio.move_on_after(2 * CLOSE_TIMEOUT + 0.5):
+            await self.server.shutdown(CLOSE_TIMEOUT)
 
 
 class _ServerLog(logging.LoggerAdapter[logging.Logger]):

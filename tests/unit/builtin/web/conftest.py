@@ -41,7 +41,7 @@ from cronstable.builtin.web.server import streams
 from cronstable.builtin.web.service import make
 from cronstable.builtin.web.settings import parse
 from cronstable.model.last_run import last_run
-from cronstable.runs.recent_output import OutputHub
+from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
 
@@ -120,7 +120,7 @@ class FakeHost:
         self.stuck = False
         self.ids = SeededIds("node-a")
         self.bus = EventBus(self.log)
-        self.hub = OutputHub()
+        self.hub = RecentOutput()
         self.fs = Files()
         self.rows: dict[str, tuple[RunRecord, ...]] = {}
         self.names: dict[str, list[str]] | None = None

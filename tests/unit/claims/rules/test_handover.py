@@ -6,10 +6,10 @@ import itertools
 from types import MappingProxyType
 
 from cronstable.claims.rules.handover import LOOK_EVERY, LOOK_OFTEN, Handover
-from cronstable.claims.rules.unfinished_runs import Entry, encode
+from cronstable.claims.rules.unfinished_runs import UnfinishedRuns, encode
 
 TTL = 15.0
-SAID = encode(Entry("other", "1", MappingProxyType({"run": "job"})))
+SAID = encode(UnfinishedRuns("other", "1", MappingProxyType({"run": "job"})))
 
 
 def looks(handover: Handover, begin: float, seconds: int, found: list[bytes]) -> list[float]:

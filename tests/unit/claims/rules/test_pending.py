@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import UTC
 
 from cronstable.claims.rules.handover import Handover
-from cronstable.claims.rules.pending import Desk
+from cronstable.claims.rules.pending import PendingClaims
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.types import Claim, Phase, Start, Term
 from cronstable.cron.expression import Schedule
@@ -32,12 +32,12 @@ def with_a_claim_of_a_past_term() -> Session:
 
 def test_a_claim_that_was_not_spawned_is_started_alone_while_its_window_is_open() -> None:
     session, now = with_a_claim_of_a_past_term(), Instant(AT + 30.0, 30.0)
-    assert Desk().left_alone(session, {"cache": CACHE}, now) == [(CACHE, AT)]
+    assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == [(CACHE, AT)]
 
 
 def test_a_claim_of_a_past_term_is_not_started_hours_later_because_the_store_is_away_then() -> None:
     session, now = with_a_claim_of_a_past_term(), Instant(AT + 63_000.0, 63_000.0)
-    assert Desk().left_alone(session, {"cache": CACHE}, now) == []
+    assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == []
 
 
 def test_a_claim_on_its_way_to_a_process_with_the_fence_of_an_ended_term_is_launched_anew() -> None:
@@ -46,7 +46,7 @@ def test_a_claim_on_its_way_to_a_process_with_the_fence_of_an_ended_term_is_laun
     on_its_way = session.state.pending[0]
     carried = replace(on_its_way, fence=9)
     session.state = replace(session.state, term=Term(phase=Phase.OPEN, fence=9), pending=(carried,))
-    refused = Desk().permit(session, on_its_way, run, True, now)
+    refused = PendingClaims().permit(session, on_its_way, run, True, now)
     assert (refused.verdict, refused.reason) == (Verdict.DEFER, Reason.FENCED)
     assert session.state.pending == (carried,)
-    assert Desk().permit(session, carried, run, True, now) == run
+    assert PendingClaims().permit(session, carried, run, True, now) == run

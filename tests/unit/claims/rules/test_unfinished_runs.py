@@ -7,14 +7,23 @@ from types import MappingProxyType
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.claims.rules.unfinished_runs import Entry, Watch, blocking, cancelled, decode, encode, observe, started
+from cronstable.claims.rules.unfinished_runs import (
+    UnfinishedRuns,
+    Watch,
+    blocking,
+    cancelled,
+    decode,
+    encode,
+    observe,
+    started,
+)
 
 NOTHING: Watch = MappingProxyType({})
 TTL = 5.0
 
 
 def entry(token: str = "a", nonce: str = "1", runs: dict[str, str] | None = None, *cancel: str) -> bytes:
-    return encode(Entry(token, nonce, MappingProxyType(runs or {}), cancel))
+    return encode(UnfinishedRuns(token, nonce, MappingProxyType(runs or {}), cancel))
 
 
 def test_a_run_elsewhere_blocks_its_job() -> None:
@@ -49,7 +58,7 @@ def test_a_successor_says_which_runs_it_wants_ended() -> None:
 
 
 def test_what_a_process_started_and_could_not_say_in_the_log_counts_as_started() -> None:
-    said = encode(Entry("a", "1", MappingProxyType({"r1": "job"}), (), ("r2",)))
+    said = encode(UnfinishedRuns("a", "1", MappingProxyType({"r1": "job"}), (), ("r2",)))
     assert started(observe(NOTHING, [said, entry("me", runs={"r3": "job"})], "me", 10)) == {"r1", "r2"}
 
 
@@ -59,5 +68,5 @@ def test_bytes_that_are_no_entry_block_nobody(data: bytes) -> None:
 
 
 def test_an_entry_reads_back_as_it_was_written() -> None:
-    written = Entry("a", "n", MappingProxyType({"r1": "jöb"}), ("r2",), ("r3",))
+    written = UnfinishedRuns("a", "n", MappingProxyType({"r1": "jöb"}), ("r2",), ("r3",))
     assert decode(encode(written)) == written

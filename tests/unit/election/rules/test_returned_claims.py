@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.claims.rules.handover import Inheritance
+from cronstable.claims.rules.handover import ReturnedClaims
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Failed, Observe, Renew, Request
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Unreadable, Vacant
 
@@ -16,14 +16,14 @@ GIVEN = ("run-1", "run-2")
 RELEASED = (LOOK, Answered(Vacant(6, GIVEN)))
 
 
-def after(*steps: tuple[Request, Event]) -> Inheritance:
-    inheritance = Inheritance()
+def after(*steps: tuple[Request, Event]) -> ReturnedClaims:
+    inheritance = ReturnedClaims()
     for request, event in steps:
         inheritance = inheritance.note(request, event)
     return inheritance
 
 
-def got(inheritance: Inheritance) -> tuple[str, ...]:
+def got(inheritance: ReturnedClaims) -> tuple[str, ...]:
     term = inheritance.term(GRANT)
     assert term is not None
     return term.returned

@@ -27,10 +27,10 @@ from cronstable.retry.rules.ownership import (
     Unlock,
     Write,
     Written,
-    claim,
-    let_go,
+    hand_over,
     take,
     take_alone,
+    take_over,
 )
 from cronstable.retry.rules.policy import RetryPolicy
 from cronstable.retry.rules.records import (
@@ -126,30 +126,30 @@ def test_where_no_other_node_looks_an_attempt_needs_no_lock(
 
 
 def test_a_claim_lands_only_on_the_record_that_was_seen() -> None:
-    assert play(claim(MINE, THEIRS, OVER), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
-    assert play(claim(MINE, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED)), None)[1] is None
-    assert play(claim(MINE, THEIRS, OVER), Locked.YES, None, None)[1] is None
-    assert play(claim(MINE, THEIRS, OVER), Locked.BUSY)[1] is None
-    assert play(claim(MINE, THEIRS, OVER), Locked.UNKNOWN)[1] is None
+    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
+    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED)), None)[1] is None
+    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, None, None)[1] is None
+    assert play(take_over(MINE, THEIRS, OVER), Locked.BUSY)[1] is None
+    assert play(take_over(MINE, THEIRS, OVER), Locked.UNKNOWN)[1] is None
 
 
 def test_an_attempt_that_was_launched_is_not_brought_back_by_a_record_that_lands_late() -> None:
-    asked, written = play(claim(MINE, THEIRS, OVER), Locked.YES, Tail((LAUNCHED, MINE)), Written.YES, None)
+    asked, written = play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((LAUNCHED, MINE)), Written.YES, None)
     assert (asked[2], written) == (Write(OVER), None)
     move = take(MINE, replace(LAUNCHED, token="a9"), tries=(), landed=False, fail_closed=False)
     assert play(move, Locked.YES, Tail((LAUNCHED, MINE)), None)[1] is Taken.GONE
     again = replace(MINE, token="a8", voids=("a2",))
-    assert play(claim(again, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED, again)), Written.YES, None)[1] is (
+    assert play(take_over(again, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED, again)), Written.YES, None)[1] is (
         Written.YES
     )
     other = replace(LAUNCHED, first_run_id="another")
-    assert play(claim(MINE, THEIRS, OVER), Locked.YES, Tail((other, MINE)), Written.YES, None)[1] is Written.YES
+    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((other, MINE)), Written.YES, None)[1] is Written.YES
 
 
 def test_an_attempt_is_given_away_only_by_its_owner() -> None:
-    assert play(let_go(MINE, HANDOFF, ()), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
-    assert play(let_go(MINE, HANDOFF, ()), Locked.YES, Tail((MINE, THEIRS)), None)[1] is None
-    assert play(let_go(MINE, HANDOFF, ()), Locked.UNKNOWN)[1] is None
+    assert play(hand_over(MINE, HANDOFF, ()), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
+    assert play(hand_over(MINE, HANDOFF, ()), Locked.YES, Tail((MINE, THEIRS)), None)[1] is None
+    assert play(hand_over(MINE, HANDOFF, ()), Locked.UNKNOWN)[1] is None
 
 
 # -- the model --------------------------------------------------------------------------------------------------------
@@ -336,7 +336,7 @@ class Node:
             return
         record = Pending(found.place, self.name, world.token(), store.now, claimed_from=found.claimed_from)
         over = Settled(Settling.SUPERSEDED_BY_RUN, self.name, world.token(), store.now)
-        match (yield from self._drive(claim(newest, record, over))):
+        match (yield from self._drive(take_over(newest, record, over))):
             case Written.YES:
                 self.mine, self.landed, self.due, self.tries = record, True, store.now, ()
             case Written.UNKNOWN:
@@ -345,7 +345,7 @@ class Node:
     def _give(self, mine: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
         handoff = Handoff(mine.place, self.name, world.token(), store.now)
-        yield from self._drive(let_go(mine, handoff, self.tries))
+        yield from self._drive(hand_over(mine, handoff, self.tries))
         self.mine, self.tries, self.taken = None, (), False
 
 

@@ -23,13 +23,13 @@ from cronstable.retry.rules.policy import (
     Due,
     Failed,
     GiveUp,
-    Ladder,
     Nothing,
     Refused,
     Relaunch,
     Resumed,
     RetryEvent,
     RetryPolicy,
+    RetrySequence,
     Settled,
     Spent,
     Succeeded,
@@ -52,7 +52,9 @@ def manual(run_id: str = "m") -> RunKey:
     return RunKey(run_id, "job", None, 0, Trigger.MANUAL)
 
 
-def walk(*events: RetryEvent, ladder: Ladder | None = None, now: float = 100.0) -> tuple[Ladder | None, Action]:
+def walk(
+    *events: RetryEvent, ladder: RetrySequence | None = None, now: float = 100.0
+) -> tuple[RetrySequence | None, Action]:
     action: Action = Nothing()
     for event in events:
         ladder, action = step(ladder, event, now)
@@ -121,7 +123,7 @@ def test_a_ladder_ends_with_exactly_one_final_failure() -> None:
     events: list[RetryEvent] = [Admitted(FIRST, THREE), Failed(FIRST)]
     for n in (1, 2, 3):
         events += [Due(Answer.GO), Admitted(retry(n), THREE), Failed(retry(n))]
-    ladder: Ladder | None = None
+    ladder: RetrySequence | None = None
     actions = []
     for event in events:
         ladder, action = step(ladder, event, 0.0)
@@ -253,7 +255,7 @@ EVENTS = st.one_of(
 def test_in_any_order_of_events_no_budget_is_exceeded_and_one_attempt_at_most_is_under_way(
     events: list[RetryEvent],
 ) -> None:
-    ladder: Ladder | None = None
+    ladder: RetrySequence | None = None
     for i, event in enumerate(events):
         before, (ladder, action) = ladder, step(ladder, event, float(i))
         if isinstance(action, Relaunch):

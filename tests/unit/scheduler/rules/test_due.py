@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
-from cronstable.scheduler.rules.due import Agenda, Batch
+from cronstable.scheduler.rules.due import Batch, DueQueue
 
 MINUTE = 60
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
@@ -22,8 +22,8 @@ def slots(batch: Batch) -> list[list[tuple[str, int]]]:
     return [[(d.job.name, d.scheduled_at - NOON) for d in due] for due in batch.rounds]
 
 
-def agenda_at(wall: float, *jobs: Job) -> Agenda:
-    agenda = Agenda()
+def agenda_at(wall: float, *jobs: Job) -> DueQueue:
+    agenda = DueQueue()
     agenda.load(jobs, wall)
     return agenda
 

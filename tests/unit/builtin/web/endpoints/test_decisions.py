@@ -218,7 +218,7 @@ async def test_a_channel_that_cannot_be_asked_and_one_that_does_not_end_are_no_d
         await anyio.sleep_forever()
         return ()
 
-    monkeypatch.setattr(fleet_decisions, "PATIENCE", 0.01)
+    monkeypatch.setattr(fleet_decisions, "CHANNEL_TIMEOUT", 0.01)
     nodes: tuple[Any, ...] = ({"node_name": "node-a", "self": True}, {"node_name": "node-b", "host": "b:1"}, {})
     own_and(host, make_job, nodes=nodes)
     async with serve() as call:
