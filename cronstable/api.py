@@ -12,7 +12,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cronstable.claims.rules.records import may_be_record
     from cronstable.cron.describe import describe
     from cronstable.cron.expression import Schedule, ScheduleError
     from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds
@@ -51,6 +50,7 @@ if TYPE_CHECKING:
         Unreadable,
         Vacant,
         Won,
+        may_be_record,
     )
     from cronstable.model.metrics import Histogram, JobTally, NotifierTally, Tally
     from cronstable.model.quorum import elect_leader, hrw_owner, quorum_size
@@ -305,7 +305,6 @@ __all__ = [
 ]
 
 _HOMES = {
-    "cronstable.claims.rules.records": "may_be_record",
     "cronstable.model.clock": "Clock EpochSeconds Instant Seconds",
     "cronstable.model.daily_counts": "Day",
     "cronstable.model.decision": "Decision DecisionRecord Reason Verdict",
@@ -321,7 +320,7 @@ _HOMES = {
     "cronstable.cron.expression": "Schedule ScheduleError",
     "cronstable.model.lease": (
         "Appended Fenced Full Grant Held HeldTerm Holder LeaseRecord Observation Seen Span StoreUnavailable Taken "
-        "Unknown Unreadable Vacant Won"
+        "Unknown Unreadable Vacant Won may_be_record"
     ),
     "cronstable.model.metrics": "Histogram JobTally NotifierTally Tally",
     "cronstable.model.cluster_view": "ClusterView LeaseView PeerStatus PeerView",

@@ -11,7 +11,6 @@ from typing import TypeAlias, assert_never
 
 import anyio
 
-from cronstable.claims.rules.handover import ReturnedClaims
 from cronstable.election.claim_log_access import FencedClaimLog
 from cronstable.election.reboot_marks import ClusterRebootMarks, MemoryLedger
 from cronstable.election.rules.lease import (
@@ -52,6 +51,7 @@ from cronstable.election.rules.lease_state import (
     Wait,
     initial,
 )
+from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import StrEnum
 
 from cronstable.frozen import dataclass
@@ -128,3 +129,26 @@ class Line:
     stream: str
     text: str
     at: float
+
+
+def which_row(record: RunRecord) -> tuple[str, int | None, float]:
+    """What two rows of a job about the same run or skip have in common."""
+    key = record.key
+    return (key.run_id, None, 0.0) if key.run_id else ("", key.scheduled_at, record.finished_at)
+
+
+def merge_rows(limit: int, *sources: Iterable[RunRecord]) -> tuple[RunRecord, ...]:
+    """The last ``limit`` rows of all sources by the time they ended, oldest first, each run once.
+
+    By their times and not by their places: a run that took long is written after a shorter one that began later, and
+    records of several nodes, or written twice after a lost answer, stand in any order. Who ran it knows how it ended
+    better than who took it for dead.
+    """
+    found: dict[tuple[str, int | None, float], RunRecord] = {}
+    for source in sources:
+        for record in source:
+            same = which_row(record)
+            before = found.get(same)
+            if before is None or (before.outcome is Outcome.UNKNOWN and record.outcome is not Outcome.UNKNOWN):
+                found[same] = record
+    return tuple(sorted(found.values(), key=lambda record: record.finished_at))[max(0, len(found) - limit) :]

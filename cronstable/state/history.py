@@ -12,10 +12,10 @@ import anyio
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.runs.launcher import HISTORY, Launcher
 from cronstable.state.client import StateClient
-from cronstable.state.rules.records import WriteKind, merge_rows, run_of, run_row, stream
+from cronstable.state.rules.records import WriteKind, run_of, run_row, stream
 
 AS_FAR: Final = 1000
 """Rows that are looked through for the last run of a job whose newer rows are all skips."""

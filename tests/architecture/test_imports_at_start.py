@@ -68,5 +68,5 @@ def test_a_daemon_loads_no_claims_and_no_slots_before_it_has_where_to_keep_them(
     """A megabyte in each node of a gossip cluster."""
     loaded = imported_by("-c", "import cronstable.cli.serve")
     assert "cronstable.daemon.daemon" in loaded
-    late = {"claims.driver", "claims.active_log", "claims.rules.log", "claims.rules.types", "state.slots"}
+    late = {"claims.driver", "claims.active_log", "claims.rules", "state.slots"}
     assert not loaded & {f"cronstable.{name}" for name in late}

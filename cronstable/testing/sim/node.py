@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
-from cronstable.claims.rules.handover import ReturnedClaims
 from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import (
     Acquire,
@@ -34,6 +33,7 @@ from cronstable.election.rules.lease_state import (
     Wait,
     initial,
 )
+from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.clock import Instant
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.lease import Grant, Held, HeldTerm, Holder, Observation, Seen, Unreadable, Vacant

@@ -23,7 +23,7 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.redaction import MASK, is_secret_variable, looks_secret, redact, sources
-from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
+from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredRecord, StoreInfo
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher
@@ -32,7 +32,7 @@ from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.output_archive import LONGEST, Archive, end_of
-from cronstable.state.rules.records import decode, encode, merge_rows, run_of, run_row, stream
+from cronstable.state.rules.records import decode, encode, run_of, run_row, stream
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost, SeededIds, SeededRng

@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.claims.rules.records import Damaged, apply, decode, encode, lowest, may_be_record
+from cronstable.claims.rules.records import Damaged, apply, decode, encode, lowest
 from cronstable.claims.rules.types import Head, Known, Ledger, MarkState, Record, Skip, Start
+from cronstable.model.lease import may_be_record
 
 whole = st.integers(0, 2**40)
 text = st.text(max_size=8)

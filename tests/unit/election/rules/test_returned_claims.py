@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.claims.rules.handover import ReturnedClaims
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Failed, Observe, Renew, Request
+from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Unreadable, Vacant
 
 ME, OTHER = Holder("a", "aaa"), Holder("b", "bbb")
