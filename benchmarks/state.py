@@ -41,8 +41,10 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.host import Actor, Command, CommandOutcome, Host, HostSnapshot, Http, Refused
+from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Refused
+from cronstable.plugin.contract.host import Host, HostSnapshot
 from cronstable.plugin.contract.state_store import StateStore
+from cronstable.plugin.contract.system import Http
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher

@@ -66,59 +66,43 @@ if TYPE_CHECKING:
         RunRecord,
         Trigger,
     )
-    from cronstable.plugin.contract.host import (
+    from cronstable.plugin.contract.commands import (
         Actor,
-        Adjustable,
-        AskDecisions,
-        Bounded,
         CancelRun,
-        Claimant,
-        ClaimLog,
-        Claims,
         Command,
         CommandOutcome,
         Done,
+        NoSuchJob,
+        Pause,
+        Refused,
+        Resume,
+        Shutdown,
+        StartRun,
+    )
+    from cronstable.plugin.contract.election import (
+        Adjustable,
         Election,
         ElectionContext,
-        FileSystem,
-        FleetReport,
         Hasty,
+        Observable,
+        RebootLedger,
+        Refreshable,
+        Rehearsable,
+    )
+    from cronstable.plugin.contract.host import (
+        AskDecisions,
+        FleetReport,
         Host,
         HostSnapshot,
-        Http,
-        HttpResponse,
-        HttpStream,
-        HttpStreams,
-        Ids,
-        LeaderChange,
-        LeaseStore,
-        Message,
         NodeDecisions,
-        NoSuchJob,
-        Notifier,
-        Observable,
         OpCount,
-        Pause,
-        ProcessEnd,
-        Processes,
-        QuorumLoss,
-        RebootLedger,
-        RebootMarks,
-        Refreshable,
-        Refused,
-        Rehearsable,
         ReloadHealth,
-        Report,
-        Resume,
-        Rng,
         Service,
-        Shutdown,
         SlotView,
-        Started,
-        StartRun,
         StateStatus,
-        Threads,
     )
+    from cronstable.plugin.contract.lease_store import Claimant, ClaimLog, Claims, LeaseStore, RebootMarks
+    from cronstable.plugin.contract.notifier import Bounded, LeaderChange, Message, Notifier, QuorumLoss, Report
     from cronstable.plugin.contract.state_store import (
         Damage,
         Document,
@@ -130,6 +114,19 @@ if TYPE_CHECKING:
         StoredRecord,
         StoreInfo,
         Topology,
+    )
+    from cronstable.plugin.contract.system import (
+        FileSystem,
+        Http,
+        HttpResponse,
+        HttpStream,
+        HttpStreams,
+        Ids,
+        ProcessEnd,
+        Processes,
+        Rng,
+        Started,
+        Threads,
     )
     from cronstable.plugin.descriptors import (
         API_VERSION,
@@ -331,14 +328,20 @@ _HOMES = {
     ),
     "cronstable.plugin.errors": "InvalidSettings NotDelivered PluginError",
     "cronstable.plugin.hookspecs": "hookimpl",
-    "cronstable.plugin.contract.host": (
-        "Actor Adjustable AskDecisions Bounded CancelRun Claimant ClaimLog Claims Command CommandOutcome Done Election "
-        "ElectionContext FileSystem FleetReport Hasty Host HostSnapshot Http HttpResponse HttpStream "
-        "HttpStreams Ids LeaderChange LeaseStore Message NodeDecisions NoSuchJob Notifier Observable OpCount Pause "
-        "ProcessEnd Processes "
-        "QuorumLoss RebootLedger RebootMarks Refreshable Refused Rehearsable ReloadHealth Report Resume Rng Service "
-        "Shutdown SlotView Started StartRun StateStatus Threads"
+    "cronstable.plugin.contract.system": (
+        "FileSystem Http HttpResponse HttpStream HttpStreams Ids ProcessEnd Processes Rng Started Threads"
     ),
+    "cronstable.plugin.contract.commands": (
+        "Actor CancelRun Command CommandOutcome Done NoSuchJob Pause Refused Resume Shutdown StartRun"
+    ),
+    "cronstable.plugin.contract.host": (
+        "AskDecisions FleetReport Host HostSnapshot NodeDecisions OpCount ReloadHealth Service SlotView StateStatus"
+    ),
+    "cronstable.plugin.contract.election": (
+        "Adjustable Election ElectionContext Hasty Observable RebootLedger Refreshable Rehearsable"
+    ),
+    "cronstable.plugin.contract.lease_store": ("ClaimLog Claimant Claims LeaseStore RebootMarks"),
+    "cronstable.plugin.contract.notifier": ("Bounded LeaderChange Message Notifier QuorumLoss Report"),
     "cronstable.plugin.secret": "SecretSource",
     "cronstable.plugin.contract.state_store": (
         "Damage Document Inspectable LockCount Locking RecordsUnreadable StateStore StoredRecord StoreInfo Topology"

@@ -11,7 +11,8 @@ from cronstable.claims.rules.sweep import Mode, auto_window
 from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import Claims, Ids
+from cronstable.plugin.contract.lease_store import Claims
+from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
 
 

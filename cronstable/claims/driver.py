@@ -45,7 +45,7 @@ from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown
 from cronstable.model.occurrence import scheduled_at_text
 from cronstable.model.runs import LiveRun, RunRecord
-from cronstable.plugin.contract.host import Ids
+from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
 
 IDLE: Final[Seconds] = 30.0

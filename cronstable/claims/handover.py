@@ -8,7 +8,8 @@ from __future__ import annotations
 from cronstable.claims.rules.handover import runs_to_announce
 from cronstable.claims.rules.session import Session
 from cronstable.model.clock import Clock
-from cronstable.plugin.contract.host import Claims, Ids
+from cronstable.plugin.contract.lease_store import Claims
+from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
 
 

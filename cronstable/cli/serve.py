@@ -22,7 +22,9 @@ from cronstable.daemon.run_factory import make_execute
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Severity
 from cronstable.monitoring.tracing import RunSpans, spans_of
-from cronstable.plugin.contract.host import Election, ElectionContext, Host, Notifier, Service
+from cronstable.plugin.contract.election import Election, ElectionContext
+from cronstable.plugin.contract.host import Host, Service
+from cronstable.plugin.contract.notifier import Notifier
 from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import NotifierBackend, ServiceProvider
 from cronstable.plugin.manager import Plugins, Provided, load_factory

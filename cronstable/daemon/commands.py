@@ -8,7 +8,7 @@ from collections.abc import Callable
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Trigger
-from cronstable.plugin.contract.host import (
+from cronstable.plugin.contract.commands import (
     Actor,
     CancelRun,
     Command,

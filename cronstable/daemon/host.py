@@ -13,19 +13,9 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing, settled
 from cronstable.model.events import Event
 from cronstable.model.runs import Line, RunRecord
-from cronstable.plugin.contract.host import (
-    Actor,
-    Command,
-    CommandOutcome,
-    FileSystem,
-    FleetReport,
-    HostSnapshot,
-    Http,
-    Ids,
-    Processes,
-    Rng,
-    Threads,
-)
+from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
+from cronstable.plugin.contract.host import FleetReport, HostSnapshot
+from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Threads
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 

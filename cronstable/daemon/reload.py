@@ -11,7 +11,8 @@ from cronstable.config import LoadResult, format_findings
 from cronstable.config.watch import Signature, signature
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.finding import Severity
-from cronstable.plugin.contract.host import ReloadHealth, Threads
+from cronstable.plugin.contract.host import ReloadHealth
+from cronstable.plugin.contract.system import Threads
 
 LOAD_DEADLINE: Seconds = 120.0
 STAT_DEADLINE: Seconds = 20.0

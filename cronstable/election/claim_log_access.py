@@ -9,7 +9,8 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, HeldTerm, Span, StoreUnavailable, Unknown
-from cronstable.plugin.contract.host import ClaimLog, Host
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.lease_store import ClaimLog
 
 T = TypeVar("T")
 

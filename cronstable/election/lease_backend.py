@@ -55,15 +55,10 @@ from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
-from cronstable.plugin.contract.host import (
-    ClaimLog,
-    Claims,
-    ElectionContext,
-    Host,
-    LeaseStore,
-    RebootMarks,
-    Started,
-)
+from cronstable.plugin.contract.election import ElectionContext
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks
+from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
 
 LeaseField: TypeAlias = "tuple[str, str | int | None]"

@@ -15,19 +15,18 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import (
+from cronstable.plugin.contract.election import (
     Adjustable,
-    Claimant,
-    Claims,
     Election,
     ElectionContext,
     Hasty,
-    Host,
     Observable,
     RebootLedger,
     Refreshable,
     Rehearsable,
 )
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.lease_store import Claimant, Claims
 from cronstable.system.event_bus import EventBus
 
 STOP_DEADLINE: Seconds = 15.0

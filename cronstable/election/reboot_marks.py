@@ -8,7 +8,8 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, StoreUnavailable
-from cronstable.plugin.contract.host import Host, RebootMarks
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.lease_store import RebootMarks
 
 REREAD: Seconds = 60.0
 """How old a reading of the marks may be (reference 3.5)."""

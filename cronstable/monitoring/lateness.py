@@ -15,7 +15,7 @@ from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.monitoring.rules.lateness import Breach, Check, Facts, breaches, latch, limits_of
-from cronstable.plugin.contract.host import Report
+from cronstable.plugin.contract.notifier import Report
 from cronstable.retry.rules.policy import moved
 from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.scheduler import Scheduler

@@ -14,7 +14,7 @@ from cronstable.model.events import Decided, Event, RunFinished, RunStarted
 from cronstable.model.job import Json
 from cronstable.model.metrics import DELAY_BOUNDS, DURATION_BOUNDS, JobTally, NotifierTally, Observed, Tally
 from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord, Trigger
-from cronstable.plugin.contract.host import Report
+from cronstable.plugin.contract.notifier import Report
 
 LOOK: Seconds = 5.0
 """Between two looks at how late the event loop is: rare, because an idle daemon is to cost nothing."""

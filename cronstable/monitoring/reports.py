@@ -23,7 +23,8 @@ from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.hooks import hooks_of
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord
-from cronstable.plugin.contract.host import Bounded, Host, LeaderChange, Message, Notifier, QuorumLoss, Report
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import Bounded, LeaderChange, Message, Notifier, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided

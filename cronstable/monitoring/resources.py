@@ -15,7 +15,7 @@ from anyio.abc import TaskGroup
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Resources, ResourceSample, RunRecord
-from cronstable.plugin.contract.host import Threads
+from cronstable.plugin.contract.system import Threads
 
 SAMPLE_DEADLINE: Seconds = 5.0
 

@@ -9,7 +9,7 @@ from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunRecord
-from cronstable.plugin.contract.host import Threads
+from cronstable.plugin.contract.system import Threads
 from cronstable.system.delivery_queue import DeliveryQueue
 
 DEADLINE: Seconds = 2.0

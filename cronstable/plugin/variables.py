@@ -10,7 +10,7 @@ from typing import Final
 
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import Outcome, RunRecord
-from cronstable.plugin.contract.host import LeaderChange, Message, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
 OUTPUT_TAIL: Final = 16 * 1024
 """Bytes of each output stream that a message carries: its end, where the reason stands most often."""

@@ -9,7 +9,7 @@ from types import MappingProxyType
 import anyio
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.plugin.contract.host import ProcessEnd
+from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
 
 OUTPUT_KEPT = 4096

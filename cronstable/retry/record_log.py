@@ -11,7 +11,8 @@ import anyio
 from cronstable.model.clock import Clock
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import ClusterPolicy, Job, Json
-from cronstable.plugin.contract.host import Claims, Ids, LeaseStore
+from cronstable.plugin.contract.lease_store import Claims, LeaseStore
+from cronstable.plugin.contract.system import Ids
 from cronstable.retry.rules.ownership import (
     ASK_WITHIN,
     LOCK_TTL,

@@ -14,7 +14,7 @@ from cronstable.model.decision import Decision, Verdict
 from cronstable.model.fingerprint import job_digest
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.host import Rng
+from cronstable.plugin.contract.system import Rng
 from cronstable.retry.persistence import SavedRetries
 from cronstable.retry.record_log import Cluster, RetryLog, newest_of, retry_stream
 from cronstable.retry.rules.ownership import Written, take_over

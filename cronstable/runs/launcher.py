@@ -19,7 +19,7 @@ from cronstable.model.events import Decided, RunFinished, RunStarted
 from cronstable.model.job import Job
 from cronstable.model.last_run import LastRun, last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger, merge_rows, which_row
-from cronstable.plugin.contract.host import Ids
+from cronstable.plugin.contract.system import Ids
 from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap

@@ -10,7 +10,7 @@ from cronstable.config.bounded_read import LONGEST_ENV_FILE, read_up_to
 from cronstable.config.envfile import parse_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.plugin.contract.host import Threads
+from cronstable.plugin.contract.system import Threads
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
 

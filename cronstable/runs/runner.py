@@ -17,7 +17,7 @@ from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
-from cronstable.plugin.contract.host import Threads
+from cronstable.plugin.contract.system import Threads
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, Stream
 from cronstable.runs.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.runs.prepare import prepare

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
 from cronstable.model.job import Job, Json
-from cronstable.plugin.contract.host import FileSystem, Threads
+from cronstable.plugin.contract.system import FileSystem, Threads
 from cronstable.scheduler.rules.reboot import BOOT_ID, Marker, Start, boot_id, decide_start
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 

@@ -9,7 +9,7 @@ import anyio
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import Pause
+from cronstable.plugin.contract.commands import Pause
 from cronstable.scheduler.rules.pauses import Interval, changed, forget, paused_since, record, replay
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.client import StateClient

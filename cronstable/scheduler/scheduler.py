@@ -17,7 +17,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, until_
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Trigger
-from cronstable.plugin.contract.host import Pause
+from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 

@@ -22,7 +22,8 @@ from cronstable.config.model import StateConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
 from cronstable.model.lease import StoreUnavailable
-from cronstable.plugin.contract.host import Host, LeaseStore, Rng, StateStatus
+from cronstable.plugin.contract.host import Host, StateStatus
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     Document,
     Locking,
@@ -32,6 +33,7 @@ from cronstable.plugin.contract.state_store import (
     StoreInfo,
     Topology,
 )
+from cronstable.plugin.contract.system import Rng
 from cronstable.state.rate_limit import Operations, Throttle
 from cronstable.state.rules.records import LONGEST, WriteKind, decode, encode
 from cronstable.state.write_queue import Write, WriteQueue

@@ -6,7 +6,7 @@ import logging
 from typing import Final
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.plugin.contract.host import Rng
+from cronstable.plugin.contract.system import Rng
 from cronstable.state.client import StateClient
 from cronstable.state.rules.retention import Manifest, Retention, manifest_of
 

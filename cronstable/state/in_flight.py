@@ -15,7 +15,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.host import Ids
+from cronstable.plugin.contract.system import Ids
 from cronstable.process.process_table import ProcessTable
 from cronstable.runs.launcher import ActiveRun, Launcher
 from cronstable.state.client import StateClient

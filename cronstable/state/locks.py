@@ -19,7 +19,8 @@ from cronstable.election.rules.lease_state import Standing
 from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
-from cronstable.plugin.contract.host import Ids, LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.system import Ids
 from cronstable.state.rules.slots import SHORTEST_TTL
 
 DEADLINE: Final[Seconds] = 10.0

@@ -13,7 +13,7 @@ from types import MappingProxyType, ModuleType
 from typing import TYPE_CHECKING, Final
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import HttpResponse, HttpStream
+from cronstable.plugin.contract.system import HttpResponse, HttpStream
 
 if TYPE_CHECKING:
     import httpx

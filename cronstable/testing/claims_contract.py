@@ -13,7 +13,7 @@ import pytest
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
-from cronstable.plugin.contract.host import ClaimLog, LeaseStore
+from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted
 

@@ -22,7 +22,8 @@ from anyio.abc import TaskGroup, TaskStatus
 
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import Election, LeaseStore, Observable
+from cronstable.plugin.contract.election import Election, Observable
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.descriptors import Capability
 from cronstable.testing.clock import VirtualClock, always, run_virtual, until
 from cronstable.testing.faults import FaultyStore, Hang

@@ -10,7 +10,7 @@ import anyio
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Holder, Observation, Seen, StoreUnavailable
-from cronstable.plugin.contract.host import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import Document, StateStore, StoredRecord, StoreInfo
 
 T = TypeVar("T")

@@ -13,21 +13,10 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing
 from cronstable.model.events import Event
 from cronstable.model.runs import Line, RunRecord
-from cronstable.plugin.contract.host import (
-    Actor,
-    Command,
-    CommandOutcome,
-    Done,
-    ElectionContext,
-    FileSystem,
-    FleetReport,
-    HostSnapshot,
-    Http,
-    HttpResponse,
-    ProcessEnd,
-    Processes,
-    ReloadHealth,
-)
+from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Done
+from cronstable.plugin.contract.election import ElectionContext
+from cronstable.plugin.contract.host import FleetReport, HostSnapshot, ReloadHealth
+from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes
 
 if TYPE_CHECKING:
     import ssl

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, TypeAlias, assert_never
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.plugin.contract.host import Http, HttpResponse
+from cronstable.plugin.contract.system import Http, HttpResponse
 
 if TYPE_CHECKING:
     import ssl

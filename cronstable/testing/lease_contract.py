@@ -21,7 +21,7 @@ import pytest
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
-from cronstable.plugin.contract.host import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.testing.kit import ContractKit
 
 TTL: Seconds = 15.0

@@ -13,7 +13,7 @@ import pytest
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Seen, StoreUnavailable
-from cronstable.plugin.contract.host import LeaseStore, RebootMarks
+from cronstable.plugin.contract.lease_store import LeaseStore, RebootMarks
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted
 

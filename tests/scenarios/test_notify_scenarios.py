@@ -13,16 +13,10 @@ from cronstable.config import ClusterConfig
 from cronstable.election.manager import POLL, ClusterManager
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.monitoring.reports import Reports
-from cronstable.plugin.contract.host import (
-    Election,
-    ElectionContext,
-    Host,
-    LeaderChange,
-    Message,
-    Notifier,
-    QuorumLoss,
-    Started,
-)
+from cronstable.plugin.contract.election import Election, ElectionContext
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import LeaderChange, Message, Notifier, QuorumLoss
+from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import ElectionBackend, NotifierBackend, Section
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.system.event_bus import EventBus

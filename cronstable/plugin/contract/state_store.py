@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
-from cronstable.plugin.contract.host import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore
 
 
 class Topology(StrEnum):

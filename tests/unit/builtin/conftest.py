@@ -11,7 +11,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
-from cronstable.plugin.contract.host import Report
+from cronstable.plugin.contract.notifier import Report
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
 

@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.builtin import sentry
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import LeaderChange, Report
+from cronstable.plugin.contract.notifier import LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.host import FakeHost

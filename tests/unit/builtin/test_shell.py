@@ -10,7 +10,8 @@ import pytest
 from cronstable.builtin.shell import environment, make, parse
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import LeaderChange, ProcessEnd, Report
+from cronstable.plugin.contract.notifier import LeaderChange, Report
+from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import OUTPUT_TAIL, template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual

@@ -27,7 +27,8 @@ from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Re
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
 from cronstable.model.lease import Appended, Full, Grant, StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.host import Claims, Pause
+from cronstable.plugin.contract.commands import Pause
+from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.descriptors import Capability
 from cronstable.retry.retries import Retries
 from cronstable.retry.rules.policy import Resumed, retry_policy

@@ -9,7 +9,8 @@ import pytest
 from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.runs import RunRecord
-from cronstable.plugin.contract.host import Actor, Command, CommandOutcome, Done, FleetReport, Host, HostSnapshot
+from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Done
+from cronstable.plugin.contract.host import FleetReport, Host, HostSnapshot
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles

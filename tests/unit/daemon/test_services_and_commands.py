@@ -17,22 +17,21 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.decision import DecisionRing
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
-from cronstable.plugin.contract.host import (
+from cronstable.plugin.contract.commands import (
     Actor,
     CancelRun,
     Command,
     CommandOutcome,
     Done,
-    Host,
     NoSuchJob,
     Pause,
     Refused,
     Resume,
-    Service,
     Shutdown,
-    Started,
     StartRun,
 )
+from cronstable.plugin.contract.host import Host, Service
+from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.runs.launcher import Launcher

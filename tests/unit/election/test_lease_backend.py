@@ -14,7 +14,8 @@ import pytest
 from cronstable.election.rules.lease_state import LeaseTiming
 from cronstable.leadership import LeaseBackend
 from cronstable.model.lease import Holder, LeaseRecord, Observation
-from cronstable.plugin.contract.host import Election, ElectionContext, LeaseStore, Observable, RebootLedger
+from cronstable.plugin.contract.election import Election, ElectionContext, Observable, RebootLedger
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.descriptors import Capability
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.faults import FaultyStore, Hang, LoseAnswer, Plan, Raise

@@ -16,7 +16,9 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.events import Event, LeaderChanged, QuorumChanged
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import Election, ElectionContext, Host, Started
+from cronstable.plugin.contract.election import Election, ElectionContext
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import ElectionBackend
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual

@@ -19,7 +19,8 @@ from cronstable.model.decision import DecisionRing
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord
 from cronstable.monitoring.lateness import LatenessWatch
-from cronstable.plugin.contract.host import Pause, Report
+from cronstable.plugin.contract.commands import Pause
+from cronstable.plugin.contract.notifier import Report
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest

@@ -19,7 +19,7 @@ from cronstable.model.metrics import DURATION_BOUNDS, Histogram, JobTally, Notif
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.monitoring.metrics import LOOK, LOOKS, MetricsCollector, duration_bounds
 from cronstable.monitoring.reports import Counts
-from cronstable.plugin.contract.host import Report
+from cronstable.plugin.contract.notifier import Report
 from cronstable.system.event_bus import BACKLOG, EventBus
 from cronstable.testing.clock import VirtualClock
 

@@ -15,7 +15,8 @@ from cronstable.model.finding import Problem
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.monitoring.reports import ATTEMPTS, GRACE, QUEUE, SEND_DEADLINE, Counts, Reports
-from cronstable.plugin.contract.host import Host, LeaderChange, Message, Notifier, QuorumLoss, Report
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import LeaderChange, Message, Notifier, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import PluginInfo, Provided

@@ -17,7 +17,7 @@ from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord
 from cronstable.monitoring.check_ins import TAIL, CheckIns, address, monitor_of, run_uuid
 from cronstable.monitoring.resources import Monitoring, ResourceMonitor, Usage, monitoring_of
 from cronstable.monitoring.statsd import Statsd, end_figures, start_figures
-from cronstable.plugin.contract.host import HttpResponse
+from cronstable.plugin.contract.system import HttpResponse
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, InlineThreads

@@ -12,7 +12,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
-from cronstable.plugin.contract.host import LeaderChange, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
 from cronstable.plugin.variables import OUTPUT_TAIL, tail, template_variables
 
 WALL = 1_767_225_600.0

@@ -19,7 +19,8 @@ from cronstable.model.decision import DecisionRing
 from cronstable.model.job import ClusterPolicy, Job, JobOptions, Json
 from cronstable.model.lease import HeldTerm
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
-from cronstable.plugin.contract.host import Actor, CancelRun, Done, LeaseStore, StartRun
+from cronstable.plugin.contract.commands import Actor, CancelRun, Done, StartRun
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.retry.persistence import SavedRetries
 from cronstable.retry.record_log import RetryLog
 from cronstable.retry.retries import Retries

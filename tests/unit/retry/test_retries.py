@@ -23,7 +23,7 @@ from cronstable.model.decision import DecisionRing, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions
 from cronstable.model.occurrence import occurrence_env
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, Trigger
-from cronstable.plugin.contract.host import Actor, CancelRun, Done, Pause, Refused, StartRun
+from cronstable.plugin.contract.commands import Actor, CancelRun, Done, Pause, Refused, StartRun
 from cronstable.retry.retries import Retries
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput

@@ -17,7 +17,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
-from cronstable.plugin.contract.host import Pause
+from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest

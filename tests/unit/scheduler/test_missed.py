@@ -21,7 +21,7 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
-from cronstable.plugin.contract.host import Actor, Pause, Resume
+from cronstable.plugin.contract.commands import Actor, Pause, Resume
 from cronstable.plugin.contract.state_store import StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher

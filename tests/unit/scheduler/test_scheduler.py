@@ -17,7 +17,7 @@ from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import DecisionRing, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
-from cronstable.plugin.contract.host import Pause
+from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest

@@ -10,7 +10,7 @@ import pytest
 
 from cronstable.config.model import StateConfig
 from cronstable.model.lease import StoreUnavailable
-from cronstable.plugin.contract.host import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     Document,
     LockCount,

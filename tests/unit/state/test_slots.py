@@ -18,7 +18,8 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions, Json
 from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.host import LeaseStore, SlotView
+from cronstable.plugin.contract.host import SlotView
+from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest

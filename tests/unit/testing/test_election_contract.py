@@ -7,7 +7,9 @@ from dataclasses import replace
 import pytest
 
 from cronstable.model.cluster_view import ClusterView
-from cronstable.plugin.contract.host import Election, Host, Observable, Started
+from cronstable.plugin.contract.election import Election, Observable
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.system import Started
 from cronstable.testing.election_contract import ElectionContract, ElectionWorld, LeaseWorld, MakeWorld
 from cronstable.testing.host import FakeHost
 from cronstable.testing.kit import violations

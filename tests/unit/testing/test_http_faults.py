@@ -9,7 +9,7 @@ from types import MappingProxyType
 import pytest
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import HttpResponse
+from cronstable.plugin.contract.system import HttpResponse
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.http_faults import (
     STATUSES,
