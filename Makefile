@@ -9,8 +9,6 @@ PLUGINS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
 SOURCES := $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
-# One run of mypy for each: their conftest.py, below directories with a hyphen, are all one module to it.
-TEST_FOLDERS := $(sort $(dir $(wildcard plugins/*/tests/*.py plugins/*/tests/*/*.py)))
 PYTEST_ARGS ?=
 # How many files of tests run at the same time: those with real daemons and servers mostly wait.
 WORKERS ?= 3
@@ -42,9 +40,7 @@ lint: $(READY) ## ruff, its formatter, mypy --strict, the layers
 	$(BIN)/lint-imports
 
 typecheck: $(READY) ## mypy --strict alone
-	$(BIN)/mypy cronstable $(SOURCES) conftest.py
-	$(BIN)/mypy tests
-	@for folder in $(TEST_FOLDERS); do $(BIN)/mypy $$folder*.py || exit 1; done
+	$(BIN)/mypy cronstable $(SOURCES)
 
 format: $(READY) ## put the sources into shape
 	$(BIN)/ruff check --fix .

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from cronstable.api import (
     Host,
@@ -55,8 +56,7 @@ SCHEMA = reporter(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class MailSettings:
+class MailSettings(Struct, frozen=True):
     """A section that names a sender and receivers."""
 
     sender: str

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final
+
+from msgspec import Struct, field
 
 from cronstable.api import (
     Clock,
@@ -28,8 +30,7 @@ from cronstable.api import (
 _DIGITS: Final = 16
 
 
-@dataclass(slots=True)
-class Lease:
+class Lease(Struct):
     """What stands in one lease. ``fence`` is the last one given, also when nobody holds it."""
 
     record: LeaseRecord | None = None
@@ -41,8 +42,7 @@ class Lease:
         return Seen(self.record) if self.record is not None else Vacant(self.fence or None, self.returned)
 
 
-@dataclass(slots=True)
-class Contents:
+class Contents(Struct):
     """What is kept; several handles can share it. ``aside``: records that were taken out, by stream and name."""
 
     streams: dict[str, dict[str, bytes]] = field(default_factory=dict)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from cronstable.api import (
     Host,
@@ -70,8 +71,7 @@ SCHEMA = reporter(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class SentrySettings:
+class SentrySettings(Struct, frozen=True):
     """A section with a DSN. ``templates``: by key, ``fingerprint.0`` and ``extra.team`` among them."""
 
     dsn: SecretSource

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import (
     Host,
@@ -46,8 +47,7 @@ SCHEMA = reporter(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class ShellSettings:
+class ShellSettings(Struct, frozen=True):
     """A command. ``timeout`` in seconds."""
 
     argv: tuple[str, ...]

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from msgspec import Struct
+
 from cronstable.claims.handover import HandoverNotes
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import Mode, auto_window
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock
 from cronstable.model.job import Json
 from cronstable.plugin.contract.lease_store import Claims
@@ -16,8 +17,7 @@ from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
 
 
-@dataclass(frozen=True, slots=True)
-class ActiveLog:
+class ActiveLog(Struct, frozen=True):
     """A session with what it is bound to, from the start of an election to its end."""
 
     claims: Claims

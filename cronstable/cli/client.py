@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 from urllib.parse import quote, urlsplit
 
 import click
+from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
@@ -52,8 +53,7 @@ class Lost(NoAnswer):
     """There is no connection, or it broke."""
 
 
-@dataclass(frozen=True, slots=True)
-class Message:
+class Message(Struct, frozen=True):
     """One message of a stream of events. ``id``: what to go on after; empty when it has none."""
 
     event: str

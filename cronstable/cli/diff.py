@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.client import NoAnswer, Node
 from cronstable.cli.node_options import EPILOG, node_options
@@ -35,8 +35,7 @@ _HELP: Final = """Compare the jobs of a running node with those of CONFIG: what 
 _Path = tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
+class Change(Struct, frozen=True):
     """A key with its old and new value; ``hidden``: both are masked, and differ."""
 
     path: _Path
@@ -45,8 +44,7 @@ class Change:
     hidden: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Difference:
+class Difference(Struct, frozen=True):
     """Jobs that come, go and change; ``untold``: keys of jobs with masked values that could not be compared.
 
     ``other``: the job sets differ in something that no definition has.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
 from itertools import islice
@@ -13,6 +12,7 @@ from urllib.parse import urlencode
 from zoneinfo import ZoneInfo
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.client import NoAnswer, Node, Refusal
 from cronstable.cli.main import DEFAULT_CONFIG
@@ -39,8 +39,7 @@ AT_ONCE: Final = 1000
 """Occurrences in one answer of a node."""
 
 
-@dataclass(frozen=True, slots=True)
-class Coming:
+class Coming(Struct, frozen=True):
     """What was asked for: its headline and its occurrences. ``reboot``: it has none, by its nature."""
 
     title: str
@@ -48,8 +47,7 @@ class Coming:
     reboot: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Span:
+class Span(Struct, frozen=True):
     """Which occurrences: so many after a time, which is None for now; and the zone to show them in, None for theirs."""
 
     count: int

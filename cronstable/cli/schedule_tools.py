@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from itertools import islice
 from zoneinfo import ZoneInfo
 
 import click
+from msgspec import Struct
 
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
@@ -31,8 +31,7 @@ class Refused(click.ClickException):
     exit_code = 1
 
 
-@dataclass(frozen=True, slots=True)
-class Fire:
+class Fire(Struct, frozen=True):
     """One occurrence: wall seconds, the same in the zone that is shown (None: UTC), and what a clock change did."""
 
     t: int

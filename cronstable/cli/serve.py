@@ -7,10 +7,10 @@ import logging
 import os
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import cast
 
 import anyio
+from msgspec import Struct
 
 from cronstable.cli.loading import loader, plugins_with_warnings, print_findings
 from cronstable.config import ClusterConfig, Config, LoadResult
@@ -42,8 +42,7 @@ from cronstable.system.threads import ThreadLanes
 _LOGGINGS_OWN_FILE = logging._srcfile
 
 
-@dataclass(frozen=True, slots=True)
-class DaemonOptions:
+class DaemonOptions(Struct, frozen=True):
     """The command line of the daemon. ``form``: of findings; ``grace``: seconds that a stop waits for runs, or None."""
 
     path: str

@@ -6,11 +6,11 @@ import json
 import re
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from cronstable.model.job import Json
 
@@ -28,8 +28,7 @@ OUTCOMES: Final = {"success": GOOD, "failure": BAD, "cancelled": CARE, "unknown"
 """The colour of each outcome."""
 
 
-@dataclass(frozen=True, slots=True)
-class Cell:
+class Cell(Struct, frozen=True):
     """Text of a column, and its colour on a terminal."""
 
     text: str

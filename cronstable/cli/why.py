@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final, TypeAlias
 from zoneinfo import ZoneInfo
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.client import NoAnswer, Node, job_path
 from cronstable.cli.node_options import JOB, node_options
@@ -37,8 +37,7 @@ ASKED: Final = ("node", "host", "self", "answered", "problem")
 Row: TypeAlias = Mapping[str, Json]
 
 
-@dataclass(frozen=True, slots=True)
-class Moment:
+class Moment(Struct, frozen=True):
     """The scheduled time that was asked about: an instant, or a time of day (``length`` seconds of it)."""
 
     text: str
@@ -70,8 +69,7 @@ class Moment:
         return datetime(today.year, today.month, today.day, self.hour, self.minute, self.second, tzinfo=zone)
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(Struct, frozen=True):
     """Decisions, newest first. ``nodes``: who was asked for them; none when the node told only of itself."""
 
     rows: Sequence[Row]

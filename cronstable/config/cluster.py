@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.config.defaults import fill_defaults
 from cronstable.config.messages import close_match
@@ -20,8 +21,7 @@ DEFAULT_BACKEND: Final = "gossip"
 _DEFAULT_TIMEOUT: Final = 10.0
 
 
-@dataclass(slots=True)
-class ClusterCheck:
+class ClusterCheck(Struct):
     """What was made of the section. ``usable``: its keys that go before the schema, without those of others.
 
     ``problems`` have paths from the root of the file.

@@ -10,9 +10,10 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
 from os.path import basename
 from typing import Final
+
+from msgspec import Struct, field
 
 from cronstable.config.job_options import OptionsMaker, account_exists, digest
 from cronstable.config.model import Findings
@@ -44,8 +45,7 @@ _SHELLS: Final = frozenset({"", "sh", "ash", "bash", "dash", "ksh", "mksh", "zsh
 """Shells that know here-documents; an empty SHELL is the system's."""
 
 
-@dataclass(frozen=True, slots=True)
-class CronLine:
+class CronLine(Struct, frozen=True):
     """One entry, with what the lines above it set. ``user``: of the format of the system's crontabs."""
 
     number: int
@@ -62,8 +62,7 @@ Note = Callable[[int, str, str | None, Severity], None]
 """Takes a remark: the line, what is wrong, a hint, and how bad it is."""
 
 
-@dataclass(slots=True)
-class CrontabReader:
+class CrontabReader(Struct):
     """Reads the lines of one crontab; what is wrong with a line does not hide what is wrong with the next.
 
     ``system``: the format of /etc/crontab, whose sixth column is a user. ``path``: where programs are looked for.
@@ -161,8 +160,7 @@ class CrontabReader:
         self.note(number, message, hint, Severity.ERROR)
 
 
-@dataclass(slots=True)
-class Crontab:
+class Crontab(Struct):
     """Makes the jobs of one crontab in the format of users."""
 
     file: str

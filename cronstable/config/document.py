@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 import yaml
+from msgspec import Struct, field
 from yaml._yaml import CParser
 from yaml.reader import ReaderError
 
@@ -47,8 +47,7 @@ class Seq(list[Json]):
 Node: TypeAlias = "str | Map | Seq"
 
 
-@dataclass(slots=True)
-class Document:
+class Document(Struct):
     """One parsed file. ``root`` is None when the file could not be read as YAML; then ``findings`` say why."""
 
     file: str

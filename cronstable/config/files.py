@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import os.path
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from cronstable.config.bounded_read import LONGEST_CONFIG, read_up_to
 from cronstable.config.crontab import is_crontab, looks_like_crontab
@@ -18,8 +19,7 @@ _YAML: Final = (".yml", ".yaml")
 _KINDS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
 
 
-@dataclass(slots=True)
-class Source:
+class Source(Struct):
     """A file of the configuration: a document, or the bytes of a classic crontab."""
 
     path: str
@@ -27,8 +27,7 @@ class Source:
     crontab: bytes | None = None
 
 
-@dataclass(slots=True)
-class Reader:
+class Reader(Struct):
     """Reads files by real path, once each. ``watched`` collects all that was read or looked for."""
 
     findings: Findings

@@ -9,8 +9,9 @@ from __future__ import annotations
 import os.path
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq
 from cronstable.model.finding import KeyPath, Problem
@@ -21,8 +22,7 @@ _FOR_THE_SHELL: Final = frozenset({"command", "shell"})
 _PATHS: Final = frozenset({"env_file", "fromFile"})
 
 
-@dataclass(slots=True)
-class Interpolator:
+class Interpolator(Struct):
     """Works on the nodes of one file in place.
 
     ``directory``: where the file is. ``problems`` collects what is unset.

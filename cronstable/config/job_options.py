@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 import sys
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from types import MappingProxyType
 from typing import Final
+
+from msgspec import Struct, field
 
 from cronstable.config import secrets
 from cronstable.config.bounded_read import LONGEST_ENV_FILE, read_up_to
@@ -56,8 +57,7 @@ def digest(keys: Mapping[str, Json]) -> bytes:
     return hashlib.blake2b(repr(keys).encode("utf-8", "surrogatepass"), digest_size=16).digest()
 
 
-@dataclass(frozen=True, slots=True)
-class Prepared:
+class Prepared(Struct, frozen=True):
     """Options with the zone of the schedule. ``problems`` have paths relative to the job."""
 
     options: JobOptions
@@ -65,8 +65,7 @@ class Prepared:
     problems: tuple[Problem, ...] = ()
 
 
-@dataclass(slots=True)
-class OptionsMaker:
+class OptionsMaker(Struct):
     """Makes options and remembers what it looked up: zones, users, files.
 
     ``watched`` collects the files that options refer to; ``env_names`` the variables of each env_file by its path.

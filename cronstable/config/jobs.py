@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final, Literal, overload
+
+from msgspec import Struct, field
 
 from cronstable.config.document import Document, Map
 from cronstable.config.job_options import OptionsMaker, Prepared, digest
@@ -20,8 +21,7 @@ _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 _FIVE: Final = ("minute", "hour", "dayOfMonth", "month", "dayOfWeek")
 
 
-@dataclass(slots=True)
-class FileDefaults:
+class FileDefaults(Struct):
     """What a file gives its jobs. ``layers``: where it comes from, the last word first. ``key``: its digest."""
 
     merged: Mapping[str, Json] = field(default_factory=dict)
@@ -29,8 +29,7 @@ class FileDefaults:
     key: bytes = b""
 
 
-@dataclass(slots=True)
-class JobSet:
+class JobSet(Struct):
     """Collects the jobs of all files."""
 
     options: OptionsMaker

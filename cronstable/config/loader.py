@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import os.path
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
+
+from msgspec import Struct, field
 
 from cronstable.config import cluster as clusters
 from cronstable.config import secrets
@@ -63,8 +65,7 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
     return loading.result()
 
 
-@dataclass(slots=True)
-class _Verdicts:
+class _Verdicts(Struct):
     """What was made of the sections with a ``backend``, before the schema sees them; None for no such section."""
 
     cluster: clusters.ClusterCheck | None = None
@@ -80,8 +81,7 @@ class _Verdicts:
         return [problem for check in (self.cluster, self.state) if check is not None for problem in check.problems]
 
 
-@dataclass(slots=True)
-class _Loading:
+class _Loading(Struct):
     """One load on its way."""
 
     plugins: Plugins

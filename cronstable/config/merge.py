@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct
+
 from cronstable.config.document import Document
-from cronstable.frozen import dataclass
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
 
@@ -37,8 +38,7 @@ def _by_variable(below: Sequence[Json], over: Sequence[Json]) -> list[Json]:
     return list(variables.values())
 
 
-@dataclass(frozen=True, slots=True)
-class Layer:
+class Layer(Struct, frozen=True):
     """A mapping of a file that took part in a merge. ``prefix``: its path in the file."""
 
     document: Document

@@ -10,7 +10,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.redaction import is_secret_place, tells_secret
 
@@ -32,8 +33,7 @@ UNKNOWN_KEY: Final = "unknown key"
 _LONGEST_QUOTE: Final = 60
 
 
-@dataclass(frozen=True, slots=True)
-class _Failure:
+class _Failure(Struct, frozen=True):
     """The parts of an error that messages are made of. ``limit``: the value of the keyword that failed."""
 
     path: KeyPath

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding
@@ -11,8 +12,7 @@ from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterConfig:
+class ClusterConfig(Struct, frozen=True):
     """The ``cluster`` section.
 
     ``settings``: what the backend's ``parse`` made of its own section, or that section. ``section``: all of
@@ -30,8 +30,7 @@ class ClusterConfig:
     beside: Mapping[str, Json] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class StateConfig:
+class StateConfig(Struct, frozen=True):
     """The ``state`` section (reference 4).
 
     ``settings``: what the store's ``parse`` made of its own keys. ``section``: all of ``state``, defaults filled in.
@@ -49,8 +48,7 @@ class StateConfig:
     slot_ttl: Seconds = 30.0
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Struct, frozen=True):
     """Everything the daemon needs to know.
 
     ``jobs`` are in the order of the files, included ones first. ``sections``: the other top-level sections, such as
@@ -68,8 +66,7 @@ class Config:
     state: StateConfig | None = None
 
 
-@dataclass(slots=True)
-class LoadResult:
+class LoadResult(Struct):
     """``config`` is None exactly when a finding is an error; advisories come with a configuration.
 
     ``findings`` are sorted by file, line and column. ``watched`` is known even when the load failed.
@@ -80,8 +77,7 @@ class LoadResult:
     watched: tuple[str, ...] = ()
 
 
-@dataclass(slots=True)
-class Findings:
+class Findings(Struct):
     """Collects findings; the same one from two jobs that share a default counts once."""
 
     _found: dict[Finding, None] = field(default_factory=dict)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from msgspec import Struct
+
 from cronstable.config.defaults import fill_defaults
-from cronstable.frozen import dataclass
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import NotifierBackend
@@ -22,8 +23,7 @@ def notifier_settings(backend: NotifierBackend, section: Mapping[str, Json]) -> 
     return backend.parse(filled) if backend.parse is not None else filled
 
 
-@dataclass(frozen=True, slots=True)
-class ReporterChecks:
+class ReporterChecks(Struct, frozen=True):
     """Asks each notifier about its sections, which the schema has nothing against."""
 
     plugins: Plugins

@@ -7,8 +7,9 @@ mappings of their children. Keys of a job are allowed under ``defaults`` too, un
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
+
+from msgspec import Struct, field
 
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
@@ -29,8 +30,7 @@ REPORT_PATHS: Final = (
 Schema: TypeAlias = dict[str, Any]
 
 
-@dataclass(slots=True)
-class _Part:
+class _Part(Struct):
     """One step of a key path: a key, or the items of a list."""
 
     schema: JsonSchema | None = None
@@ -39,8 +39,7 @@ class _Part:
     items: _Part | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Composed:
+class Composed(Struct, frozen=True):
     """The schema of this installation. ``conflicts``: messages that name both owners of a path; then it is unusable.
 
     ``owners``: dotted key path to the distribution that owns it.

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.config.defaults import fill_defaults
 from cronstable.config.messages import close_match
@@ -21,8 +22,7 @@ FEWEST_RUNS: Final = 2
 """Two runs can be recorded in the other order than they ended, so that of one alone the newest could be lost."""
 
 
-@dataclass(slots=True)
-class StateCheck:
+class StateCheck(Struct):
     """What was made of the section. ``usable``: its keys that go before the schema, without those of others.
 
     ``problems`` have paths from the root of the file.

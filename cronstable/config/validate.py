@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, field
 
 from cronstable.config.conversion import Converter, JobShape, Rule, convert
 from cronstable.config.document import Document, Map, Seq
@@ -21,8 +22,7 @@ if TYPE_CHECKING:
 _DEPENDENT: Final = frozenset({"required", "additionalProperties"})
 
 
-@dataclass(slots=True)
-class Checked:
+class Checked(Struct):
     """What the schema says about one file. Values are converted in place.
 
     ``bad``: for each job with a mistake, its keys that cannot be used. ``special``: the jobs with a ``$`` or a path

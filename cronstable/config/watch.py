@@ -12,7 +12,7 @@ import stat
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
 
 _SMALL: Final = 64 * 1024
 """Bytes up to which a file's content is read for its signature."""
@@ -20,8 +20,7 @@ _SMALL: Final = 64 * 1024
 _Entry: TypeAlias = tuple[str, str, tuple[int, ...], str]
 
 
-@dataclass(frozen=True, slots=True)
-class Signature:
+class Signature(Struct, frozen=True):
     """What the watched paths looked like at one time. Equal signatures: nothing changed."""
 
     entries: tuple[_Entry, ...]

@@ -11,8 +11,9 @@ from datetime import date
 from functools import lru_cache
 from typing import Literal, TypeAlias
 
+from msgspec import Struct
+
 from cronstable.cron.fields import FIRST_YEAR, FieldValues, parse_field
-from cronstable.frozen import dataclass
 
 DayMatch: TypeAlias = Literal["any", "all"]
 """``any``: the Debian/Vixie rule. ``all``: both day columns must match, always."""
@@ -24,8 +25,7 @@ _LAST_SEARCHED_YEAR = 9_990
 _LENGTHS = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 
 
-@dataclass(frozen=True, slots=True)
-class Calendar:
+class Calendar(Struct, frozen=True):
     """A compiled cron line.
 
     ``seconds``, ``minutes``, ``hours``: bit v is value v; ``months``: bits 1 to 12; ``years``: bit 0 is 1970, None

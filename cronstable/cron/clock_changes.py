@@ -14,8 +14,9 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 
+from msgspec import Struct
+
 from cronstable.cron.calendar import Calendar
-from cronstable.frozen import dataclass
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_WALL = datetime(1970, 1, 1)
@@ -25,8 +26,7 @@ LATEST = 253_000_000_000
 """No search starts later than this (year 9987)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Seam:
+class Seam(Struct, frozen=True):
     """A clock change: the first instant with the new offset, and both offsets in seconds east of UTC."""
 
     at: int

@@ -8,13 +8,13 @@ when the clocks change.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import tzinfo
 from enum import StrEnum
 
 from cronstable.cron.calendar import NO_CALENDAR, Calendar, DayMatch, compile_calendar
 from cronstable.cron.clock_changes import EARLIEST, next_fire, offset_at, prev_fire, seam_of_wall
 from cronstable.cron.fields import COLUMNS, FieldError, resolve_hash
-from cronstable.frozen import dataclass
 
 NICKNAMES: Mapping[str, str] = {
     "@yearly": "0 0 1 1 *",

@@ -12,10 +12,9 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Literal, TypeAlias
-
-from cronstable.frozen import dataclass
 
 ColumnName: TypeAlias = Literal["second", "minute", "hour", "day of month", "month", "day of week", "year"]
 """What a message calls a column."""

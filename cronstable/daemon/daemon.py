@@ -9,10 +9,10 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from typing import TYPE_CHECKING
 
 import anyio
+from msgspec import Struct, field
 
 from cronstable import __version__
 from cronstable.claims.lazy_driver import LazyClaimsDriver
@@ -24,7 +24,6 @@ from cronstable.daemon.reload import Reloader
 from cronstable.daemon.run_listeners import Companions
 from cronstable.daemon.services import MakeService, Services
 from cronstable.election.manager import ClusterManager, MakeElection
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import DecisionRing
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
@@ -55,8 +54,7 @@ FORCED_DRAIN: Seconds = 10.0
 """After the second signal: how long killed runs may take to be gone before the daemon exits regardless."""
 
 
-@dataclass(frozen=True, slots=True)
-class Parts:
+class Parts(Struct, frozen=True):
     """What the daemon is put together from; the command line gives the real ones.
 
     ``shutdown_grace``: how long a stop waits for runs before it ends them; None waits for as long as they take.

@@ -8,7 +8,8 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Literal, TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing, settled
 from cronstable.model.events import Event
@@ -23,8 +24,7 @@ Stored: TypeAlias = Callable[[Literal["streams", "documents"], str], Awaitable["
 """Where names in the durable state come from."""
 
 
-@dataclass(frozen=True, slots=True)
-class Seams:
+class Seams(Struct, frozen=True):
     """Everything that reaches outside the process, in one place; tests replace it whole."""
 
     clock: Clock

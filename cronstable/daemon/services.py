@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.host import Host, Service
@@ -20,8 +20,7 @@ STOP_DEADLINE: Seconds = 5.0
 MakeService = Callable[[Provided[ServiceProvider], object, Host], Service]
 
 
-@dataclass(slots=True, eq=False)
-class _Running:
+class _Running(Struct, eq=False):
     settings: object
     scope: anyio.CancelScope
     ended: anyio.Event

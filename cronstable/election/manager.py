@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field, replace
 
 import anyio
 import anyio.lowlevel
 from anyio.abc import TaskGroup
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from cronstable.config import ClusterConfig
 from cronstable.model.clock import Clock, Seconds
@@ -47,8 +48,7 @@ class StartFailed(Exception):
     """The election backend could not be started; the message is for the operator."""
 
 
-@dataclass(slots=True, eq=False)
-class _Running:
+class _Running(Struct, eq=False):
     """One election and the task that runs it."""
 
     config: ClusterConfig

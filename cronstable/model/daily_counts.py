@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-from cronstable.frozen import dataclass, replace
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.runs import Outcome, RunRecord
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from types import MappingProxyType
 from typing import TypeAlias
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import EpochSeconds, Seconds
 
 Evidence: TypeAlias = Mapping[str, "str | int | float | bool | None"]

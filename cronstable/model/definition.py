@@ -12,12 +12,11 @@ import hmac
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.frozen import dataclass
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, RETRY_DEFAULTS
 from cronstable.model.job import FailsWhen, Job, JobOptions, Json
 from cronstable.model.redaction import SOURCES, is_secret_place, looks_secret, tells_secret

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from cronstable.frozen import dataclass
 from cronstable.model.decision import DecisionRecord
 from cronstable.model.runs import LiveRun, RunRecord
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
-
-from cronstable.frozen import dataclass
 
 KeyPath: TypeAlias = tuple[str | int, ...]
 """Where in a document: ``("jobs", 1, "schedule")`` is ``jobs[1].schedule``."""

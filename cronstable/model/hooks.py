@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Outcome
 

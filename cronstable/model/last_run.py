@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from dataclasses import dataclass
 
-from cronstable.frozen import dataclass
 from cronstable.model.runs import Outcome, RunRecord
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 
 

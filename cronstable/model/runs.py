@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import EpochSeconds, Seconds
 
 LAUNCH_FAILED = 127

@@ -6,7 +6,8 @@ import hashlib
 from collections.abc import Mapping
 from urllib.parse import urlsplit, urlunsplit
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
@@ -19,8 +20,7 @@ TAIL = 10_000
 """Bytes of output that go with a check-in."""
 
 
-@dataclass(frozen=True, slots=True)
-class Monitor:
+class Monitor(Struct, frozen=True):
     """Where a job checks in, and with what."""
 
     url: SecretSource

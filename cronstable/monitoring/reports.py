@@ -11,11 +11,12 @@ import json
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from types import MappingProxyType
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec import Struct, field
 
 from cronstable.config.report_sections import notifier_settings
 from cronstable.model.clock import Seconds
@@ -49,8 +50,7 @@ MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
 Chain = tuple[str, str]
 
 
-@dataclass(slots=True)
-class Counts:
+class Counts(Struct):
     """Of one notifier, since the daemon started. ``dropped``: given up without a try, the queue being full."""
 
     sent: int = 0
@@ -58,16 +58,14 @@ class Counts:
     dropped: int = 0
 
 
-@dataclass(slots=True, eq=False)
-class _Entry:
+class _Entry(Struct, eq=False):
     """A message on its way. ``chain``: what it keeps its order with."""
 
     message: Message
     chain: Chain
 
 
-@dataclass(slots=True, eq=False)
-class _Target:
+class _Target(Struct, eq=False):
     """One section and what waits for it."""
 
     key: tuple[str, str]

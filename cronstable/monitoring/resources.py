@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from types import MappingProxyType
 from typing import TypeAlias
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec import Struct, field
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json
@@ -20,8 +21,7 @@ from cronstable.plugin.contract.system import Threads
 SAMPLE_DEADLINE: Seconds = 5.0
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(Struct, frozen=True):
     """A process tree at one instant: processor seconds so far, and bytes of memory now."""
 
     cpu_user: Seconds
@@ -33,8 +33,7 @@ Sampler: TypeAlias = Callable[[int], "Usage | None"]
 """The usage of the tree below a process; None when it is gone. Blocking."""
 
 
-@dataclass(frozen=True, slots=True)
-class Monitoring:
+class Monitoring(Struct, frozen=True):
     """How a job is sampled: every ``interval`` seconds, the last ``history`` samples kept."""
 
     interval: Seconds = 1.0
@@ -81,8 +80,7 @@ def sample_tree(pid: int) -> Usage | None:
     return Usage(user, system, rss) if found else None
 
 
-@dataclass(slots=True)
-class _Watched:
+class _Watched(Struct):
     """A run that is sampled."""
 
     samples: deque[ResourceSample]

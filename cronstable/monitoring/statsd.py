@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 from collections.abc import Mapping
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunRecord
@@ -16,8 +17,7 @@ DEADLINE: Seconds = 2.0
 """For a name that has to be looked up; the datagram itself waits for nothing."""
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
+class Target(Struct, frozen=True):
     """Where the figures of a job go, and what they are called."""
 
     prefix: str

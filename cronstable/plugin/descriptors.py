@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, TypeAlias
 
-from cronstable.frozen import dataclass
 from cronstable.model.job import Json
 
 API_VERSION: tuple[int, int] = (2, 0)

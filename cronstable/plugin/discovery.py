@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from importlib.metadata import Distribution, EntryPoint, entry_points
 
+from msgspec import Struct
 from stevedore.extension import ExtensionManager
 
-from cronstable.frozen import dataclass
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
 
-@dataclass(frozen=True, slots=True)
-class PluginInfo:
+class PluginInfo(Struct, frozen=True):
     """Where a plugin comes from. ``name``: of its entry point; ``module``: what that points to."""
 
     name: str
@@ -29,8 +28,7 @@ class PluginInfo:
         return f"{self.name} ({self.distribution} {self.version})"
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(Struct, frozen=True):
     """One entry point of the group. ``namespace``: what it loaded, None when it did not; then ``error`` says why.
 
     A disabled plugin is not loaded and has no error. ``took``: seconds of import, None without a timer.

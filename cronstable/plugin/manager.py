@@ -15,7 +15,9 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Generic, TextIO, TypeVar
 
+import msgspec
 import pluggy
+from msgspec import Struct
 
 from cronstable import __version__
 from cronstable.model.finding import Problem
@@ -70,8 +72,7 @@ class Provided(Generic[T]):
     plugin: PluginInfo
 
 
-@dataclass(frozen=True, slots=True)
-class PluginHealth:
+class PluginHealth(Struct, frozen=True):
     """How a plugin fared. Neither a broken nor a disabled one is used.
 
     ``hooks``: the hooks it implements. ``provides``: ``"kind:name"`` of what they yielded, in that order; of a broken
@@ -197,15 +198,14 @@ def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
     return found
 
 
-@dataclass(slots=True)
-class _Loaded:
+class _Loaded(Struct):
     """A plugin on its way into the catalogue."""
 
     found: Found
     error: str | None = None
     hooks: tuple[str, ...] = ()
-    descriptors: list[Descriptor] = field(default_factory=list)
-    check_config: list[_CheckConfig] = field(default_factory=list)
+    descriptors: list[Descriptor] = msgspec.field(default_factory=list)
+    check_config: list[_CheckConfig] = msgspec.field(default_factory=list)
 
     @property
     def plugin(self) -> PluginInfo:

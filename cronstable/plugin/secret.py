@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json

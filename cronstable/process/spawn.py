@@ -21,7 +21,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.process.exit_watcher import ExitWatcher
 from cronstable.process.posix_spawn import StartedProcess, start_process
 from cronstable.process.user import ProcessUser
@@ -43,8 +44,7 @@ class SpawnFailed(Exception):
     """The command could not be started; the message says why, in words for the run's record."""
 
 
-@dataclass(frozen=True, slots=True)
-class SpawnSpec:
+class SpawnSpec(Struct, frozen=True):
     """What to start. ``env`` is the whole environment. A stream that is not captured goes where the daemon's own goes.
 
     ``cwd`` None: the daemon's directory. ``identity`` None: the daemon's own user.

@@ -6,15 +6,14 @@ import grp
 import os
 import pwd
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
 
 
 class IdentityError(Exception):
     """The job cannot run as the user or group it names; the message says why."""
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessUser:
+class ProcessUser(Struct, frozen=True):
     """Numbers to switch to, in the order groups, gid, uid. ``uid`` None: the user stays.
 
     ``variables``: HOME, USER and LOGNAME of the user, as cron sets them; empty when only the group changes.

@@ -5,9 +5,11 @@ Every rule is in ``retry.rules.records`` and every step that must not be doubled
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol, assert_never
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
@@ -31,8 +33,7 @@ class Ladders(Protocol):
     def wake(self) -> None: ...
 
 
-@dataclass(slots=True, eq=False)
-class _Entry:
+class _Entry(Struct, eq=False):
     """What this process waits for and has a record of. ``tries``: records of it that call the attempt launched."""
 
     mine: Pending

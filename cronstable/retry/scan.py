@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol, assert_never
 
 import anyio
+from msgspec import Struct
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.fingerprint import job_digest
@@ -61,8 +61,7 @@ class Resumer(Protocol):
     def resume(self, job: Job, resumed: Resumed, failed: RunRecord | None = None) -> None: ...
 
 
-@dataclass(frozen=True, slots=True)
-class ScanContext:
+class ScanContext(Struct, frozen=True):
     """What the scan has to ask of the daemon. ``boot_id``: of the operating system, None when there is none."""
 
     gate: Gate

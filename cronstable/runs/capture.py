@@ -6,12 +6,12 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.runs import Line, RunKey
 
 
-@dataclass(frozen=True, slots=True)
-class LineBatch:
+class LineBatch(Struct, frozen=True):
     """Complete lines of one stream of one run, in order.
 
     ``prefix``: the formatted ``streamPrefix``, to be put before each line in the log. ``first``: the number of the

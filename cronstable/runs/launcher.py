@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from types import MappingProxyType
 from typing import Protocol
 
 import anyio
+from msgspec import Struct, field
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.daily_counts import Day
@@ -105,8 +105,7 @@ class Denied(Exception):
         self.decision = decision
 
 
-@dataclass(slots=True, eq=False)
-class ActiveRun:
+class ActiveRun(Struct, eq=False):
     """A run from the decision to start it until its record is final; it counts for overlap all that time.
 
     ``ahead``: runs that have to be over first; they are waited for when it is ``queued``, else they are ended.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import dataclass
 from typing import Protocol
 
 import anyio
+from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds, until_next
 from cronstable.model.cluster_view import ClusterView
@@ -43,8 +43,7 @@ class Leadership(Protocol):
     def view(self) -> ClusterView | None: ...
 
 
-@dataclass(slots=True)
-class _Guarded:
+class _Guarded(Struct):
     job: Job
     mode: OnLeaseLost
     deadline: float | None

@@ -7,13 +7,12 @@ import logging
 import signal
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import field
 from enum import Enum
 from types import MappingProxyType
 
 import anyio
+from msgspec import Struct, field
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
@@ -91,8 +90,7 @@ class Cancellation:
         self._hasten = call
 
 
-@dataclass(frozen=True, slots=True)
-class RunRequest:
+class RunRequest(Struct, frozen=True):
     """What to run. ``variables``: those of this run alone, above all others (``model.occurrence.occurrence_env``).
 
     ``first_run_id``: for a retry, the run id of its attempt 0.
@@ -105,8 +103,7 @@ class RunRequest:
     first_run_id: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class RunTools:
+class RunTools(Struct, frozen=True):
     """The seams that every run shares. ``environ``: the daemon's own environment, the lowest layer of a job's."""
 
     spawner: Spawner

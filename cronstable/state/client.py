@@ -11,12 +11,12 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias, TypeVar
 
 import anyio
+from msgspec import Struct
 
 from cronstable.config.model import StateConfig
 from cronstable.model.clock import Clock, Seconds
@@ -55,33 +55,28 @@ MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Newest:
+class Newest(Struct, frozen=True):
     """The newest record of a stream; None when it has none."""
 
     record: Mapping[str, Json] | None
 
 
-@dataclass(frozen=True, slots=True)
-class Stored:
+class Stored(Struct, frozen=True):
     """A document as it stands; ``version`` is what a change of it has to expect."""
 
     data: Mapping[str, Json]
     version: str
 
 
-@dataclass(frozen=True, slots=True)
-class Absent:
+class Absent(Struct, frozen=True):
     """There is no such document."""
 
 
-@dataclass(frozen=True, slots=True)
-class Conflict:
+class Conflict(Struct, frozen=True):
     """The document was not as expected: nothing was written."""
 
 
-@dataclass(frozen=True, slots=True)
-class Unavailable:
+class Unavailable(Struct, frozen=True):
     """The store did not answer. A write may have landed all the same, or may land still."""
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
@@ -31,8 +31,7 @@ LOST = "the daemon that started it died before it ended; how it ended is not kno
 TAKEN_OVER = "its node let its slot run out before it ended; how it ended is not known"
 
 
-@dataclass(frozen=True, slots=True)
-class Left:
+class Left(Struct, frozen=True):
     """A run that a daemon began and did not see the end of. ``daemon``, ``process``: id and mark."""
 
     key: RunKey

@@ -13,10 +13,10 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 import anyio
+from msgspec import Struct
 
 from cronstable.election.rules.lease import bounded_ttl, dead_at
 from cronstable.election.rules.lease_state import Standing
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
@@ -33,8 +33,7 @@ FindLease = Callable[[str], LeaseStore | None]
 """The lease of that name; None while the store is not open."""
 
 
-@dataclass(frozen=True, slots=True)
-class Lock:
+class Lock(Struct, frozen=True):
     """A lock that is ours until ``until`` (boot seconds)."""
 
     name: str
@@ -42,8 +41,7 @@ class Lock:
     until: float
 
 
-@dataclass(frozen=True, slots=True)
-class Busy:
+class Busy(Struct, frozen=True):
     """Another process has it, or seems to."""
 
 

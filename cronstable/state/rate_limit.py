@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from types import MappingProxyType
+
+from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.host import OpCount
@@ -13,8 +14,7 @@ BURST: Seconds = 1.0
 """What was not used of the last second may be used at once."""
 
 
-@dataclass(slots=True)
-class _Tally:
+class _Tally(Struct):
     count: int = 0
     errors: int = 0
     seconds: float = 0.0

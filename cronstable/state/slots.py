@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
 from typing import Final, Protocol, assert_never
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec.structs import replace
 
 from cronstable.config.model import StateConfig
 from cronstable.election.rules.lease_state import Standing

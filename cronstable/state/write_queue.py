@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass, field
 from typing import Final
 
 import anyio
+from msgspec import Struct, field
 
 from cronstable.state.rules.records import WriteKind
 
@@ -14,8 +14,7 @@ LIMIT: Final = 8192
 """Writes that may wait (reference 4)."""
 
 
-@dataclass(slots=True, eq=False)
-class Write:
+class Write(Struct, eq=False):
     """One record on its way. ``keep``: how many its stream holds; None for all. ``over``: it landed or never will."""
 
     kind: WriteKind

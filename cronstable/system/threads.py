@@ -7,10 +7,10 @@ import queue
 import threading
 from _thread import start_new_thread
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, TypeVar
 
 import anyio
+from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 
@@ -24,8 +24,7 @@ RARE: Final = frozenset({"config"})
 """Lanes that are used once a minute: a thread that waited there for more would only wake up to end."""
 
 
-@dataclass(slots=True, eq=False)
-class _Call:
+class _Call(Struct, eq=False):
     """``run`` None: nobody waits any more. What it held is let go, as it may stand behind calls that hang for days."""
 
     run: Callable[[], None] | None

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
+from msgspec import Struct
+
 from cronstable.api import InvalidSettings, Json, KeyPath, Problem, Section
 
 VIEW: Final = "view"
@@ -28,8 +30,7 @@ _TOKEN_CHARS = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _LISTEN_FORMS = ("http://HOST:PORT", "https://HOST:PORT", "unix:///PATH")
 
 
-@dataclass(frozen=True, slots=True)
-class Tcp:
+class Tcp(Struct, frozen=True):
     """A TCP listener; port 0 lets the system choose."""
 
     host: str
@@ -41,8 +42,7 @@ class Tcp:
         return f"{'https' if self.tls else 'http'}://{host}:{self.port}"
 
 
-@dataclass(frozen=True, slots=True)
-class Unix:
+class Unix(Struct, frozen=True):
     """A unix socket."""
 
     path: str
@@ -70,8 +70,7 @@ class Token:
     secret: bytes = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
-class Tls:
+class Tls(Struct, frozen=True):
     """Paths of the PEM files of the https listeners; ``client_ca`` set: clients need a certificate of that CA."""
 
     cert: str
@@ -79,8 +78,7 @@ class Tls:
     client_ca: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class NodeHistory:
+class NodeHistory(Struct, frozen=True):
     """How often this node's load is looked at, in seconds, and how many looks are kept."""
 
     enabled: bool = True
@@ -88,8 +86,7 @@ class NodeHistory:
     points: int = 720
 
 
-@dataclass(frozen=True, slots=True)
-class Metrics:
+class Metrics(Struct, frozen=True):
     """Who may scrape, and the upper bounds of the buckets of run durations, in seconds."""
 
     enabled: bool = True
@@ -97,8 +94,7 @@ class Metrics:
     buckets: tuple[float, ...] = (0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0)
 
 
-@dataclass(frozen=True, slots=True)
-class WebSettings:
+class WebSettings(Struct, frozen=True):
     """The parsed section. ``origins``: normalised, ``*`` for any. A rotated secret is a new section to the host."""
 
     listen: tuple[Tcp | Unix, ...]

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from msgspec.structs import replace
+
 from cronstable.claims.rules.types import ClaimState, JobSet, Known
-from cronstable.frozen import replace
 from cronstable.model.clock import EpochSeconds, Instant
 
 REMEMBERED_SETS: Final = 8

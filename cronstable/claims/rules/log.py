@@ -16,6 +16,8 @@ import math
 from types import MappingProxyType
 from typing import Final, TypeAlias, assert_never
 
+from msgspec.structs import replace
+
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.known_jobs import known_now, loaded
 from cronstable.claims.rules.types import (
@@ -53,7 +55,6 @@ from cronstable.claims.rules.types import (
     WaitingInLauncher,
     Wants,
 )
-from cronstable.frozen import replace
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.lease import Fenced, Full, Span, Taken, Unknown, Won

@@ -8,8 +8,11 @@ not, is decided here.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from types import MappingProxyType
 from typing import Final, TypeAlias
+
+from msgspec import Struct, structs
 
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import sweep
@@ -28,7 +31,6 @@ from cronstable.claims.rules.types import (
     WaitingInLauncher,
     Wants,
 )
-from cronstable.frozen import dataclass, replace
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
@@ -46,8 +48,7 @@ Key: TypeAlias = tuple[str, EpochSeconds, int]
 """Job, T and attempt."""
 
 
-@dataclass(frozen=True, slots=True)
-class LocalFacts:
+class LocalFacts(Struct, frozen=True):
     """What only the process around can say. ``occupied``: a run of the job is under way or waits here.
 
     ``paused``: T of the job lies in a pause.
@@ -57,8 +58,7 @@ class LocalFacts:
     paused: Callable[[Job, EpochSeconds], bool] = lambda job, at: False
 
 
-@dataclass(frozen=True, slots=True)
-class Launch:
+class Launch(Struct, frozen=True):
     """A claim on its way to the launcher. ``first_run_id``: of the ladder that it is an attempt of."""
 
     job: Job
@@ -164,12 +164,12 @@ class PendingClaims:
                 self._due.pop(lost, None)
         if not (left.starts or left.skips or left.lost):
             session.left = left
-            return replace(left, begun=session.handover.started, settled=session.handover.is_settled)
-        session.left = replace(left, starts=left.starts[CHUNK:], skips=left.skips[SKIPS:], lost=())
+            return structs.replace(left, begun=session.handover.started, settled=session.handover.is_settled)
+        session.left = structs.replace(left, starts=left.starts[CHUNK:], skips=left.skips[SKIPS:], lost=())
         waiting = [start.at for start in session.left.starts if start.attempt == 0]
         waiting += [skip.at for skip in session.left.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
-        return replace(
+        return structs.replace(
             left,
             starts=left.starts[:CHUNK],
             skips=left.skips[:SKIPS],
@@ -199,7 +199,7 @@ class PendingClaims:
         claimed = {key_of(claim.start) for claim in session.state.pending}
         retries = tuple(Start(*key) for key in self._retries if key not in claimed)
         free = (key for key in self._older if key not in claimed and key[0] in jobs and not blocked(key[0]))
-        return replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in free)))
+        return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in free)))
 
     # -- launching what was won ---------------------------------------------------------------------------------------
 

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from msgspec.structs import replace
+
 from cronstable.claims.rules.types import Head, Known, Ledger, Mark, MarkState, Record, Skip, Start
-from cronstable.frozen import replace
 from cronstable.model.clock import EpochSeconds
 
 VERSION: Final = 1

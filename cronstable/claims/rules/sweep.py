@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.claims.rules.types import Known, Ledger, Skip, Start, Wants
 from cronstable.cron.expression import Schedule
-from cronstable.frozen import dataclass
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
@@ -45,8 +46,7 @@ def auto_window(worst_handover: Seconds) -> Seconds:
     return max(SHORTEST_WINDOW, HANDOVERS * worst_handover)
 
 
-@dataclass(frozen=True, slots=True)
-class Claimable:
+class Claimable(Struct, frozen=True):
     """What the sweep has to know of a job. ``order``: its place in the configuration.
 
     ``coalesce``: overlapping runs are not allowed, so that of several late T only the newest is worth a start.
@@ -180,8 +180,7 @@ class Horizon:
         self._kept = set(wanted)
 
 
-@dataclass(frozen=True, slots=True)
-class Local:
+class Local(Struct, frozen=True):
     """What only this process can say about an occurrence.
 
     ``paused``: T lies in a pause. ``blocked``: a run of the job forbids another one now. ``waits``: a run that is to be
@@ -195,8 +194,7 @@ class Local:
     started: Callable[[str, EpochSeconds], bool] = lambda job, at: False
 
 
-@dataclass(frozen=True, slots=True)
-class Rules:
+class Rules(Struct, frozen=True):
     """``cluster.catchUp``. ``limit``: late starts in one sweep of the whole node."""
 
     mode: Mode = Mode.ALL

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from dataclasses import field
 from enum import StrEnum
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct, field
+
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.lease import Appended, Span
 
@@ -29,8 +29,7 @@ SKIPS: Final = 150
 # -- what a record holds ----------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Known:
+class Known(Struct, frozen=True):
     """Since when the jobs of the set are known to the log (claims.md 13).
 
     ``digest``: of the set of (name, schedule, zone, enabled); empty: no set was known yet. ``since``: wall seconds from
@@ -46,8 +45,7 @@ class Known:
         return max(self.since, self.changed.get(job, self.since))
 
 
-@dataclass(frozen=True, slots=True)
-class Start:
+class Start(Struct, frozen=True):
     """One claim: attempt ``attempt`` at the occurrence of ``job`` at ``at`` is to be started by the claimant.
 
     ``late``: it was not claimed when it fell due; a job is told so (CRONSTABLE_CATCHUP), the log does not keep it.
@@ -59,8 +57,7 @@ class Start:
     late: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Skip:
+class Skip(Struct, frozen=True):
     """One decision not to start, with the public name of its reason."""
 
     job: str
@@ -68,8 +65,7 @@ class Skip:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class Head:
+class Head(Struct, frozen=True):
     """What every record says about the whole log, so that no reader needs the ones before ``low``.
 
     ``nonce``: fresh and random, of this record alone. ``term``: the nonce of the term's open record. ``fence``: the
@@ -92,8 +88,7 @@ class Head:
         return self.nonce == self.term
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
+class Record(Struct, frozen=True):
     """One append. ``begun``: run ids whose processes were spawned since the record before.
 
     ``returned``: run ids that their claimant gave up without a start; whoever leads next starts them, as the same
@@ -122,8 +117,7 @@ class MarkState(StrEnum):
     SKIPPED = "skipped"
 
 
-@dataclass(frozen=True, slots=True)
-class Mark:
+class Mark(Struct, frozen=True):
     """The last word on one listed occurrence.
 
     ``number``: of the record that claimed or skipped it; ``at``: when that was written, wall seconds.
@@ -141,8 +135,7 @@ class Mark:
 Listed: TypeAlias = Mapping[EpochSeconds, Mapping[str, Mark]]
 
 
-@dataclass(frozen=True, slots=True)
-class Ledger:
+class Ledger(Struct, frozen=True):
     """Everything the log says, as far as record ``last``. ``marks``: T to job to the last word on it.
 
     ``low``: where the last record that could be read tells its readers to begin.
@@ -192,8 +185,7 @@ class Phase(StrEnum):
     OVER = "over"
 
 
-@dataclass(frozen=True, slots=True)
-class Claim:
+class Claim(Struct, frozen=True):
     """A claim that was won: to be spawned by this process, under this run id and fence, and by nobody else.
 
     ``fence``: of the term that starts it, which is another one than it was won in when that ended before the spawn.
@@ -206,8 +198,7 @@ class Claim:
     handed: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class PendingAppend:
+class PendingAppend(Struct, frozen=True):
     """The append under way: the same number and bytes until it is settled (claims.md 3).
 
     ``doubted_at``: boot instant at which an answer to it last failed to come, None before: it may stand there.
@@ -219,8 +210,7 @@ class PendingAppend:
     doubted_at: float | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Term:
+class Term(Struct, frozen=True):
     """One win of the lease. ``returned``: run ids that the holder before gave back when it let go.
 
     ``first``, ``last``: the lowest and the highest number that is known to exist, from a listing or an answer; a
@@ -245,8 +235,7 @@ class Term:
     unread: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class JobSet:
+class JobSet(Struct, frozen=True):
     """The claimable jobs of the configuration. ``definitions``: name to a digest of (schedule, zone, enabled).
 
     ``since``: when this process first loaded each of them so, wall seconds.
@@ -257,8 +246,7 @@ class JobSet:
     since: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimState:
+class ClaimState(Struct, frozen=True):
     """Everything one process knows of the claim log. Only ``claim_log.step`` makes the next one.
 
     ``pending``: claims won and not spawned, kept over terms (claims.md 7). ``dropped``: run id to reason of claims that
@@ -290,15 +278,13 @@ class ClaimState:
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Loaded:
+class Loaded(Struct, frozen=True):
     """A job set was read: name to a digest of (schedule, zone, enabled), claimable jobs only."""
 
     definitions: Mapping[str, str]
 
 
-@dataclass(frozen=True, slots=True)
-class Began:
+class Began(Struct, frozen=True):
     """The lease was won, with these run ids given back by the holder before.
 
     ``fence``: the lease's own; 0: it is the term of before, which is opened again.
@@ -308,13 +294,11 @@ class Began:
     fence: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Ended:
+class Ended(Struct, frozen=True):
     """The lease is not ours any more."""
 
 
-@dataclass(frozen=True, slots=True)
-class Wants:
+class Wants(Struct, frozen=True):
     """What the sweep wants decided, most urgent first.
 
     ``waiting``: the oldest T that has to wait for another sweep. ``rerun``: jobs of which a claim that was never
@@ -333,8 +317,7 @@ class Wants:
     lost: tuple[tuple[str, EpochSeconds], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Ready:
+class Ready(Struct, frozen=True):
     """The driver is idle. ``nonce``: fresh and unguessable.
 
     ``flush``: the process stops; write the ids of what was started and of what will not be, and claim nothing more.
@@ -346,30 +329,26 @@ class Ready:
     flush: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Looked:
+class Looked(Struct, frozen=True):
     """Where the log begins and ends, according to the store."""
 
     span: Span
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(Struct, frozen=True):
     """A record was read, None: there is none of that number."""
 
     number: int
     data: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(Struct, frozen=True):
     """How the append under way went."""
 
     appended: Appended
 
 
-@dataclass(frozen=True, slots=True)
-class Spawned:
+class Spawned(Struct, frozen=True):
     """The process of this run lives. ``lives`` False: it is being made, and nobody else may start the run any more.
 
     Only what lives is said in the log: a node that is killed in between has started nothing.
@@ -379,16 +358,14 @@ class Spawned:
     lives: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class WaitingInLauncher:
+class WaitingInLauncher(Struct, frozen=True):
     """The launcher took this run, and it waits there for a run before it; ``waits`` False: it is not there any more."""
 
     run_id: str
     waits: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class Dropped:
+class Dropped(Struct, frozen=True):
     """This run will not be spawned, for a reason that holds for good; the next append says so."""
 
     run_id: str
@@ -401,58 +378,50 @@ Event: TypeAlias = Loaded | Began | Ended | Ready | Looked | Found | Answer | Sp
 # -- commands ---------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Look:
+class Look(Struct, frozen=True):
     """Ask the store where the log begins and ends."""
 
 
-@dataclass(frozen=True, slots=True)
-class Read:
+class Read(Struct, frozen=True):
     """Read one record."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class Append:
+class Append(Struct, frozen=True):
     """Create this record."""
 
     number: int
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class Spawn:
+class Spawn(Struct, frozen=True):
     """Start these claims, in this order, after one more look at the deadline."""
 
     claims: tuple[Claim, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(Struct, frozen=True):
     """These were not claimed, and may be asked for again."""
 
     starts: tuple[Start, ...]
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class Logged:
+class Logged(Struct, frozen=True):
     """These skips are in the log now."""
 
     skips: tuple[Skip, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Alarm:
+class Alarm(Struct, frozen=True):
     """An operator should know. ``kind`` is constant per sort of alarm, for rate limiting."""
 
     kind: str
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class StandDown:
+class StandDown(Struct, frozen=True):
     """Let go of the lease: this node's clock makes it unfit to lead."""
 
     text: str

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import field
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.frozen import dataclass
+from msgspec import Struct, field
+
 from cronstable.model.clock import Seconds
 
 VERSION: Final = 1
 
 
-@dataclass(frozen=True, slots=True)
-class UnfinishedRuns:
+class UnfinishedRuns(Struct, frozen=True):
     """What one process says. ``runs``: run id to job, still under way there; ``cancel``: run ids it wants ended.
     ``begun``: run ids that it started in a term that is over, and could not say in the log.
 
@@ -57,8 +56,7 @@ def decode(data: bytes) -> UnfinishedRuns | None:
     return UnfinishedRuns(token, nonce, MappingProxyType(dict(runs)), tuple(cancel), tuple(begun))
 
 
-@dataclass(frozen=True, slots=True)
-class Standing:
+class Standing(Struct, frozen=True):
     """An entry, and since which boot instant it has stood unchanged before our eyes."""
 
     entry: UnfinishedRuns

@@ -11,8 +11,9 @@ import hashlib
 import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import BinaryIO, Final, TypeAlias
+
+from msgspec import Struct, field
 
 from cronstable.model.job import Json
 
@@ -26,8 +27,7 @@ class BadArchive(Exception):
     """It is no archive, not complete, or not what was written; the message names the line."""
 
 
-@dataclass(frozen=True, slots=True)
-class Item:
+class Item(Struct, frozen=True):
     """A stream with the data of its records, oldest first, or a document with its one. No data: it was dropped."""
 
     kind: str
@@ -53,8 +53,7 @@ class Item:
         return json.dumps(document).encode() + b"\n"
 
 
-@dataclass(slots=True)
-class Contents:
+class Contents(Struct):
     """What an archive holds, by digest. ``size``: bytes up to the end of the last whole line; ``complete``: it ends."""
 
     digests: dict[Key, str] = field(default_factory=dict)

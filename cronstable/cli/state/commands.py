@@ -8,12 +8,12 @@ import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
 import anyio
 import click
+from msgspec import Struct
 
 from cronstable.cli.loading import loader, plugins_with_warnings, print_findings, warn
 from cronstable.cli.main import DEFAULT_CONFIG
@@ -263,8 +263,7 @@ async def _size(store: StateStore) -> int:
     return len(await store.streams()) + len(await store.documents())
 
 
-@dataclass(frozen=True, slots=True)
-class Wanted:
+class Wanted(Struct, frozen=True):
     """The ``state`` section of a configuration, and whose store it names."""
 
     state: StateConfig

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 import anyio
+from msgspec import Struct, field
 
 from cronstable.cli.state.archive import Item, Key
 from cronstable.model.lease import StoreUnavailable
@@ -18,8 +18,7 @@ BYTES_AT_ONCE: Final = 64 * 2**20
 """Held in memory for them; a single stream may be larger."""
 
 
-@dataclass(slots=True)
-class Copied:
+class Copied(Struct):
     """What came of it. ``conflicts``: names of what stands in the target with other contents.
 
     ``marks``: how much was brought over of each thing, and its digest, for ``verify``.

@@ -17,7 +17,10 @@ The rules that keep two nodes from leading at once (reference 3.5, claims 9 and 
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Final, TypeAlias, assert_never
+
+from msgspec import structs
 
 from cronstable.election.rules.lease_state import (
     Acquire,
@@ -48,7 +51,6 @@ from cronstable.election.rules.lease_state import (
     Tick,
     Wait,
 )
-from cronstable.frozen import replace
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
@@ -158,7 +160,7 @@ def step(state: LeaseState, event: Event, now: Instant) -> Result:
         case Failed(detail):
             after, commands = _failed(state, detail, now)
         case Cut():
-            after, commands = replace(state, in_flight=None, next_at=now.boot), ()
+            after, commands = structs.replace(state, in_flight=None, next_at=now.boot), ()
         case Tick():
             after, commands = state, ()
         case Stop():
@@ -181,7 +183,7 @@ def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) ->
         notices.append(Gained(state.grant.fence, state.deadline))
     elif state.leading and not leading:
         notices.append(Lost(state.loss or Loss.DEADLINE))
-    return replace(state, leading=leading, quorate=quorate, loss=None), (*notices, *commands)
+    return structs.replace(state, leading=leading, quorate=quorate, loss=None), (*notices, *commands)
 
 
 def _ready(state: LeaseState, event: Ready, now: Instant) -> Result:
@@ -190,14 +192,14 @@ def _ready(state: LeaseState, event: Ready, now: Instant) -> Result:
     if state.phase is not Phase.RUNNING:
         return _wind_down(state, now)
     if state.rekey:
-        state = replace(state, me=Holder(state.me.name, event.token), rekey=False, unsettled=())
+        state = structs.replace(state, me=Holder(state.me.name, event.token), rekey=False, unsettled=())
     if state.retry_due:
         # Jitter is drawn here, where the driver brings it, and once per failure.
-        state = replace(state, retry_due=False, next_at=now.boot + _retry_delay(state, event.jitter))
+        state = structs.replace(state, retry_due=False, next_at=now.boot + _retry_delay(state, event.jitter))
     request = _due(state, event.nonce, now)
     if isinstance(request, Wait):
         return state, (request,)
-    return replace(state, in_flight=InFlight(request, now.boot)), (request,)
+    return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)
 
 
 def _retry_delay(state: LeaseState, jitter: float) -> Seconds:
@@ -247,7 +249,7 @@ def _answered(state: LeaseState, observation: Observation | None, now: Instant) 
         return state, ()
     request = flight.request
     if isinstance(request, Release):
-        return replace(_let_go(state, now), holder=None), ()
+        return structs.replace(_let_go(state, now), holder=None), ()
     if observation is None:
         return _failed(state, "the store answered nothing", now)
     late = now.boot > request.by
@@ -264,14 +266,14 @@ def _answered(state: LeaseState, observation: Observation | None, now: Instant) 
             assert_never(observation)
     if late:
         # What it says against us is believed, the contact is not.
-        after = replace(after, quorum_until=state.quorum_until, failures=state.failures + 1, retry_due=True)
+        after = structs.replace(after, quorum_until=state.quorum_until, failures=state.failures + 1, retry_due=True)
         notes = (*notes, Note("round", Level.WARNING, LATE))
     return after, notes
 
 
 def _contact(state: LeaseState, now: Instant) -> LeaseState:
     until = now.boot + state.timing.ttl
-    return replace(state, quorum_until=until, failures=0, retry_due=False, in_flight=None)
+    return structs.replace(state, quorum_until=until, failures=0, retry_due=False, in_flight=None)
 
 
 def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: Instant) -> Result:
@@ -283,7 +285,7 @@ def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: In
     notes: list[Command] = []
     if isinstance(request, Acquire) and state.fence is not None and grant.fence <= state.fence:
         notes.append(Note("fence", Level.ERROR, f"the fence went back from {state.fence} to {grant.fence}"))
-    known = replace(
+    known = structs.replace(
         state,
         grant=replace(grant, tried=()) if grant.tried else grant,
         holder=state.me,
@@ -307,7 +309,7 @@ def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: In
     if usable and state.short_ttl:
         notes.append(Note("ttl", Level.INFO, f"the store grants {granted:g} s again"))
     cadence = min(state.timing.renew_every, max(1.0, granted / 3)) if usable else state.timing.renew_every
-    after = replace(
+    after = structs.replace(
         known,
         quorum_until=now.boot + state.timing.ttl,
         failures=0,
@@ -328,8 +330,10 @@ def _seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant
         tried = _with_tried(state.grant, request.nonce)
         if tried.owns(record):
             # Refused, yet it still stands as ours: a race inside the store. No loss, and no extension either.
-            return _again(replace(state, grant=tried)), (Note("round", Level.WARNING, "the store refused to renew"),)
-        state = replace(state, grant=None, deadline=None, loss=Loss.CLONED if ours else Loss.TAKEN)
+            return _again(structs.replace(state, grant=tried)), (
+                Note("round", Level.WARNING, "the store refused to renew"),
+            )
+        state = structs.replace(state, grant=None, deadline=None, loss=Loss.CLONED if ours else Loss.TAKEN)
     if ours:
         return _own_token(_shown(state, record), flight, record, now)
     if isinstance(request, Acquire) and request.over is not None and _same(request.over.record, record):
@@ -339,7 +343,9 @@ def _seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant
 
 
 def _shown(state: LeaseState, record: LeaseRecord) -> LeaseState:
-    return replace(state, holder=record.holder, fence=max(record.fence, state.fence or 0), expiry=record.expires_at)
+    return structs.replace(
+        state, holder=record.holder, fence=max(record.fence, state.fence or 0), expiry=record.expires_at
+    )
 
 
 def _own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
@@ -348,10 +354,10 @@ def _own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, now: In
     tried = (*state.unsettled, request.nonce) if isinstance(request, Acquire) else state.unsettled
     if record.nonce in tried:
         grant = Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
-        adopted = replace(state, grant=grant, deadline=None, standing=None, vacant=None, next_at=now.boot)
+        adopted = structs.replace(state, grant=grant, deadline=None, standing=None, vacant=None, next_at=now.boot)
         return adopted, (Note("adopt", Level.INFO, "an acquisition without an answer had landed: renewing it"),)
     note = Note("clone", Level.ERROR, f"{Loss.CLONED}: taking a new token")
-    return replace(_watching(state, flight, record, now), rekey=True), (note,)
+    return structs.replace(_watching(state, flight, record, now), rekey=True), (note,)
 
 
 def _watching(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
@@ -363,7 +369,7 @@ def _watching(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Ins
     waited = state.timing.watch > 0 and now.boot - flight.sent >= state.timing.poll
     pause = max(RETRY_AT_LEAST, state.timing.poll) if raced else state.timing.poll
     next_at = now.boot if waited and not raced else now.boot + pause
-    return replace(
+    return structs.replace(
         state,
         holder=record.holder,
         fence=max(record.fence, state.fence or 0),
@@ -384,7 +390,7 @@ def _vacant(state: LeaseState, request: Request, answer: Vacant, now: Instant) -
     opens = _vacancy_opens(state, answer, raced, now)
     # While the last holder may still act, PreferLeader jobs leave the work to it, as they do beside a silent record.
     held_over = opens > now.boot and not raced and state.grant is None
-    return replace(
+    return structs.replace(
         state,
         grant=None,
         deadline=None,
@@ -422,7 +428,9 @@ def _unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
     after, _ = _failed(state, detail, now)
     text = f"the lease cannot be read, and is left alone: {detail}"
     standing = None if state.standing is None else Standing(state.standing.record, now.boot)
-    return replace(after, standing=standing, vacant=None, doubt=now.boot), (Note("unreadable", Level.ERROR, text),)
+    return structs.replace(after, standing=standing, vacant=None, doubt=now.boot), (
+        Note("unreadable", Level.ERROR, text),
+    )
 
 
 def _failed(state: LeaseState, detail: str, now: Instant) -> Result:
@@ -437,16 +445,16 @@ def _failed(state: LeaseState, detail: str, now: Instant) -> Result:
 
 
 def _again(state: LeaseState) -> LeaseState:
-    return replace(state, in_flight=None, failures=state.failures + 1, retry_due=True)
+    return structs.replace(state, in_flight=None, failures=state.failures + 1, retry_due=True)
 
 
 def _settle_unknown(state: LeaseState, request: Request) -> LeaseState:
     """A write without an answer may have landed: its nonce stays ours."""
     match request:
         case Acquire(nonce=nonce) if state.grant is None:
-            return replace(state, unsettled=(*state.unsettled, nonce)[-REMEMBERED_NONCES:], vacant=None)
+            return structs.replace(state, unsettled=(*state.unsettled, nonce)[-REMEMBERED_NONCES:], vacant=None)
         case Renew(nonce=nonce) if state.grant is not None:
-            return replace(state, grant=_with_tried(state.grant, nonce))
+            return structs.replace(state, grant=_with_tried(state.grant, nonce))
         case Acquire() | Renew() | Observe() | Release():
             return state
         case _:
@@ -462,7 +470,7 @@ def _with_tried(grant: Grant, nonce: str) -> Grant:
 def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
     if state.phase is not Phase.RUNNING or state.grant is None:
         return state
-    return replace(
+    return structs.replace(
         state,
         resigning=True,
         abstain_until=now.boot + seconds,
@@ -476,16 +484,16 @@ def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
 def _let_go(state: LeaseState, now: Instant) -> LeaseState:
     """A release went out, whatever became of it."""
     phase = state.phase if state.phase is Phase.RUNNING else Phase.STOPPED
-    return replace(state, in_flight=None, grant=None, resigning=False, next_at=now.boot, phase=phase)
+    return structs.replace(state, in_flight=None, grant=None, resigning=False, next_at=now.boot, phase=phase)
 
 
 def _stop(state: LeaseState, now: Instant) -> Result:
     if state.phase is not Phase.RUNNING:
         return state, ()
     if state.in_flight is not None:
-        state = replace(_settle_unknown(state, state.in_flight.request), in_flight=None)
+        state = structs.replace(_settle_unknown(state, state.in_flight.request), in_flight=None)
     stop_by = now.boot + min(2 * state.timing.op_timeout, RELEASE_WITHIN)
-    return replace(state, phase=Phase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
+    return structs.replace(state, phase=Phase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
 
 
 def _wind_down(state: LeaseState, now: Instant) -> Result:
@@ -495,7 +503,7 @@ def _wind_down(state: LeaseState, now: Instant) -> Result:
     if state.phase is not Phase.STOPPED and state.grant is not None:
         request = Release(state.grant, by)
     elif state.phase is Phase.STOPPING and state.unsettled:
-        state, request = replace(state, phase=Phase.LOOKED), Observe(by)
+        state, request = structs.replace(state, phase=Phase.LOOKED), Observe(by)
     else:
-        return replace(state, phase=Phase.STOPPED), (Finished(),)
-    return replace(state, in_flight=InFlight(request, now.boot)), (request,)
+        return structs.replace(state, phase=Phase.STOPPED), (Finished(),)
+    return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Holder, LeaseRecord, Observation, Seen, Vacant
 
@@ -54,8 +56,7 @@ class LeaseTiming:
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Ready:
+class Ready(Struct, frozen=True):
     """The driver is idle. ``nonce`` and ``token`` are fresh and unguessable, ``jitter`` is in [0, 1)."""
 
     nonce: str
@@ -63,37 +64,31 @@ class Ready:
     jitter: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
-class Answered:
+class Answered(Struct, frozen=True):
     """The store answered the request in flight. ``observation`` is None for a release."""
 
     observation: Observation | None
 
 
-@dataclass(frozen=True, slots=True)
-class Failed:
+class Failed(Struct, frozen=True):
     """The request in flight gave no usable answer: it may have landed all the same."""
 
     detail: str
 
 
-@dataclass(frozen=True, slots=True)
-class Cut:
+class Cut(Struct, frozen=True):
     """The observation in flight was ended by us because something else is due. It says nothing about the store."""
 
 
-@dataclass(frozen=True, slots=True)
-class Tick:
+class Tick(Struct, frozen=True):
     """Time has passed; nothing else."""
 
 
-@dataclass(frozen=True, slots=True)
-class Stop:
+class Stop(Struct, frozen=True):
     """Let go. A request in flight was abandoned."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resign:
+class Resign(Struct, frozen=True):
     """Let go of the term, and do not ask for the lease again for so many seconds."""
 
     seconds: Seconds
@@ -105,8 +100,7 @@ Event: TypeAlias = Ready | Answered | Failed | Cut | Tick | Stop | Resign
 # -- commands ---------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Acquire:
+class Acquire(Struct, frozen=True):
     """Ask the store for the lease; an answer after ``by`` is worthless."""
 
     me: Holder
@@ -116,8 +110,7 @@ class Acquire:
     by: float
 
 
-@dataclass(frozen=True, slots=True)
-class Renew:
+class Renew(Struct, frozen=True):
     """Extend ``grant``."""
 
     grant: Grant
@@ -125,31 +118,27 @@ class Renew:
     by: float
 
 
-@dataclass(frozen=True, slots=True)
-class Observe:
+class Observe(Struct, frozen=True):
     """Read the lease. ``cut``: end the request then without holding it against the store, something else is due."""
 
     by: float
     cut: float | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Release:
+class Release(Struct, frozen=True):
     """Let go of ``grant``, best effort."""
 
     grant: Grant
     by: float
 
 
-@dataclass(frozen=True, slots=True)
-class Wait:
+class Wait(Struct, frozen=True):
     """Ask again at ``until``."""
 
     until: float
 
 
-@dataclass(frozen=True, slots=True)
-class Finished:
+class Finished(Struct, frozen=True):
     """Nothing is left to do after ``Stop``."""
 
 
@@ -165,23 +154,20 @@ class Loss(StrEnum):
     RESIGNED = "this node is not fit to lead"
 
 
-@dataclass(frozen=True, slots=True)
-class Gained:
+class Gained(Struct, frozen=True):
     """This process leads, until ``deadline``."""
 
     fence: int
     deadline: float
 
 
-@dataclass(frozen=True, slots=True)
-class Lost:
+class Lost(Struct, frozen=True):
     """This process no longer leads."""
 
     reason: Loss
 
 
-@dataclass(frozen=True, slots=True)
-class Quorum:
+class Quorum(Struct, frozen=True):
     """Contact with the store began or ended."""
 
     quorate: bool
@@ -195,8 +181,7 @@ class Level(StrEnum):
     ERROR = "error"
 
 
-@dataclass(frozen=True, slots=True)
-class Note:
+class Note(Struct, frozen=True):
     """Something an operator should read. ``kind`` is constant per sort of note, for rate limiting."""
 
     kind: str
@@ -220,24 +205,21 @@ class Phase(StrEnum):
     STOPPED = "stopped"
 
 
-@dataclass(frozen=True, slots=True)
-class Standing:
+class Standing(Struct, frozen=True):
     """A foreign record and since when (the end of the first read that showed it) it has stood unchanged."""
 
     record: LeaseRecord
     since: float
 
 
-@dataclass(frozen=True, slots=True)
-class InFlight:
+class InFlight(Struct, frozen=True):
     """The one request under way. ``sent`` was read before it left."""
 
     request: Request
     sent: float
 
 
-@dataclass(frozen=True, slots=True)
-class LeaseState:
+class LeaseState(Struct, frozen=True):
     """Everything a process knows of its lease. Build it with ``initial``; only ``step`` makes the next one.
 
     ``grant``: the term that is ours as far as we know, renewable although perhaps not to be acted on.

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Request
-from cronstable.frozen import dataclass, replace
 from cronstable.model.lease import Grant, Held, HeldTerm, Seen, Unreadable, Vacant
 
 UNSETTLED: Final = 16
 """So many acquisitions in a row that were not answered are kept in mind: the last of them are those that may land."""
 
 
-@dataclass(frozen=True, slots=True)
-class ReturnedClaims:
+class ReturnedClaims(Struct, frozen=True):
     """Run ids that a released lease gives back, for the term that is won right after it was seen released.
 
     ``seen``: what the lease showed last; ``returned``: what the term ``fence`` got. ``unsettled``: the nonces of

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 
@@ -39,8 +40,7 @@ def limits_of(keys: Mapping[str, Json]) -> Limits:
     return {check: float(value) for check, value in given if isinstance(value, int | float)}
 
 
-@dataclass(frozen=True, slots=True)
-class Facts:
+class Facts(Struct, frozen=True):
     """A job at the wall instant ``now``.
 
     ``due``: the first scheduled time that no run has answered, None when there is none. ``oldest_start``: when the
@@ -58,8 +58,7 @@ class Facts:
     long_run: Seconds | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Breach:
+class Breach(Struct, frozen=True):
     """A check that trips: what was seen against what is allowed, in seconds. ``past``: it is over already."""
 
     check: Check

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, MutableMapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Json

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Protocol, TypeAlias, runtime_checkable
 
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Seconds
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job

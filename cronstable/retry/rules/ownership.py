@@ -12,7 +12,8 @@ from collections.abc import Generator, Sequence
 from enum import Enum
 from typing import Final, TypeAlias
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.retry.rules.records import Handoff, Pending, RetryRecord, Settled, spent, still_mine
 
@@ -40,18 +41,15 @@ class Written(Enum):
     """No answer came: it may be there, or come to be there."""
 
 
-@dataclass(frozen=True, slots=True)
-class Lock:
+class Lock(Struct, frozen=True):
     """Take the lock. The answer: ``Locked``."""
 
 
-@dataclass(frozen=True, slots=True)
-class Look:
+class Look(Struct, frozen=True):
     """Read the last records. The answer: ``Tail``, or None when none came."""
 
 
-@dataclass(frozen=True, slots=True)
-class Tail:
+class Tail(Struct, frozen=True):
     """The last records of a job's stream, oldest first."""
 
     records: tuple[RetryRecord, ...] = ()
@@ -62,16 +60,14 @@ class Tail:
         return self.records[-1] if self.records else None
 
 
-@dataclass(frozen=True, slots=True)
-class Write:
+class Write(Struct, frozen=True):
     """Append a record. ``locked``: only while there is enough of the lock. The answer: ``Written``."""
 
     record: RetryRecord
     locked: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class Unlock:
+class Unlock(Struct, frozen=True):
     """Let go of the lock. The answer is worth nothing."""
 
 

@@ -7,12 +7,13 @@ one attempt at a time: that is what keeps two ends of runs, or a reload in betwe
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from enum import Enum
 from hashlib import sha256
 from typing import Final, TypeAlias, assert_never
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+from msgspec.structs import replace
+
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.job import Json
@@ -23,8 +24,7 @@ SHORTEST_DEFERRAL: Seconds = 1.0
 """An attempt that may not start yet is asked about again after its own delay, and not sooner than this."""
 
 
-@dataclass(frozen=True, slots=True)
-class RetryPolicy:
+class RetryPolicy(Struct, frozen=True):
     """``onFailure.retry``. ``maximum``: attempts after the first one, -1 for ever; delays in seconds.
 
     ``jitter``: by which part of itself a delay may be shorter, so that jobs which failed together do not come back
@@ -87,8 +87,7 @@ def retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
 # -- the ladder -------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Wait:
+class Wait(Struct, frozen=True):
     """The next attempt. ``due``: boot seconds; ``delay``: the pause that its place on the ladder asks for."""
 
     attempt: int
@@ -96,8 +95,7 @@ class Wait:
     delay: Seconds
 
 
-@dataclass(frozen=True, slots=True)
-class RetrySequence:
+class RetrySequence(Struct, frozen=True):
     """What is under way for one job.
 
     ``first``: attempt 0, whose occurrence all attempts belong to. ``attempt``: the one that was started last.
@@ -122,52 +120,45 @@ class Answer(Enum):
     """Another node owns the job now, positively."""
 
 
-@dataclass(frozen=True, slots=True)
-class Admitted:
+class Admitted(Struct, frozen=True):
     """A run was let in; it is about to be spawned."""
 
     key: RunKey
     policy: RetryPolicy
 
 
-@dataclass(frozen=True, slots=True)
-class Failed:
+class Failed(Struct, frozen=True):
     """A run ended as a failure."""
 
     key: RunKey
 
 
-@dataclass(frozen=True, slots=True)
-class Succeeded:
+class Succeeded(Struct, frozen=True):
     """A run ended well."""
 
     key: RunKey
 
 
-@dataclass(frozen=True, slots=True)
-class Dropped:
+class Dropped(Struct, frozen=True):
     """A run was cancelled, replaced, or ended in a way that nobody knows: it is never tried again."""
 
     key: RunKey
 
 
-@dataclass(frozen=True, slots=True)
-class Due:
+class Due(Struct, frozen=True):
     """The time of the waiting attempt has come, and this was the answer."""
 
     answer: Answer
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(Struct, frozen=True):
     """An attempt was let go and then could not start (overlap), or was stopped right before its spawn."""
 
     key: RunKey | None
     answer: Answer
 
 
-@dataclass(frozen=True, slots=True)
-class Resumed:
+class Resumed(Struct, frozen=True):
     """A ladder from before, or of another node, goes on here: ``attempt`` is due in ``delay`` seconds.
 
     ``first``: attempt 0. A ladder that is under way here is newer, and stays.
@@ -179,55 +170,47 @@ class Resumed:
     delay: Seconds
 
 
-@dataclass(frozen=True, slots=True)
-class Spent:
+class Spent(Struct, frozen=True):
     """An attempt was let go, and its number turned out to be used up: claimed before, by whoever led then."""
 
 
-@dataclass(frozen=True, slots=True)
-class Settled:
+class Settled(Struct, frozen=True):
     """The matter is over: the job was removed, disabled or changed, an operator cancelled it, the daemon stops."""
 
 
 RetryEvent: TypeAlias = Admitted | Failed | Succeeded | Dropped | Due | Refused | Resumed | Spent | Settled
 
 
-@dataclass(frozen=True, slots=True)
-class Nothing:
+class Nothing(Struct, frozen=True):
     """Nothing to do."""
 
 
-@dataclass(frozen=True, slots=True)
-class Arm:
+class Arm(Struct, frozen=True):
     """Wait for the next attempt."""
 
     wait: Wait
 
 
-@dataclass(frozen=True, slots=True)
-class Defer:
+class Defer(Struct, frozen=True):
     """Wait again for an attempt that was due; ``again``: not for the first time."""
 
     wait: Wait
     again: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Relaunch:
+class Relaunch(Struct, frozen=True):
     """Start ``attempt`` now."""
 
     attempt: int
 
 
-@dataclass(frozen=True, slots=True)
-class Abandon:
+class Abandon(Struct, frozen=True):
     """Let another node have it; ``attempt`` does not come."""
 
     attempt: int
 
 
-@dataclass(frozen=True, slots=True)
-class GiveUp:
+class GiveUp(Struct, frozen=True):
     """The failure is final."""
 
 

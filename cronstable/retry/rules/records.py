@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Final, TypeAlias, assert_never
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+from msgspec.structs import replace
+
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 from cronstable.retry.rules.policy import SHORTEST_DEFERRAL, RetryPolicy
@@ -39,8 +40,7 @@ class Settling(StrEnum):
     REBOOTED = "rebooted"
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
+class Place(Struct, frozen=True):
     """Where on which ladder: ``attempt`` (1 is the first retry) of the occurrence that ``first_run_id`` began.
 
     ``scheduled_at``: T, None for a manual or @reboot run. ``job_digest``: of the definition that failed.
@@ -56,8 +56,7 @@ class Place:
     armed_at: float
 
 
-@dataclass(frozen=True, slots=True)
-class Pending:
+class Pending(Struct, frozen=True):
     """``host`` waits for an attempt. ``token``: of this very record, and of no other.
 
     ``claimed_from``: whose it was before. ``boot_id``: of the operating system there, None where there is none.
@@ -73,8 +72,7 @@ class Pending:
     voids: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Settled:
+class Settled(Struct, frozen=True):
     """Nothing is left to do. ``token``: as in ``Pending``.
 
     ``attempt``, ``first_run_id``: what this is about, None where it is about all there was.
@@ -88,8 +86,7 @@ class Settled:
     first_run_id: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Handoff:
+class Handoff(Struct, frozen=True):
     """``from_host`` lets go of an attempt that another node is to make. ``voids``: as in ``Pending``."""
 
     place: Place
@@ -224,8 +221,7 @@ def in_microseconds(wall: float) -> float:
 # -- what is to be done about it --------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Facts:
+class Facts(Struct, frozen=True):
     """What this node knows of the job that a record is about.
 
     ``digest``: None when there is no such job; ``deadline``: ``startingDeadlineSeconds``. ``last_start``: when its
@@ -241,30 +237,26 @@ class Facts:
     last_scheduled: EpochSeconds | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Leave:
+class Leave(Struct, frozen=True):
     """Not ours to decide now. ``until``: wall seconds when it may become so, None when time alone changes nothing."""
 
     until: float | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Settle:
+class Settle(Struct, frozen=True):
     """Write down that nothing is left to do."""
 
     reason: Settling
 
 
-@dataclass(frozen=True, slots=True)
-class Rearm:
+class Rearm(Struct, frozen=True):
     """It is this host's own, from before: wait so long, then ask the gate as always."""
 
     pending: Pending
     delay: Seconds
 
 
-@dataclass(frozen=True, slots=True)
-class Claim:
+class Claim(Struct, frozen=True):
     """Try to make it ours. ``place``: with its old instants; ``claimed_from``: whose it was."""
 
     place: Place

@@ -9,7 +9,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ClusterPolicy, Job
 
@@ -28,8 +29,7 @@ class OnLeaseLost(StrEnum):
     KILL = "kill"
 
 
-@dataclass(frozen=True, slots=True)
-class Ending:
+class Ending(Struct, frozen=True):
     """``ask_at``: boot instant of the first signal, unless the lease is renewed before.
 
     ``gone_by``: boot instant of SIGKILL to what is left of the group.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from signal import Signals
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.job import FailsWhen
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED
 
 
-@dataclass(frozen=True, slots=True)
-class Produced:
+class Produced(Struct, frozen=True):
     """How many lines a run wrote to each captured stream, kept or discarded; 0 for a stream that is not captured."""
 
     stdout: int = 0

@@ -5,39 +5,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias, assert_never
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.job import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun
 
 
-@dataclass(frozen=True, slots=True)
-class Start:
+class Start(Struct, frozen=True):
     """Start beside whatever lives."""
 
 
-@dataclass(frozen=True, slots=True)
-class Skip:
+class Skip(Struct, frozen=True):
     """Do not start; ``reason`` names the run that is in the way."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class Replace:
+class Replace(Struct, frozen=True):
     """Cancel ``victims``, oldest first, wait until they are over, then start."""
 
     victims: tuple[LiveRun, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Enqueue:
+class Enqueue(Struct, frozen=True):
     """Start once whatever lives is over."""
 
     behind: LiveRun
 
 
-@dataclass(frozen=True, slots=True)
-class Full:
+class Full(Struct, frozen=True):
     """Do not start: one run waits already, and no more than one may."""
 
     waiting: LiveRun

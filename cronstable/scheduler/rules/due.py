@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Job
@@ -15,8 +16,7 @@ BACKWARD_LIMIT: Seconds = 86_400.0
 """A wall clock that went back further than this was wrong before: jobs are seeded anew from the new time."""
 
 
-@dataclass(frozen=True, slots=True)
-class Due:
+class Due(Struct, frozen=True):
     """One occurrence to decide about. ``order`` is the job's place in the configuration."""
 
     scheduled_at: EpochSeconds
@@ -24,8 +24,7 @@ class Due:
     job: Job
 
 
-@dataclass(frozen=True, slots=True)
-class Missed:
+class Missed(Struct, frozen=True):
     """Slots of a job that are too old to run: those from ``first`` to ``last``."""
 
     job: Job
@@ -33,16 +32,14 @@ class Missed:
     last: EpochSeconds
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(Struct, frozen=True):
     """What one look at the agenda found. ``rounds``: launch one after the other; within one, at the same time."""
 
     rounds: tuple[tuple[Due, ...], ...] = ()
     missed: tuple[Missed, ...] = ()
 
 
-@dataclass(slots=True)
-class _Entry:
+class _Entry(Struct):
     job: Job
     order: int
     next_at: EpochSeconds | None

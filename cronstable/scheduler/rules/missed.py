@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping
 from enum import StrEnum
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.cron.expression import Schedule
-from cronstable.frozen import dataclass
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Job, Json
 
@@ -28,8 +29,7 @@ class OnMissed(StrEnum):
     RUN_ALL = "run-all"
 
 
-@dataclass(frozen=True, slots=True)
-class MissedPolicy:
+class MissedPolicy(Struct, frozen=True):
     """What a job wants of its missed runs. ``deadline``: seconds after which a run is not worth starting any more."""
 
     mode: OnMissed = OnMissed.SKIP
@@ -65,16 +65,14 @@ def definition(job: Job) -> str:
     return f"{job.schedule.text}|{job.schedule.day_match}|{zone}"
 
 
-@dataclass(frozen=True, slots=True)
-class Gap:
+class Gap(Struct, frozen=True):
     """Occurrences later than ``after`` and not later than ``until``."""
 
     after: EpochSeconds
     until: EpochSeconds
 
 
-@dataclass(frozen=True, slots=True)
-class Checkpoint:
+class Checkpoint(Struct, frozen=True):
     """How far a job has come. ``through``: everything up to it is decided, but for what lies in ``gap``.
 
     ``gap``: what a catch-up still has to decide about: whoever finds it goes on with it.
@@ -112,8 +110,7 @@ def gap_of(checkpoint: Checkpoint | None, job: Job, start: EpochSeconds) -> Gap 
     return Gap(after, start) if last is not None and last > after else None
 
 
-@dataclass(frozen=True, slots=True)
-class Owed:
+class Owed(Struct, frozen=True):
     """``run``: what is to be started, oldest first. ``more``: there would be more, were there no bound to it."""
 
     run: tuple[EpochSeconds, ...] = ()

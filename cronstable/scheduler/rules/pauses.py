@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+from msgspec.structs import replace
+
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
 
-@dataclass(frozen=True, slots=True)
-class Interval:
+class Interval(Struct, frozen=True):
     """A pause, from ``since`` to ``until`` wall seconds; it may still last. The texts are for people."""
 
     since: float

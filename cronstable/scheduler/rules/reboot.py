@@ -10,7 +10,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.job import Json
 
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
@@ -25,8 +26,7 @@ def boot_id(text: str | None) -> str | None:
     return found if plausible else None
 
 
-@dataclass(frozen=True, slots=True)
-class Marker:
+class Marker(Struct, frozen=True):
     """The @reboot run of a job on ``host`` in the boot ``boot``, under the definition ``digest``. ``at``: wall seconds.
 
     ``survived``: it was started by the daemon before this one and lived on.

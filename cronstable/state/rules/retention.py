@@ -12,7 +12,8 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Final
 
-from cronstable.frozen import dataclass
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.state.rules.records import stream
@@ -26,8 +27,7 @@ OF_JOBS: Final = ("runs", "logs", "catchup", "retries", "reboot", "inflight", "s
 _TIMES: Final = ("finishedAt", "at", "startedAt", "armedAt", "notBefore", "until", "decidedAt", "scheduledAt")
 
 
-@dataclass(frozen=True, slots=True)
-class Manifest:
+class Manifest(Struct, frozen=True):
     """Which jobs a node knew. ``at``: wall seconds."""
 
     host: str
@@ -58,8 +58,7 @@ def manifests_kept(grace: Seconds | None) -> int:
     return 4 + math.ceil((grace or 0.0) / MANIFEST_EVERY)
 
 
-@dataclass(frozen=True, slots=True)
-class Retention:
+class Retention(Struct, frozen=True):
     """What the manifests say at one instant. ``grace`` in seconds, ``now`` in wall seconds."""
 
     grace: Seconds

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from enum import Enum
 from typing import Final, TypeAlias, assert_never
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from cronstable.election.rules.lease import CHALLENGER_MARGIN, bounded_ttl, dead_at
 from cronstable.election.rules.lease_state import Standing
-from cronstable.frozen import dataclass
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.job import Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
@@ -30,29 +31,25 @@ RENEWALS: Final = 3
 # -- entering ---------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Try:
+class Try(Struct, frozen=True):
     """Ask for the lease; ``over``: in the place of this record, whose holder counts as dead. The answer: ``Answer``."""
 
     over: Seen | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Adopt:
+class Adopt(Struct, frozen=True):
     """Renew what this process seems to hold already, after a lost answer. The answer: ``Answer``."""
 
     grant: Grant
 
 
-@dataclass(frozen=True, slots=True)
-class AskToEnd:
+class AskToEnd(Struct, frozen=True):
     """Append a cancel record for the holder of this very fence. The answer is worth nothing but its instant."""
 
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class Rest:
+class Rest(Struct, frozen=True):
     """Come back after so many seconds. The answer is worth nothing but its instant."""
 
     seconds: Seconds
@@ -61,8 +58,7 @@ class Rest:
 SlotAsk: TypeAlias = Try | Adopt | AskToEnd | Rest
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(Struct, frozen=True):
     """``observation``: None when the store did not answer. ``sent``, ``now``: before and after; ``sent`` in boot."""
 
     observation: Observation | None
@@ -70,8 +66,7 @@ class Answer:
     now: Instant
 
 
-@dataclass(frozen=True, slots=True)
-class Entered:
+class Entered(Struct, frozen=True):
     """The slot is ours until ``until`` (boot seconds) at least. ``dead``: who had it up to now, and did not let go."""
 
     grant: Grant
@@ -79,15 +74,13 @@ class Entered:
     dead: Holder | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Occupied:
+class Occupied(Struct, frozen=True):
     """Another node runs the job: ``holder``, by name."""
 
     holder: str
 
 
-@dataclass(frozen=True, slots=True)
-class NoAnswer:
+class NoAnswer(Struct, frozen=True):
     """Nobody knows whose the slot is, so nobody is denied and nothing is held."""
 
 
@@ -172,8 +165,7 @@ def _ran_out(record: LeaseRecord, now: Instant) -> bool:
 # -- holding ----------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Slot:
+class Slot(Struct, frozen=True):
     """What this node has of one slot. ``refs``: local runs that count on it.
 
     ``grant``: None as long as nothing is held; ``until``: boot seconds up to which it surely stands. ``lost``: runs
@@ -187,20 +179,17 @@ class Slot:
     holder: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Kept:
+class Kept(Struct, frozen=True):
     """It is ours as before."""
 
 
-@dataclass(frozen=True, slots=True)
-class Lost:
+class Lost(Struct, frozen=True):
     """It is not ours any more, for now; the runs go on, and may overlap with those of another node. Said once."""
 
     holder: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class Regained:
+class Regained(Struct, frozen=True):
     """It is ours again: nobody had it in between."""
 
 

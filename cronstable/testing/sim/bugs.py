@@ -13,6 +13,8 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType, ModuleType
 from typing import Final
 
+from msgspec import structs
+
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import sweep
 from cronstable.claims.rules import types as claim_values
@@ -102,7 +104,7 @@ def deadline_from_the_answer(state: LeaseState, event: lease_state.Event, now: I
     """The term is counted from when the answer came, not from before the request left."""
     after, commands = _lease_step(state, event, now)
     if state.in_flight is not None and after.deadline is not None and after.deadline != state.deadline:
-        after = replace(after, deadline=after.deadline + now.boot - state.in_flight.sent)
+        after = structs.replace(after, deadline=after.deadline + now.boot - state.in_flight.sent)
     return after, commands
 
 
@@ -110,7 +112,7 @@ def no_margin(state: LeaseState, event: lease_state.Event, now: Instant) -> leas
     """A term is acted on until its very end."""
     after, commands = _lease_step(state, event, now)
     if after.deadline is not None and after.deadline != state.deadline:
-        after = replace(after, deadline=after.deadline + state.timing.margin)
+        after = structs.replace(after, deadline=after.deadline + state.timing.margin)
     return after, commands
 
 
@@ -141,7 +143,7 @@ def opens_without_reading(state: ClaimState, span: Span) -> ClaimState:
     if term is None or term.phase is not Phase.LOOK:
         return state
     ledger = Ledger(last=span.last, fence=state.ledger.fence)
-    return replace(state, ledger=ledger, term=replace(term, phase=Phase.OPENING, cursor=span.last + 1))
+    return structs.replace(state, ledger=ledger, term=structs.replace(term, phase=Phase.OPENING, cursor=span.last + 1))
 
 
 def _answer_as(wrong: type, right: Callable[[], object]) -> Callable[..., claim_log.Result]:
@@ -149,7 +151,7 @@ def _answer_as(wrong: type, right: Callable[[], object]) -> Callable[..., claim_
         if isinstance(event, Answer) and isinstance(event.appended, wrong):
             answer = right()
             if answer is None:
-                return replace(state, flight=None), ()
+                return structs.replace(state, flight=None), ()
             assert isinstance(answer, Won)
             event = Answer(answer)
         return _claim_step(state, event, now)
@@ -171,14 +173,14 @@ def claimed_by_job(self: Ledger, job: str, at: EpochSeconds) -> bool:
 
 def pending_ends_with_the_term(state: ClaimState, event: claim_values.Event, now: Instant) -> claim_log.Result:
     """What was won and not spawned is forgotten when the term ends."""
-    return _claim_step(replace(state, pending=()) if isinstance(event, Ended) else state, event, now)
+    return _claim_step(structs.replace(state, pending=()) if isinstance(event, Ended) else state, event, now)
 
 
 def own_claims_are_leftovers(
     state: ClaimState, term: Term, wants: Wants
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
     """A claim that is about to be spawned here is taken for one that was left behind."""
-    return _leftovers(replace(state, pending=(), begun=()), term, wants)
+    return _leftovers(structs.replace(state, pending=(), begun=()), term, wants)
 
 
 def rerun_with_the_same_number(
@@ -186,7 +188,7 @@ def rerun_with_the_same_number(
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
     """A claim whose fate nobody knows is claimed again as the same attempt."""
     starts, skips = _leftovers(state, term, wants)
-    return tuple(replace(start, attempt=max(0, start.attempt - 1)) for start in starts), skips
+    return tuple(structs.replace(start, attempt=max(0, start.attempt - 1)) for start in starts), skips
 
 
 def gives_nothing_back(state: ClaimState) -> tuple[str, ...]:
@@ -196,12 +198,12 @@ def gives_nothing_back(state: ClaimState) -> tuple[str, ...]:
 
 def fence_stands_still(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, now: Instant) -> Head:
     """Every term has the same fence."""
-    return replace(_head(state, term, nonce, floor, now), fence=1)
+    return structs.replace(_head(state, term, nonce, floor, now), fence=1)
 
 
 def keeps_what_was_decided_since(state: ClaimState, fence: int) -> ClaimState:
     """A claim of an earlier term is started whatever the terms in between made of it."""
-    return replace(state, pending=tuple(replace(claim, fence=fence) for claim in state.pending))
+    return structs.replace(state, pending=tuple(structs.replace(claim, fence=fence) for claim in state.pending))
 
 
 def fence_by_the_clock(lease: int, now: Instant) -> int:
@@ -213,7 +215,9 @@ def carries_its_old_fence(state: ClaimState, fence: int) -> ClaimState:
     """A claim of an earlier term is started with the fence that it was won with."""
     pending = {claim.run_id: claim.fence for claim in state.pending}
     state = _own(state, fence)
-    return replace(state, pending=tuple(replace(one, fence=pending[one.run_id]) for one in state.pending))
+    return structs.replace(
+        state, pending=tuple(structs.replace(one, fence=pending[one.run_id]) for one in state.pending)
+    )
 
 
 # -- the sweep, and the spawn -----------------------------------------------------------------------------------------
@@ -224,7 +228,7 @@ def only_from_now_on(
 ) -> Wants:
     """A new leader begins with what falls due next."""
     wants = _sweep(horizon, ledger, known, rules, local, wall, opened_at)
-    return replace(wants, starts=tuple(start for start in wants.starts if not start.late))
+    return structs.replace(wants, starts=tuple(start for start in wants.starts if not start.late))
 
 
 def start_without_a_last_look(

@@ -12,11 +12,13 @@ changes are taken in by the machines themselves, the last one for all of them.
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, assert_never
+
+from msgspec import structs
 
 from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import Acquire, InFlight, LeaseState, Observe, Phase, Release, Renew, Request
-from cronstable.frozen import replace
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, LeaseRecord, Seen
 from cronstable.testing.sim.dice import GRID
@@ -43,8 +45,8 @@ def later(state: LeaseState, by: Seconds) -> LeaseState:
         flight = InFlight(_request(flight.request, by), flight.sent + by)
     standing = state.standing
     if standing is not None:
-        standing = replace(standing, record=_record(standing.record, by), since=standing.since + by)
-    return replace(
+        standing = structs.replace(standing, record=_record(standing.record, by), since=standing.since + by)
+    return structs.replace(
         state,
         grant=None if state.grant is None else _grant(state.grant, by),
         deadline=_plus(state.deadline, by),
@@ -65,9 +67,11 @@ def _request(request: Request, by: Seconds) -> Request:
         case Observe(until, cut):
             return Observe(until + by, _plus(cut, by))
         case Acquire(over=over):
-            return replace(request, over=None if over is None else Seen(_record(over.record, by)), by=request.by + by)
+            return structs.replace(
+                request, over=None if over is None else Seen(_record(over.record, by)), by=request.by + by
+            )
         case Renew(grant) | Release(grant):
-            return replace(request, grant=_grant(grant, by), by=request.by + by)
+            return structs.replace(request, grant=_grant(grant, by), by=request.by + by)
         case _:
             assert_never(request)
 
@@ -228,7 +232,7 @@ class Skipper:
                 process.claims.pass_over_looks(process.now().boot + by)
             state = process.lease.state
             # Until when it asked to be left out is an instant of its own, and comes when it comes.
-            process.lease.state = replace(later(state, by), abstain_until=state.abstain_until)
+            process.lease.state = structs.replace(later(state, by), abstain_until=state.abstain_until)
             own = (process.lease_fiber, process.claims_fiber, process.schedule_fiber, process.retries_fiber)
             fibers |= dict.fromkeys(own, process)
         held = world.network.lease

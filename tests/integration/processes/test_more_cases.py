@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import RunKey, RunRecord

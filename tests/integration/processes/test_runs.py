@@ -9,12 +9,12 @@ import os
 import resource
 import signal
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord

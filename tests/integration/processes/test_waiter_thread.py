@@ -7,10 +7,10 @@ import os
 import select
 import signal
 from collections.abc import Callable
-from dataclasses import replace
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey

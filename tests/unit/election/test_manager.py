@@ -10,6 +10,7 @@ from typing import cast
 import anyio
 import anyio.lowlevel
 import pytest
+from msgspec import structs
 
 from cronstable.config import ClusterConfig
 from cronstable.election.manager import ClusterManager
@@ -147,7 +148,7 @@ def test_an_unchanged_section_keeps_the_election() -> None:
     async def body(bench: Bench) -> None:
         bench.queue = [FakeElection()]
         await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(replace(CONFIG))
+        await bench.manager.reconcile(structs.replace(CONFIG))
 
     assert len(scenario(body).made) == 1
 
@@ -165,7 +166,7 @@ class AdjustableElection(FakeElection):
 
 @pytest.mark.parametrize("make", [AdjustableElection, FakeElection])
 def test_an_edit_of_a_services_keys_keeps_the_election_which_may_hear_of_it(make: type[FakeElection]) -> None:
-    edited = replace(CONFIG, beside={"observability": {"shareNodeStats": True}})
+    edited = structs.replace(CONFIG, beside={"observability": {"shareNodeStats": True}})
 
     async def body(bench: Bench) -> None:
         bench.queue += [make()]
@@ -173,7 +174,7 @@ def test_an_edit_of_a_services_keys_keeps_the_election_which_may_hear_of_it(make
         assert bench.manager.keeps(edited)
         await bench.manager.reconcile(edited)
         await bench.manager.reconcile(edited)
-        assert not bench.manager.keeps(replace(edited, settings={"ttl": 20}))
+        assert not bench.manager.keeps(structs.replace(edited, settings={"ttl": 20}))
         assert not bench.manager.keeps(None)
         (election,) = bench.made
         assert not election.released
@@ -261,7 +262,7 @@ def test_a_changed_section_releases_first_and_counts_what_was_lost() -> None:
         old, new = FakeElection(leader=True), FakeElection()
         bench.queue = [old, new]
         await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(replace(CONFIG, settings={"ttl": 5}))
+        await bench.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
         assert old.released
 
     bench = scenario(body)
@@ -295,7 +296,7 @@ class RehearsedElection(FakeElection):
 def test_an_edit_whose_certificates_do_not_load_leaves_in_force_what_is_until_they_do(
     new: RehearsedElection, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    edited = replace(CONFIG, node_name="node-b", elect_leader=False)
+    edited = structs.replace(CONFIG, node_name="node-b", elect_leader=False)
     asked: list[str] = []
 
     async def before_stop() -> None:
@@ -327,7 +328,7 @@ def test_an_edit_that_is_taken_back_is_not_tried_again() -> None:
     async def body(bench: Bench) -> None:
         bench.queue = [FakeElection(), RehearsedElection(refuses=OSError("does not load"))]
         await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(replace(CONFIG, node_name="node-b"))
+        await bench.manager.reconcile(structs.replace(CONFIG, node_name="node-b"))
         await bench.manager.reconcile(CONFIG)
         assert bench.manager.postponed is None
 
@@ -345,7 +346,7 @@ def test_a_section_that_is_removed_is_not_rehearsed_and_one_that_cannot_be_made_
         bench = Unmakeable()
         async with anyio.create_task_group() as tasks:
             bench.manager.bind(tasks)
-            for edited in (None, replace(CONFIG, node_name="node-b")):
+            for edited in (None, structs.replace(CONFIG, node_name="node-b")):
                 old = RehearsedElection(refuses=OSError("does not load"))
                 bench.queue = [old]
                 await bench.manager.reconcile(CONFIG)
@@ -363,7 +364,7 @@ def test_a_backend_remembers_what_it_noted_before_a_reload() -> None:
         bench.queue = [FakeElection(), FakeElection()]
         await bench.manager.reconcile(CONFIG)
         bench.contexts[0].memory["store"] = "abc"
-        await bench.manager.reconcile(replace(CONFIG, settings={"ttl": 5}))
+        await bench.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
         assert bench.contexts[1].memory == {"store": "abc"}
 
     scenario(body)

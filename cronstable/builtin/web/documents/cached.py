@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, TypeAlias
 
 import anyio
 import anyio.lowlevel
+from msgspec import Struct
 
 from cronstable.api import EpochSeconds, HostSnapshot, Job, LastRun, LiveRun, Pause, RunRecord, Seconds
 from cronstable.builtin.web.documents.as_json import cluster_document, dumps, job_parts
@@ -27,16 +27,14 @@ _JobFacts: TypeAlias = tuple[
 ]  # a tuple: comparing two of them a thousand times in a poll has to cost nothing
 
 
-@dataclass(frozen=True, slots=True)
-class Rendered:
+class Rendered(Struct, frozen=True):
     """A list and the weak entity tag of what it says, countdowns aside."""
 
     kept: CachedBody
     etag: str
 
 
-@dataclass(frozen=True, slots=True)
-class _Entry:
+class _Entry(Struct, frozen=True):
     """A job's entry around its countdown, and all that it was made of."""
 
     facts: _JobFacts

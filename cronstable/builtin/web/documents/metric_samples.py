@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Final, TypeAlias
+
+from msgspec import Struct
 
 from cronstable.api import (
     Histogram,
@@ -27,8 +28,7 @@ DROPS: Final = ("run-record", "checkpoint", "retry", "reboot-marker", "inflight"
 SPREAD: Final = "spread"
 
 
-@dataclass(frozen=True, slots=True)
-class JobFacts:
+class JobFacts(Struct, frozen=True):
     """All that the samples of one job are made of: while it is equal, they are."""
 
     job: Job

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import FileSystem, Host, Instant, Json
 from cronstable.builtin.web.settings import NodeHistory
@@ -21,8 +23,7 @@ _LONGEST: Final = 65536
 _HEAD: Final = 256
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(Struct, frozen=True):
     """What was read at one instant. ``cpu``: seconds of processors used so far, by all that shares ``cores``.
 
     ``source``: ``cgroup-v2`` when a control group limits or counts it, else ``host``. Sizes in bytes.
@@ -60,8 +61,7 @@ class Sample(NamedTuple):
         return replace(self.whole, at=wall, boot=boot, cpu=self.cpu, memory_used=self.memory_used)
 
 
-@dataclass(frozen=True, slots=True)
-class Group:
+class Group(Struct, frozen=True):
     """A control group and those above it: the tightest limits, None where there is none, and what it used."""
 
     cpu_used: float | None = None
@@ -168,8 +168,7 @@ def resources(usage: Usage, percent: float | None) -> dict[str, Json]:
     }
 
 
-@dataclass(frozen=True, slots=True)
-class Machine:
+class Machine(Struct, frozen=True):
     """The whole machine and this process. ``busy``: seconds of all processors since the boot. Sizes in bytes."""
 
     busy: float

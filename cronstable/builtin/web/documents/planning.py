@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo
 from typing import Final, TypeAlias
+
+from msgspec import Struct
 
 from cronstable.api import Job, Json, Schedule, describe
 from cronstable.builtin.web.documents.as_json import iso
@@ -19,8 +20,7 @@ SHOWN: Final = 10
 _COLUMNS: Final = ("second", "minute", "hour", "dayOfMonth", "month", "dayOfWeek", "year")
 
 
-@dataclass(frozen=True, slots=True)
-class Pressure:
+class Pressure(Struct, frozen=True):
     """How many jobs start in each of the ``MINUTES`` after ``start`` (whole minutes), and which.
 
     ``whole``: False when the schedules were too many to look at all of them.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
 import anyio
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Host, HostSnapshot, Job, Json, Line, RunRecord
 from cronstable.builtin.web.documents.as_json import iso
@@ -105,8 +105,7 @@ class LogStreamEndpoints:
         return await self._streams.serve(request, self._events.reader(request.headers.get("Last-Event-ID", ""), kinds))
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
+class Place(Struct, frozen=True):
     """Where a reader is: the run, and the number of the last line that it has.
 
     ``kept``: that line came from the record of the run.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gzip
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import groupby
 from operator import attrgetter
 from types import MappingProxyType
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 import anyio
 from aiohttp import web
+from msgspec import Struct, field
 
 from cronstable.api import Histogram, HostSnapshot
 from cronstable.builtin.web.documents import metric_families as f
@@ -61,8 +61,7 @@ Lines = Mapping[str, bytes]
 """Name of a family to its lines."""
 
 
-@dataclass(slots=True, eq=False)
-class _Page:
+class _Page(Struct, eq=False):
     """What is kept of one format: the lines of each job, all of them together, and the last page."""
 
     seen: HostSnapshot | None = None

@@ -8,6 +8,8 @@ import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from msgspec import Struct
+
 from cronstable.api import Clock, Seconds
 from cronstable.builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW, Token, normal_origin
 
@@ -28,13 +30,11 @@ class Caller:
     secret: bytes = field(default=b"", repr=False, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
-class Unauthorized:
+class Unauthorized(Struct, frozen=True):
     """No token, or a wrong one, where one is needed (401); the answer never says which."""
 
 
-@dataclass(frozen=True, slots=True)
-class Forbidden:
+class Forbidden(Struct, frozen=True):
     """The caller is known and may not do this (403)."""
 
     reason: str

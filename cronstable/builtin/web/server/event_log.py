@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
 import anyio
+from msgspec import Struct
 
 from cronstable.api import (
     Decided,
@@ -39,8 +39,7 @@ LOOK: Final[Seconds] = 0.1
 """Between two looks at what this node believes of its cluster, while somebody reads."""
 
 
-@dataclass(frozen=True, slots=True)
-class Believed:
+class Believed(Struct, frozen=True):
     """What of a view is worth a word when it changes. What happens on other nodes is no event of this one."""
 
     leader: str | None = None
@@ -50,8 +49,7 @@ class Believed:
     peers: tuple[tuple[str, PeerStatus], ...] = ()
 
 
-@dataclass(slots=True, eq=False)
-class _Entry:
+class _Entry(Struct, eq=False):
     """An event under its number; ``sent``: its bytes, made when the first reader wants them."""
 
     number: int

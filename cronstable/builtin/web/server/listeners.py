@@ -9,12 +9,12 @@ import os
 import socket
 import ssl
 import stat
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import anyio
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Host
 from cronstable.builtin.web.server.connection_limit import ConnectionLimit
@@ -28,16 +28,14 @@ OLD_CERTIFICATE_TIMEOUT: Final = 35.0
 """Seconds for what is being answered under a certificate that was replaced; commands and streams need less."""
 
 
-@dataclass(frozen=True, slots=True)
-class LoadedTls:
+class LoadedTls(Struct, frozen=True):
     """A server context and the digest of the files that it was made from."""
 
     context: ssl.SSLContext
     digest: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class _Open:
+class _Open(Struct, frozen=True):
     servers: tuple[asyncio.Server, ...]
     inode: int | None = None
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Json
 
@@ -19,8 +19,7 @@ EVENTS: Final = "text/event-stream"
 CALENDAR: Final = "text/calendar"
 
 
-@dataclass(frozen=True, slots=True)
-class Query:
+class Query(Struct, frozen=True):
     """A parameter of the query string; ``schema`` is JSON Schema."""
 
     name: str
@@ -29,8 +28,7 @@ class Query:
     required: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Route:
+class Route(Struct, frozen=True):
     """One method on one path.
 
     ``path``: ``{name}`` stands for a job's name, one segment, percent-encoded. ``codes``: beside those that any

@@ -12,12 +12,13 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import copy
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import structs
 
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import records as claim_records
@@ -248,9 +249,9 @@ class World:
         wants = sweep.sweep(node.horizon, node.state.ledger, known, rules, local, wall, term.opened_at)
         if self.options.skip_unlogged:
             self.skipped_here |= {(skip.job, skip.at) for skip in wants.skips if self.lead(node)}
-            wants = replace(wants, skips=())
+            wants = structs.replace(wants, skips=())
         retry, node.retry = tuple(node.retry), []
-        return replace(wants, starts=(*retry, *wants.starts))
+        return structs.replace(wants, starts=(*retry, *wants.starts))
 
     def obey(self, node: Node, command: Command) -> None:
         match command:
@@ -290,7 +291,7 @@ class World:
         self.fence = claim.fence
         self.feed(node, Spawned(claim.run_id))
         if self.options.retries and claim.start.attempt == 0 and self.rng.random() < 0.2:
-            again = replace(claim.start, attempt=1)
+            again = structs.replace(claim.start, attempt=1)
             if self.options.retry_unlogged:
                 self.started(node, again)
             else:
@@ -383,7 +384,7 @@ class World:
         self.revive()
         while self.late:
             self.arrive()
-        self.options = replace(self.options, lost=0.0, stale=0.0)
+        self.options = structs.replace(self.options, lost=0.0, stale=0.0)
         for node in self.nodes:
             node.frozen_until, node.offset = -1.0, 0.0
         self.nodes = [node for node in self.nodes if node.name != self.holder or node.term == self.term] or self.nodes
@@ -474,7 +475,7 @@ def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Opt
 
     def forgets(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown):
-            return replace(state, flight=None), ()
+            return structs.replace(state, flight=None), ()
         return real(state, event, now)
 
     patch.setattr(claim_log, "_answered", forgets)
@@ -486,7 +487,9 @@ def takes_an_absent_read_back_for_proof(patch: pytest.MonkeyPatch) -> Options:
 
     def gives_up(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown) and state.flight is not None:
-            return replace(state, flight=None, ledger=replace(state.ledger, last=state.flight.number)), ()
+            return structs.replace(
+                state, flight=None, ledger=structs.replace(state.ledger, last=state.flight.number)
+            ), ()
         return real(state, event, now)
 
     patch.setattr(claim_log, "_answered", gives_up)
@@ -496,7 +499,9 @@ def takes_an_absent_read_back_for_proof(patch: pytest.MonkeyPatch) -> Options:
 def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
     def opens_in_memory(state: ClaimState, term: Term, nonce: str, now: Instant) -> claim_log.Result:
         fence = max(state.ledger.fence, state.fence) + 1
-        return replace(state, term=replace(term, phase=Phase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)), ()
+        return structs.replace(
+            state, term=structs.replace(term, phase=Phase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)
+        ), ()
 
     patch.setattr(claim_log, "_open", opens_in_memory)
     return Options()
@@ -553,7 +558,7 @@ def skips_without_an_append(patch: pytest.MonkeyPatch) -> Options:
 
 def releases_without_giving_back(patch: pytest.MonkeyPatch) -> Options:
     patch.setattr(claim_log, "_given_up", lambda state: ())
-    return replace(MILD, jobs=CROWD)
+    return structs.replace(MILD, jobs=CROWD)
 
 
 def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
@@ -563,9 +568,9 @@ def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
         flight = state.flight
         if flight is None or not isinstance(event.appended, Taken) or event.appended.record == flight.data:
             return real(state, event, now)
-        after = replace(state.ledger, last=flight.number)
-        term = state.term and replace(state.term, cursor=flight.number + 1)
-        return replace(state, flight=None, ledger=after, term=term), ()
+        after = structs.replace(state.ledger, last=flight.number)
+        term = state.term and structs.replace(state.term, cursor=flight.number + 1)
+        return structs.replace(state, flight=None, ledger=after, term=term), ()
 
     patch.setattr(claim_log, "_answered", takes_the_next_number)
     return Options(stale=0.5)
@@ -602,7 +607,9 @@ def starts_what_it_carried_over_with_the_old_fence(patch: pytest.MonkeyPatch) ->
     def own(state: ClaimState, fence: int) -> ClaimState:
         won_with = {claim.run_id: claim.fence for claim in state.pending}
         state = real(state, fence)
-        return replace(state, pending=tuple(replace(one, fence=won_with[one.run_id]) for one in state.pending))
+        return structs.replace(
+            state, pending=tuple(structs.replace(one, fence=won_with[one.run_id]) for one in state.pending)
+        )
 
     patch.setattr(claim_log, "_own", own)
     return Options(clones=False, crashes=False, clocks=False, prompt=0.2)
@@ -613,7 +620,9 @@ def reuses_its_fence(patch: pytest.MonkeyPatch) -> Options:
     patch.setattr(
         claim_log,
         "_head",
-        lambda state, term, nonce, floor, now: real(state, replace(term, fence=int(now.wall)), nonce, floor, now),
+        lambda state, term, nonce, floor, now: real(
+            state, structs.replace(term, fence=int(now.wall)), nonce, floor, now
+        ),
     )
     return Options()
 

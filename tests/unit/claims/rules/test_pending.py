@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import UTC
+
+from msgspec.structs import replace
 
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.pending import PendingClaims

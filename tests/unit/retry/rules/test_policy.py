@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.runs import RunKey, Trigger

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from cronstable.api import Instant, OpCount, Outcome, RunKey, RunRecord, StateStatus, StoreInfo, Topology
 from cronstable.builtin.web.documents.node_load import (
