@@ -1,4 +1,4 @@
-"""How often things happened on this node since its daemon started, as values for GET /metrics."""
+"""Counters and histograms of this node, as served by GET /metrics."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from types import MappingProxyType
 from cronstable.model.clock import Seconds
 
 DURATION_BOUNDS: tuple[Seconds, ...] = (0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0)
-"""Upper bounds of the buckets of run durations when nobody sets others (reference 7.1)."""
+"""Default upper bounds of the run duration buckets."""
 DELAY_BOUNDS: tuple[Seconds, ...] = (0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 300.0)
-"""The same for delays of the daemon's own: of decisions, and of writes to a claim log."""
+"""Upper bounds of the buckets for decision delays and claim log write times."""
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """``counts``: observations per bucket, one more than ``bounds``: the last is for what is above all of them."""
+    """Observations per bucket and their sum. ``counts`` has an extra last entry for values above all ``bounds``."""
 
     bounds: tuple[Seconds, ...]
     counts: tuple[int, ...]
@@ -25,12 +25,12 @@ class Histogram:
 
     @staticmethod
     def empty(bounds: Sequence[Seconds]) -> Histogram:
-        """Nothing observed yet."""
+        """Return a histogram without observations."""
         return Histogram(tuple(bounds), (0,) * (len(bounds) + 1))
 
 
 class Observed:
-    """A histogram in the making: plain numbers, changed in place."""
+    """A mutable histogram."""
 
     __slots__ = ("bounds", "counts", "total")
 
@@ -40,27 +40,27 @@ class Observed:
         self.total = 0.0
 
     def add(self, value: Seconds) -> None:
-        """One observation. A bucket holds what is at most its bound."""
+        """Record one observation. Upper bounds are inclusive."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
     def join(self, other: Histogram) -> None:
-        """What was observed before, if it was counted in the same buckets."""
+        """Add the observations of ``other``, unless its buckets differ."""
         if other.bounds == self.bounds:
-            self.counts = [one + two for one, two in zip(self.counts, other.counts, strict=True)]
+            self.counts = [own + added for own, added in zip(self.counts, other.counts, strict=True)]
             self.total += other.total
 
     def value(self) -> Histogram:
-        """What was observed so far."""
+        """Return an immutable copy."""
         return Histogram(self.bounds, tuple(self.counts), self.total)
 
 
 @dataclass(frozen=True, slots=True)
-class JobTally:
-    """One job. Times in wall seconds, None when it did not happen. ``breaches``: by check of ``sla``.
+class JobMetrics:
+    """The metrics of one job. Times are wall seconds, None if the event never happened.
 
-    ``retries``: further attempts that started. ``start_failures``: commands that could not be started.
-    ``duration``: of runs that ended by themselves. ``cpu_user``, ``cpu_system``, ``peak_rss``: of sampled runs.
+    ``retries``: retries started. ``start_failures``: commands that could not be started. ``breaches``: count per
+    ``sla`` check. ``duration`` covers runs that ended by themselves; the CPU and memory fields cover sampled runs.
     """
 
     success: int = 0
@@ -81,8 +81,8 @@ class JobTally:
 
 
 @dataclass(frozen=True, slots=True)
-class NotifierTally:
-    """Messages of one notifier: delivered, given up after tries, and dropped because too many waited."""
+class NotifierMetrics:
+    """Message counts of one notifier: delivered, failed after all tries, and dropped from a full queue."""
 
     sent: int = 0
     failed: int = 0
@@ -90,17 +90,18 @@ class NotifierTally:
 
 
 @dataclass(frozen=True, slots=True)
-class Tally:
-    """One node. ``jobs``: those of which there is something to tell.
+class Metrics:
+    """The metrics of one node. ``jobs`` omits jobs for which nothing was counted.
 
-    ``decisions``: by verdict, reason, and whether it was final. ``decision_delay``: from the scheduled time to the
-    decision to run. ``claim_delay``: of writes to the claim log, ``claims``: how they ended, by name of the answer.
-    ``catch_ups``: late starts after a handover or an outage. ``loop_lag``: how late the event loop was at the last
-    look and at worst in the last minute. ``bounds``: of run durations.
+    ``bounds``: the run duration buckets. ``decisions``: count per (verdict, reason, is final).
+    ``decision_delay``: time from the scheduled time to the decision to run.
+    ``claim_delay``, ``claims``: duration of claim log writes, and their count per result.
+    ``catch_ups``: late starts after a handover or an outage.
+    ``loop_lag``: event loop lag, as (latest sample, maximum of the last minute).
     """
 
     bounds: tuple[Seconds, ...] = DURATION_BOUNDS
-    jobs: Mapping[str, JobTally] = field(default_factory=lambda: MappingProxyType({}))
+    jobs: Mapping[str, JobMetrics] = field(default_factory=lambda: MappingProxyType({}))
     decisions: Mapping[tuple[str, str, bool], int] = field(default_factory=lambda: MappingProxyType({}))
     decision_delay: Histogram = field(default_factory=lambda: Histogram.empty(DELAY_BOUNDS))
     claim_delay: Histogram = field(default_factory=lambda: Histogram.empty(DELAY_BOUNDS))
@@ -109,4 +110,10 @@ class Tally:
     loop_lag: tuple[Seconds, Seconds] = (0.0, 0.0)
     leader_transitions: int = 0
     quorum_transitions: int = 0
-    notifiers: Mapping[str, NotifierTally] = field(default_factory=lambda: MappingProxyType({}))
+    notifiers: Mapping[str, NotifierMetrics] = field(default_factory=lambda: MappingProxyType({}))
+
+
+# Older names that remain public.
+JobTally = JobMetrics
+NotifierTally = NotifierMetrics
+Tally = Metrics
