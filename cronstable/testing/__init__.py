@@ -8,7 +8,7 @@ A lease backend's whole test module (install ``cronstable[testing]``)::
     class TestMyLease(LeaseStoreContract):
         @pytest.fixture
         def door(self, tmp_path):
-            return MyDoor(tmp_path)    # five methods: store, record, delete, garble, outage
+            return MyHarness(tmp_path)    # five methods: store, record, delete, garble, outage
 
     # the host's driver over it, in virtual time: cronstable.testing.election_contract
     # @reboot marks, where the store keeps them: cronstable.testing.marks_contract

@@ -3,7 +3,7 @@
 class TestMyClaims(ClaimLogContract):
     @pytest.fixture
     def door(self, tmp_path):
-        return MyDoor(tmp_path)          # the same LeaseDoor as for LeaseStoreContract
+        return MyHarness(tmp_path)          # the same LeaseHarness as for LeaseStoreContract
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
 from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseDoor, granted
+from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
@@ -43,25 +43,25 @@ class ClaimLogContract(ContractKit, suite=True):
         """The host runs on asyncio."""
         return "asyncio"
 
-    async def leading(self, door: LeaseDoor) -> tuple[LeaseStore, ClaimLog, Grant]:
+    async def leading(self, door: LeaseHarness) -> tuple[LeaseStore, ClaimLog, Grant]:
         """A store whose process leads."""
         store = door.store()
-        return store, log_of(store), granted(await store.acquire(A, self.ttl, nonce="n1"))
+        return store, log_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
-    async def succeeded(self, door: LeaseDoor) -> tuple[ClaimLog, Grant]:
+    async def succeeded(self, door: LeaseHarness) -> tuple[ClaimLog, Grant]:
         """A store whose process took the lease over from whoever had it."""
         store = door.store()
         seen = await store.observe()
         assert isinstance(seen, Seen)
-        return log_of(store), granted(await store.acquire(B, self.ttl, nonce="n2", over=seen))
+        return log_of(store), expect_held(await store.acquire(B, self.ttl, nonce="n2", over=seen))
 
-    async def test_there_is_no_log_at_first(self, door: LeaseDoor) -> None:
+    async def test_there_is_no_log_at_first(self, door: LeaseHarness) -> None:
         _, log, _ = await self.leading(door)
         span = await log.span()
         assert (span.first, span.last) == (0, 0)
         assert await log.read(1) is None
 
-    async def test_a_record_is_read_as_it_was_written_by_all(self, door: LeaseDoor) -> None:
+    async def test_a_record_is_read_as_it_was_written_by_all(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         data = bytes(range(256)) * 16
         assert isinstance(await log.append(grant, 1, data), Won)
@@ -71,31 +71,31 @@ class ClaimLogContract(ContractKit, suite=True):
         span = await other.span()
         assert (span.first, span.last) == (1, 2)
 
-    async def test_a_number_is_taken_once_and_for_all(self, door: LeaseDoor) -> None:
+    async def test_a_number_is_taken_once_and_for_all(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         assert isinstance(await log.append(grant, 1, RECORD), Won)
         assert await log.append(grant, 1, OTHER) == Taken(RECORD)
         assert await log.read(1) == RECORD
 
-    async def test_an_append_that_is_sent_again_is_known_by_its_bytes(self, door: LeaseDoor) -> None:
+    async def test_an_append_that_is_sent_again_is_known_by_its_bytes(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         again = await log.append(grant, 1, RECORD)
         assert isinstance(again, Won) or again == Taken(RECORD)
         assert await log.read(2) is None
 
-    async def test_a_renewal_in_between_does_not_end_the_term(self, door: LeaseDoor) -> None:
+    async def test_a_renewal_in_between_does_not_end_the_term(self, door: LeaseHarness) -> None:
         store, log, grant = await self.leading(door)
-        granted(await store.renew(grant, nonce="n9"))
+        expect_held(await store.renew(grant, nonce="n9"))
         assert isinstance(await log.append(grant, 1, RECORD), Won)
 
-    async def test_appending_does_not_disturb_the_lease(self, door: LeaseDoor) -> None:
+    async def test_appending_does_not_disturb_the_lease(self, door: LeaseHarness) -> None:
         store, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         await log.put_entry(b"entry")
-        granted(await store.renew(grant, nonce="n9"))
+        expect_held(await store.renew(grant, nonce="n9"))
 
-    async def test_a_term_that_was_taken_over_appends_nothing(self, door: LeaseDoor) -> None:
+    async def test_a_term_that_was_taken_over_appends_nothing(self, door: LeaseHarness) -> None:
         _, log, old = await self.leading(door)
         await log.append(old, 1, RECORD)
         successor, grant = await self.succeeded(door)
@@ -103,48 +103,48 @@ class ClaimLogContract(ContractKit, suite=True):
         assert await successor.read(2) is None
         assert isinstance(await successor.append(grant, 2, RECORD), Won)
 
-    async def test_a_term_that_was_released_appends_nothing(self, door: LeaseDoor) -> None:
+    async def test_a_term_that_was_released_appends_nothing(self, door: LeaseHarness) -> None:
         store, log, grant = await self.leading(door)
         await store.release(grant, ())
         assert await log.append(grant, 1, RECORD) == Fenced()
         assert await log.read(1) is None
 
-    async def test_a_new_term_of_the_same_process_is_another_one(self, door: LeaseDoor) -> None:
+    async def test_a_new_term_of_the_same_process_is_another_one(self, door: LeaseHarness) -> None:
         store, log, old = await self.leading(door)
         await store.release(old, ())
-        new = granted(await store.acquire(A, self.ttl, nonce="n2"))
+        new = expect_held(await store.acquire(A, self.ttl, nonce="n2"))
         assert await log.append(old, 1, RECORD) == Fenced()
         assert isinstance(await log.append(new, 1, RECORD), Won)
 
-    async def test_a_deleted_lease_appends_nothing(self, door: LeaseDoor) -> None:
+    async def test_a_deleted_lease_appends_nothing(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         await door.delete()
         assert await log.append(grant, 1, RECORD) == Fenced()
 
-    async def test_the_log_outlives_the_term_and_the_lease(self, door: LeaseDoor) -> None:
+    async def test_the_log_outlives_the_term_and_the_lease(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         await door.delete()
         other = door.store()
         # Some stores show a deleted lease for as long as its holder may act on it.
         shown = await other.observe()
-        granted(await other.acquire(B, self.ttl, nonce="n2", over=shown if isinstance(shown, Seen) else None))
+        expect_held(await other.acquire(B, self.ttl, nonce="n2", over=shown if isinstance(shown, Seen) else None))
         span = await log_of(other).span()
         if self.lies_in_the_lease:
             assert (await log_of(other).read(1), span.first, span.last) == (None, 0, 0)
         else:
             assert (await log_of(other).read(1), span.first, span.last) == (RECORD, 1, 1)
 
-    async def test_the_log_outlives_a_release(self, door: LeaseDoor) -> None:
+    async def test_the_log_outlives_a_release(self, door: LeaseHarness) -> None:
         store, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         await store.release(grant, ())
         other = door.store()
-        second = granted(await other.acquire(B, self.ttl, nonce="n2"))
+        second = expect_held(await other.acquire(B, self.ttl, nonce="n2"))
         assert await log_of(other).read(1) == RECORD
         assert isinstance(await log_of(other).append(second, 2, OTHER), Won)
 
-    async def test_of_many_appends_of_one_number_exactly_one_lands(self, door: LeaseDoor) -> None:
+    async def test_of_many_appends_of_one_number_exactly_one_lands(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         answers: list[Appended] = []
 
@@ -158,7 +158,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert sum(isinstance(answer, Won) for answer in answers) == 1
         assert [answer for answer in answers if not isinstance(answer, Won)] == [Taken(landed or b"")] * 4
 
-    async def test_trimmed_numbers_are_gone_and_not_free(self, door: LeaseDoor) -> None:
+    async def test_trimmed_numbers_are_gone_and_not_free(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         for number in range(1, 8):
             await log.append(grant, number, b"record %d" % number)
@@ -170,7 +170,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert await log.read(2) != OTHER
         assert isinstance(await log.append(grant, 8, OTHER), Won)
 
-    async def test_a_term_that_is_over_trims_nothing(self, door: LeaseDoor) -> None:
+    async def test_a_term_that_is_over_trims_nothing(self, door: LeaseHarness) -> None:
         _, log, old = await self.leading(door)
         for number in range(1, 4):
             await log.append(old, number, RECORD)
@@ -178,7 +178,7 @@ class ClaimLogContract(ContractKit, suite=True):
         await log.trim(old, 3)
         assert [await successor.read(number) for number in (1, 2, 3)] == [RECORD] * 3
 
-    async def test_the_store_tells_its_own_clock(self, door: LeaseDoor) -> None:
+    async def test_the_store_tells_its_own_clock(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         first = (await log.span()).at
         won = await log.append(grant, 1, RECORD)
@@ -187,7 +187,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert won.at is not None
         assert abs(won.at - first) < 600
 
-    async def test_each_process_has_one_entry(self, door: LeaseDoor) -> None:
+    async def test_each_process_has_one_entry(self, door: LeaseHarness) -> None:
         one, two = log_of(door.store()), log_of(door.store())
         await one.put_entry(b"one")
         await two.put_entry(b"two")
@@ -196,14 +196,14 @@ class ClaimLogContract(ContractKit, suite=True):
         await two.put_entry(b"")
         assert list(await one.entries()) == [b"one again"]
 
-    async def test_entries_need_no_lease_and_outlive_it(self, door: LeaseDoor) -> None:
+    async def test_entries_need_no_lease_and_outlive_it(self, door: LeaseHarness) -> None:
         store, log, grant = await self.leading(door)
         await log.put_entry(b"still draining")
         await store.release(grant, ())
         await log.put_entry(b"still draining, refreshed")
         assert list(await log_of(door.store()).entries()) == [b"still draining, refreshed"]
 
-    async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseDoor) -> None:
+    async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
         _, log, grant = await self.leading(door)
         async with door.outage():
             with pytest.raises(StoreUnavailable):

@@ -54,13 +54,13 @@ class Raise:
 
 
 @dataclass(frozen=True, slots=True)
-class BackDoor:
+class Tamper:
     """Somebody does ``act`` just before the request gets there: deletes, edits or rolls back the record."""
 
     act: Callable[[], object]
 
 
-Fault: TypeAlias = LoseRequest | LoseAnswer | Hang | Delay | Stale | Raise | BackDoor
+Fault: TypeAlias = LoseRequest | LoseAnswer | Hang | Delay | Stale | Raise | Tamper
 
 Plan: TypeAlias = "Mapping[tuple[str, int], Fault] | Callable[[str, int], Fault | None]"
 """Which fault strikes the n-th call of an operation (the name of its method), each counted from 1."""
@@ -114,7 +114,7 @@ class Faulty:
                 return answer
             case Raise(error):
                 raise error
-            case BackDoor(act):
+            case Tamper(act):
                 act()
                 return await call()
             case _:
@@ -219,3 +219,7 @@ class _FaultyLease(FaultyStore):
 
     def _strikes(self, operation: str) -> Fault | None:
         return self._owner._strikes(operation)
+
+
+# Earlier public names.
+BackDoor = Tamper

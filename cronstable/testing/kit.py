@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.testing.clock import run_virtual
 
-EXCUSES = frozenset({"skip", "skipif", "xfail"})
+SKIP_MARKS = frozenset({"skip", "skipif", "xfail"})
 
 
 class ContractKit:
@@ -25,7 +25,7 @@ class ContractKit:
             own = {name: value for name, value in vars(cls).items() if name.startswith("test_")}
             cls._kit_tests = {**cls._kit_tests, **own}
             return
-        touched = tampered(cls)
+        touched = find_overridden(cls)
         if touched:
             raise TypeError(f"{cls.__name__} overrides tests of the contract kit: {', '.join(touched)}")
 
@@ -36,7 +36,7 @@ class ContractKit:
 
     def test_no_test_of_the_kit_was_overridden_removed_or_excused(self) -> None:
         """The kit as shipped is what runs."""
-        problems = tampered(type(self)) + excused(type(self))
+        problems = find_overridden(type(self)) + find_skip_marks(type(self))
         assert not problems, f"the contract is not what was shipped: {', '.join(problems)}"
 
 
@@ -44,18 +44,18 @@ GUARD = ContractKit.test_no_test_of_the_kit_was_overridden_removed_or_excused.__
 ContractKit._kit_tests = {GUARD: vars(ContractKit)[GUARD]}
 
 
-def tampered(suite: type[ContractKit]) -> list[str]:
+def find_overridden(suite: type[ContractKit]) -> list[str]:
     """Names of kit tests that ``suite`` does not have as they were shipped."""
     return sorted(name for name, shipped in suite._kit_tests.items() if getattr(suite, name, None) is not shipped)
 
 
-def excused(suite: type[ContractKit]) -> list[str]:
+def find_skip_marks(suite: type[ContractKit]) -> list[str]:
     """Marks on ``suite`` or its kit tests that would let a test not count."""
     found = []
     for holder in (suite, *(getattr(suite, name, None) for name in suite._kit_tests)):
         marks = getattr(holder, "pytestmark", ())
         for mark in marks if isinstance(marks, list | tuple) else (marks,):
-            if isinstance(mark, pytest.Mark | pytest.MarkDecorator) and mark.name in EXCUSES:
+            if isinstance(mark, pytest.Mark | pytest.MarkDecorator) and mark.name in SKIP_MARKS:
                 found.append(f"{mark.name} on {getattr(holder, '__name__', holder)}")
     return sorted(found)
 
@@ -77,3 +77,9 @@ def violations(suite: type[ContractKit], fixture: Callable[[], object]) -> dict[
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - a planted bug may raise anything
             failed[name] = f"{type(error).__name__}: {error}"
     return failed
+
+
+# Earlier public names.
+EXCUSES = SKIP_MARKS
+tampered = find_overridden
+excused = find_skip_marks

@@ -26,7 +26,7 @@ from cronstable.plugin.descriptors import Capability
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.election_contract import ElectionContract
 from cronstable.testing.fault_contract import ClaimFaultContract, LeaseFaultContract
-from cronstable.testing.kit import ContractKit, excused, tampered
+from cronstable.testing.kit import ContractKit, find_overridden, find_skip_marks
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.marks_contract import RebootMarksContract
 
@@ -47,14 +47,14 @@ class Level(IntEnum):
     FAULTS = 4
 
 
-NEEDED: Final[dict[Level, tuple[type[ContractKit], ...]]] = {
+SUITES_BY_LEVEL: Final[dict[Level, tuple[type[ContractKit], ...]]] = {
     Level.SAFETY: (LeaseStoreContract,),
     Level.LIVENESS: (ElectionContract,),
     Level.CLAIMS: (ClaimLogContract,),
     Level.FAULTS: (LeaseFaultContract, ClaimFaultContract),
 }
 
-OWED: Final[dict[Capability, tuple[type[ContractKit], ...]]] = {
+SUITES_BY_CAPABILITY: Final[dict[Capability, tuple[type[ContractKit], ...]]] = {
     Capability.LEASE: (LeaseStoreContract, ElectionContract),
     Capability.REBOOT_MARKS: (RebootMarksContract,),
     Capability.OCCURRENCE_CLAIMS: (ClaimLogContract,),
@@ -92,12 +92,14 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
         for _, one in inspect.getmembers(module, inspect.isclass)
         if issubclass(one, ContractKit) and one.__module__ == module.__name__ and one.__name__.startswith("Test")
     ]
-    problems = [f"{suite.__name__}: {what}" for suite in suites for what in (*tampered(suite), *excused(suite))]
+    problems = [
+        f"{suite.__name__}: {what}" for suite in suites for what in (*find_overridden(suite), *find_skip_marks(suite))
+    ]
     if problems:
         raise NotCertified("the kit is not run as it was shipped: " + "; ".join(problems))
     declared = frozenset(capabilities)
     for capability in sorted(declared):
-        missing = ", ".join(kit.__name__ for kit in OWED.get(capability, ()) if not _has(suites, kit))
+        missing = ", ".join(kit.__name__ for kit in SUITES_BY_CAPABILITY.get(capability, ()) if not _has(suites, kit))
         if missing:
             raise NotCertified(f"the capability {capability.name} has no proof: there is no test of {missing}")
     expiring = [suite.expires_itself for suite in suites if issubclass(suite, LeaseFaultContract)]
@@ -105,10 +107,10 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
         raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF do not say the same")
     level = Level.NONE
     for step in (Level.SAFETY, Level.LIVENESS, Level.CLAIMS, Level.FAULTS):
-        if not all(_has(suites, kit) for kit in NEEDED[step]):
+        if not all(_has(suites, kit) for kit in SUITES_BY_LEVEL[step]):
             break
         level = step
-    known: list[type[ContractKit]] = [kit for kits in NEEDED.values() for kit in kits]
+    known: list[type[ContractKit]] = [kit for kits in SUITES_BY_LEVEL.values() for kit in kits]
     known.append(RebootMarksContract)
     held = [kit for kit in known if _has(suites, kit)]
     return Certificate(level, tuple(kit.__name__ for kit in held), sum(len(kit.kit_tests()) for kit in held))
@@ -116,3 +118,8 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
 
 def _has(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:
     return any(issubclass(suite, kit) for suite in suites)
+
+
+# Earlier public names.
+NEEDED = SUITES_BY_LEVEL
+OWED = SUITES_BY_CAPABILITY

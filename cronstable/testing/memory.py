@@ -255,7 +255,7 @@ class MemoryLeaseStore:
         return Held(Grant(holder, fence, nonce, ttl, record.expires_at))
 
 
-class MemoryDoor:
+class MemoryHarness:
     """The front and the back door of one ``MemoryLease``: what ``LeaseStoreContract`` asks a backend author for.
 
     ``kind`` makes the store, so that a broken variant can be put in its place.
@@ -308,3 +308,7 @@ class MemoryDoor:
         await anyio.lowlevel.checkpoint()
         if self._down:
             raise StoreUnavailable("the memory store is down")
+
+
+# Earlier public names.
+MemoryDoor = MemoryHarness

@@ -3,10 +3,10 @@
     class TestMyState(StateStoreContract):
         @pytest.fixture
         def door(self, tmp_path):
-            return MyDoor(tmp_path)          # a StateDoor, see below
+            return MyHarness(tmp_path)          # a StateHarness, see below
 
 Each test runs on a fresh, empty store and on the real event loop. A store's leases are held to ``LeaseStoreContract``
-as well, in a class of their own: give it a ``LeaseDoor`` over ``store.lease(name)``.
+as well, in a class of their own: give it a ``LeaseHarness`` over ``store.lease(name)``.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import pytest
 from cronstable.model.lease import Held, StoreUnavailable, Vacant
 from cronstable.plugin.contract.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
 from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import TTL, A, B, granted
+from cronstable.testing.lease_contract import TTL, A, B, expect_held
 
 ODD_NAMES: Final = (
     "runs/a",
@@ -66,7 +66,7 @@ ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" 
 """Bytes up to the size that every store keeps."""
 
 
-class StateDoor(Protocol):
+class StateHarness(Protocol):
     """One store, by the front door and by the back door."""
 
     def store(self) -> StateStore:
@@ -86,7 +86,7 @@ class StateDoor(Protocol):
         ...
 
 
-async def opened(door: StateDoor) -> StateStore:
+async def open_store(door: StateHarness) -> StateStore:
     """A new handle, ready for use."""
     store = door.store()
     await store.open()
@@ -98,7 +98,7 @@ def data_of(records: Sequence[StoredRecord]) -> list[bytes]:
     return [record.data for record in records]
 
 
-def written(document: Document | None) -> Document:
+def expect_document(document: Document | None) -> Document:
     """The document of a write that must have been made."""
     assert document is not None, "the write was refused although its version stood"
     return document
@@ -117,68 +117,68 @@ class StateStoreContract(ContractKit, suite=True):
 
     # -- streams ------------------------------------------------------------------------------------------------------
 
-    async def test_a_store_says_who_and_where_it_is(self, door: StateDoor) -> None:
+    async def test_a_store_says_who_and_where_it_is(self, door: StateHarness) -> None:
         info = await door.store().open()
         assert info.backend
         assert info.location
         assert info.topology in Topology
 
-    async def test_an_empty_store_has_nothing(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_an_empty_store_has_nothing(self, door: StateHarness) -> None:
+        store = await open_store(door)
         assert list(await store.streams()) == list(await store.documents()) == []
         assert list(await store.read("s")) == []
         assert await store.get("d") is None
 
-    async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, door: StateDoor) -> None:
-        one, two = await opened(door), await opened(door)
+    async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, door: StateHarness) -> None:
+        one, two = await open_store(door), await open_store(door)
         assert list(await two.read("s")) == []
         for number in range(3):
             name = await one.append("s", b"%d" % number)
             assert (await two.read("s"))[-1] == StoredRecord(name, b"%d" % number)
         assert data_of(await two.read("s")) == [b"0", b"1", b"2"]
 
-    async def test_records_outlive_the_handle_that_wrote_them(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_records_outlive_the_handle_that_wrote_them(self, door: StateHarness) -> None:
+        store = await open_store(door)
         await store.append("s", b"1")
         await store.put("d", b"2", None)
         await store.aclose()
         await store.aclose()
-        other = await opened(door)
+        other = await open_store(door)
         assert data_of(await other.read("s")) == [b"1"]
-        assert written(await other.get("d")).data == b"2"
+        assert expect_document(await other.get("d")).data == b"2"
 
-    async def test_names_rise_by_text_whoever_appends(self, door: StateDoor) -> None:
-        stores = [await opened(door) for _ in range(3)]
+    async def test_names_rise_by_text_whoever_appends(self, door: StateHarness) -> None:
+        stores = [await open_store(door) for _ in range(3)]
         names = [await stores[number % 3].append("s", b"%d" % number) for number in range(12)]
         assert sorted(set(names)) == names
         assert [record.name for record in await stores[0].read("s")] == names
         assert data_of(await stores[0].read("s")) == [b"%d" % number for number in range(12)]
 
-    async def test_names_rise_when_the_clock_is_set_back(self, door: StateDoor) -> None:
-        one, two = await opened(door), await opened(door)
+    async def test_names_rise_when_the_clock_is_set_back(self, door: StateHarness) -> None:
+        one, two = await open_store(door), await open_store(door)
         names = [await one.append("s", b"1"), await two.append("s", b"2")]
         door.step_clock(-3600.0)
         names += [await two.append("s", b"3"), await one.append("s", b"4")]
-        late = await opened(door)
+        late = await open_store(door)
         names.append(await late.append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await late.read("s")) == [b"1", b"2", b"3", b"4", b"5"]
 
-    async def test_a_name_is_never_used_again(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_a_name_is_never_used_again(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = [await store.append("s", b"1"), await store.append("s", b"2")]
         await store.put_aside("s", names[-1])
         names.append(await store.append("s", b"3"))
         door.step_clock(-3600.0)
         await store.trim("s", 0)
-        names.append(await (await opened(door)).append("s", b"4"))
+        names.append(await (await open_store(door)).append("s", b"4"))
         await store.put_aside("s", names[-1])
-        names.append(await (await opened(door)).append("s", b"5"))
+        names.append(await (await open_store(door)).append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await store.read("s")) == [b"5"]
 
-    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = [await store.append("s", b"%d" % number) for number in range(5)]
         assert data_of(await store.read("s", limit=2)) == [b"3", b"4"]
         assert data_of(await store.read("s", limit=9)) == [b"0", b"1", b"2", b"3", b"4"]
@@ -190,8 +190,8 @@ class StateStoreContract(ContractKit, suite=True):
         await store.trim("s", 2)
         assert data_of(await store.read("s", after=names[0])) == [b"3", b"4"]
 
-    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, door: StateHarness) -> None:
+        store = await open_store(door)
         for stream in ("s", "s/t", "st", "S"):
             for number in range(4):
                 await store.append(stream, b"%d" % number)
@@ -208,15 +208,15 @@ class StateStoreContract(ContractKit, suite=True):
         assert list(await store.streams()) == ["S", "s/t", "st"]
         assert [len(await store.read(stream)) for stream in ("S", "s/t", "st")] == [4, 4, 4]
 
-    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = [await store.append("s", b"%d" % number) for number in range(3)]
         other = await store.append("t", b"other")
         await store.put_aside("s", names[1])
         await store.put_aside("s", names[1])
         await store.put_aside("s", "nothing")
         await store.put_aside("nothing", names[0])
-        assert data_of(await (await opened(door)).read("s")) == [b"0", b"2"]
+        assert data_of(await (await open_store(door)).read("s")) == [b"0", b"2"]
         assert list(await door.aside()) == [b"1"]
         await store.put_aside("t", other)
         assert list(await store.streams()) == ["s"]
@@ -224,28 +224,28 @@ class StateStoreContract(ContractKit, suite=True):
 
     # -- names and data -----------------------------------------------------------------------------------------------
 
-    async def test_two_names_that_differ_anywhere_are_two_streams(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_two_names_that_differ_anywhere_are_two_streams(self, door: StateHarness) -> None:
+        store = await open_store(door)
         for name in ODD_NAMES:
             await store.append(name, name.encode())
-        other = await opened(door)
+        other = await open_store(door)
         for name in ODD_NAMES:
             assert data_of(await other.read(name)) == [name.encode()], name
         assert list(await other.streams()) == sorted(ODD_NAMES)
         assert list(await other.documents()) == []
 
-    async def test_two_names_that_differ_anywhere_are_two_documents(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_two_names_that_differ_anywhere_are_two_documents(self, door: StateHarness) -> None:
+        store = await open_store(door)
         for name in ODD_NAMES:
             assert await store.put(name, name.encode(), None) is not None, name
-        other = await opened(door)
+        other = await open_store(door)
         for name in ODD_NAMES:
-            assert written(await other.get(name)).data == name.encode(), name
+            assert expect_document(await other.get(name)).data == name.encode(), name
         assert list(await other.documents()) == sorted(ODD_NAMES)
         assert list(await other.streams()) == []
 
-    async def test_a_prefix_is_text_and_not_a_folder(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_a_prefix_is_text_and_not_a_folder(self, door: StateHarness) -> None:
+        store = await open_store(door)
         for name in ("runs/b", "runs/a", "runs", "run", "Runs/a", "runs/é", "x"):
             await store.append(name, b"1")
             await store.put(name, b"2", None)
@@ -256,43 +256,43 @@ class StateStoreContract(ContractKit, suite=True):
             assert list(await listing("runs/a")) == ["runs/a"]
             assert list(await listing("y")) == []
 
-    async def test_data_come_back_byte_for_byte(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_data_come_back_byte_for_byte(self, door: StateHarness) -> None:
+        store = await open_store(door)
         for data in ODD_DATA:
             await store.append("s", data)
-        other = await opened(door)
+        other = await open_store(door)
         assert data_of(await other.read("s")) == list(ODD_DATA)
         version = None
         for data in ODD_DATA:
-            version = written(await store.put("d", data, version)).version
-            assert written(await other.get("d")) == Document(data, version)
+            version = expect_document(await store.put("d", data, version)).version
+            assert expect_document(await other.get("d")) == Document(data, version)
 
     # -- documents ----------------------------------------------------------------------------------------------------
 
-    async def test_a_document_is_written_only_over_the_version_that_was_named(self, door: StateDoor) -> None:
-        one, two = await opened(door), await opened(door)
+    async def test_a_document_is_written_only_over_the_version_that_was_named(self, door: StateHarness) -> None:
+        one, two = await open_store(door), await open_store(door)
         assert await one.put("d", b"x", "nothing") is None
-        first = written(await one.put("d", b"1", None))
+        first = expect_document(await one.put("d", b"1", None))
         assert await two.get("d") == first
         assert await two.put("d", b"x", None) is None
-        second = written(await two.put("d", b"2", first.version))
+        second = expect_document(await two.put("d", b"2", first.version))
         assert await one.put("d", b"x", first.version) is None
         assert await one.get("d") == second == Document(b"2", second.version)
 
-    async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, door: StateDoor) -> None:
-        store = await opened(door)
-        first = written(await store.put("d", b"1", None))
-        second = written(await store.put("d", b"2", first.version))
-        third = written(await store.put("d", b"1", second.version))
+    async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, door: StateHarness) -> None:
+        store = await open_store(door)
+        first = expect_document(await store.put("d", b"1", None))
+        second = expect_document(await store.put("d", b"2", first.version))
+        third = expect_document(await store.put("d", b"1", second.version))
         assert len({first.version, second.version, third.version}) == 3
         assert await store.put("d", b"x", first.version) is None
-        assert written(await store.put("d", b"1", third.version)).version != third.version
+        assert expect_document(await store.put("d", b"1", third.version)).version != third.version
 
-    async def test_a_document_is_deleted_only_in_the_version_that_was_named(self, door: StateDoor) -> None:
-        one, two = await opened(door), await opened(door)
+    async def test_a_document_is_deleted_only_in_the_version_that_was_named(self, door: StateHarness) -> None:
+        one, two = await open_store(door), await open_store(door)
         assert await one.delete("d", "nothing") is False
-        first = written(await one.put("d", b"1", None))
-        second = written(await one.put("d", b"2", first.version))
+        first = expect_document(await one.put("d", b"1", None))
+        second = expect_document(await one.put("d", b"2", first.version))
         assert await two.delete("d", first.version) is False
         assert await one.get("d") == second
         assert await two.delete("d", second.version) is True
@@ -300,11 +300,11 @@ class StateStoreContract(ContractKit, suite=True):
         assert list(await one.documents()) == []
         assert await one.delete("d", second.version) is False
         assert await one.put("d", b"x", second.version) is None
-        again = written(await one.put("d", b"2", None))
+        again = expect_document(await one.put("d", b"2", None))
         assert again.version not in (first.version, second.version)
 
-    async def test_of_many_that_write_one_version_exactly_one_does(self, door: StateDoor) -> None:
-        stores = [await opened(door) for _ in range(self.crowd)]
+    async def test_of_many_that_write_one_version_exactly_one_does(self, door: StateHarness) -> None:
+        stores = [await open_store(door) for _ in range(self.crowd)]
         version: str | None = None
         for number in range(3):
             done: list[Document] = []
@@ -323,11 +323,11 @@ class StateStoreContract(ContractKit, suite=True):
             assert await stores[0].get("d") == done[0]
             version = done[0].version
 
-    async def test_a_counter_that_many_raise_loses_nothing(self, door: StateDoor) -> None:
+    async def test_a_counter_that_many_raise_loses_nothing(self, door: StateHarness) -> None:
         rounds = 3
 
         async def raise_it() -> None:
-            store = await opened(door)
+            store = await open_store(door)
             left = rounds
             while left:
                 stands = await store.get("d")
@@ -338,24 +338,24 @@ class StateStoreContract(ContractKit, suite=True):
         async with anyio.create_task_group() as tasks:
             for _ in range(self.crowd):
                 tasks.start_soon(raise_it)
-        assert written(await (await opened(door)).get("d")).data == b"%d" % (rounds * self.crowd)
+        assert expect_document(await (await open_store(door)).get("d")).data == b"%d" % (rounds * self.crowd)
 
     # -- at the same time ---------------------------------------------------------------------------------------------
 
-    async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, door: StateDoor) -> None:
+    async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, door: StateHarness) -> None:
         """No name may turn up below one that was seen already."""
         each = 6
         seen: list[bytes] = []
         ended: list[int] = []
 
         async def write(who: int) -> None:
-            store = await opened(door)
+            store = await open_store(door)
             for number in range(each):
                 await store.append("s", b"%d-%d" % (who, number))
             ended.append(who)
 
         async def follow() -> None:
-            store = await opened(door)
+            store = await open_store(door)
             after = ""
             while True:
                 over = len(ended) == self.crowd
@@ -371,23 +371,23 @@ class StateStoreContract(ContractKit, suite=True):
                 tasks.start_soon(write, who)
             tasks.start_soon(follow)
         assert sorted(seen) == sorted(b"%d-%d" % (who, number) for who in range(self.crowd) for number in range(each))
-        assert data_of(await (await opened(door)).read("s")) == seen
+        assert data_of(await (await open_store(door)).read("s")) == seen
         for who in range(self.crowd):
             own = [data for data in seen if data.startswith(b"%d-" % who)]
             assert own == [b"%d-%d" % (who, number) for number in range(each)]
 
-    async def test_trimming_never_takes_what_is_being_written(self, door: StateDoor) -> None:
+    async def test_trimming_never_takes_what_is_being_written(self, door: StateHarness) -> None:
         ended = False
 
         async def trim() -> None:
-            store = await opened(door)
+            store = await open_store(door)
             while not ended:
                 await store.trim("s", 1)
                 await anyio.lowlevel.checkpoint()
 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(trim)
-            store = await opened(door)
+            store = await open_store(door)
             names = []
             for number in range(8):
                 names.append(await store.append("s", b"%d" % number))
@@ -396,9 +396,9 @@ class StateStoreContract(ContractKit, suite=True):
             ended = True
         assert sorted(set(names)) == names
 
-    async def test_a_call_may_be_cancelled_anywhere_and_the_handle_goes_on(self, door: StateDoor) -> None:
-        store = await opened(door)
-        version = written(await store.put("d", b"0", None)).version
+    async def test_a_call_may_be_cancelled_anywhere_and_the_handle_goes_on(self, door: StateHarness) -> None:
+        store = await open_store(door)
+        version = expect_document(await store.put("d", b"0", None)).version
         first = await store.append("s", b"0")
         calls: tuple[Callable[[], Coroutine[Any, Any, object]], ...] = (
             lambda: store.append("s", b"x"),
@@ -421,16 +421,16 @@ class StateStoreContract(ContractKit, suite=True):
         assert (records[0].name, records[0].data) == (first, b"0")
         assert (records[-1].name, records[-1].data) == (name, b"1")
         assert set(data_of(records[1:-1])) <= {b"x"}
-        stands = written(await store.get("d"))
+        stands = expect_document(await store.get("d"))
         assert stands.data in (b"0", b"x")
         assert await store.put("d", b"2", stands.version) is not None
 
     # -- bad days -----------------------------------------------------------------------------------------------------
 
-    async def test_an_outage_is_unavailable_and_nothing_else(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_an_outage_is_unavailable_and_nothing_else(self, door: StateHarness) -> None:
+        store = await open_store(door)
         name = await store.append("s", b"1")
-        version = written(await store.put("d", b"1", None)).version
+        version = expect_document(await store.put("d", b"1", None)).version
         calls: tuple[Callable[[], Coroutine[Any, Any, object]], ...] = (
             lambda: store.append("s", b"2"),
             lambda: store.read("s"),
@@ -454,10 +454,10 @@ class StateStoreContract(ContractKit, suite=True):
                 pytest.fail(f"call number {number} worked during an outage")
             await store.aclose()
 
-    async def test_what_was_acknowledged_is_there_after_an_outage(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_what_was_acknowledged_is_there_after_an_outage(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = [await store.append("s", b"1")]
-        version = written(await store.put("d", b"1", None)).version
+        version = expect_document(await store.put("d", b"1", None)).version
         async with door.outage():
             with pytest.raises(StoreUnavailable):
                 await store.append("s", b"lost")
@@ -466,20 +466,20 @@ class StateStoreContract(ContractKit, suite=True):
         assert sorted(set(names)) == names
         records = await store.read("s")
         assert [record.data for record in records if record.data != b"lost"] == [b"1", b"2"]
-        assert written(await store.get("d")).data == b"1"
+        assert expect_document(await store.get("d")).data == b"1"
         assert await store.put("d", b"2", version) is not None
 
-    async def test_a_store_that_is_well_has_no_damage(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_a_store_that_is_well_has_no_damage(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = [await store.append("runs/A b", b"%d" % number) for number in range(3)]
         await store.put_aside("runs/A b", names[0])
         await store.trim("runs/A b", 1)
         await store.append("gone", b"1")
         await store.trim("gone", 0)
-        first = written(await store.put("D", b"1", None))
+        first = expect_document(await store.put("D", b"1", None))
         await store.put("d", b"1", None)
         await store.delete("D", first.version)
-        granted(await store.lease("L").acquire(A, TTL, nonce="n1"))
+        expect_held(await store.lease("L").acquire(A, TTL, nonce="n1"))
         if isinstance(store, Inspectable):
             assert [damage async for damage in store.inspect(repair=False)] == []
             assert [damage async for damage in store.inspect(repair=True)] == []
@@ -487,30 +487,36 @@ class StateStoreContract(ContractKit, suite=True):
 
     # -- leases -------------------------------------------------------------------------------------------------------
 
-    async def test_a_lease_of_a_name_is_one_lease_for_all_handles(self, door: StateDoor) -> None:
-        one, two = await opened(door), await opened(door)
-        grant = granted(await one.lease("slots/a").acquire(A, TTL, nonce="n1"))
+    async def test_a_lease_of_a_name_is_one_lease_for_all_handles(self, door: StateHarness) -> None:
+        one, two = await open_store(door), await open_store(door)
+        grant = expect_held(await one.lease("slots/a").acquire(A, TTL, nonce="n1"))
         assert not isinstance(await two.lease("slots/a").acquire(B, TTL, nonce="n2"), Held)
         await one.lease("slots/a").release(grant, ())
-        assert granted(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence
+        assert expect_held(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence
 
-    async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, door: StateDoor) -> None:
-        store = await opened(door)
+    async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, door: StateHarness) -> None:
+        store = await open_store(door)
         names = (".", "..", "a", "A", "a/b", "a.lock", "a%2Fb", "x" * 512, "x" * 511 + "y")
         for number, name in enumerate(names):
-            granted(await store.lease(name).acquire(A, TTL, nonce=f"n{number}"))
+            expect_held(await store.lease(name).acquire(A, TTL, nonce=f"n{number}"))
         await store.append("a", b"1")
         await store.put("a", b"2", None)
         assert list(await store.streams()) == list(await store.documents()) == ["a"]
         seen = await store.lease("b").observe()
         assert isinstance(seen, Vacant)
 
-    async def test_a_fence_grows_over_every_term_of_its_lease(self, door: StateDoor) -> None:
+    async def test_a_fence_grows_over_every_term_of_its_lease(self, door: StateHarness) -> None:
         fences = []
         for number in range(4):
-            store = await opened(door)
-            grant = granted(await store.lease("l").acquire(A if number % 2 else B, TTL, nonce=f"n{number}"))
+            store = await open_store(door)
+            grant = expect_held(await store.lease("l").acquire(A if number % 2 else B, TTL, nonce=f"n{number}"))
             fences.append(grant.fence)
             await store.lease("l").release(grant, ())
             door.step_clock(-3600.0)
         assert sorted(set(fences)) == fences
+
+
+# Earlier public names.
+StateDoor = StateHarness
+opened = open_store
+written = expect_document

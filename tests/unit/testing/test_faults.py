@@ -9,7 +9,7 @@ import pytest
 
 from cronstable.model.lease import Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.testing.clock import VirtualClock, run_virtual, until
-from cronstable.testing.faults import BackDoor, Delay, Fault, FaultyStore, Hang, LoseAnswer, LoseRequest, Raise, Stale
+from cronstable.testing.faults import Delay, Fault, FaultyStore, Hang, LoseAnswer, LoseRequest, Raise, Stale, Tamper
 from cronstable.testing.host import FakeHost
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore, Point
 
@@ -100,7 +100,7 @@ def test_the_back_door_acts_before_the_request() -> None:
         inner = MemoryLeaseStore(lease)
         held = await inner.acquire(A, 15, nonce="n1")
         assert isinstance(held, Held)
-        store = FaultyStore(inner, {("renew", 1): BackDoor(lease.delete)}, VirtualClock.of_loop())
+        store = FaultyStore(inner, {("renew", 1): Tamper(lease.delete)}, VirtualClock.of_loop())
         assert isinstance(await store.renew(held.grant, nonce="n2"), Vacant)
 
     run_virtual(main)

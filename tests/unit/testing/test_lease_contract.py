@@ -5,28 +5,28 @@ from __future__ import annotations
 import pytest
 
 from cronstable.testing.claims_contract import ClaimLogContract
-from cronstable.testing.kit import excused, tampered
+from cronstable.testing.kit import find_overridden, find_skip_marks
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.marks_contract import RebootMarksContract
-from cronstable.testing.memory import MemoryDoor
+from cronstable.testing.memory import MemoryHarness
 
 
 class TestMemoryLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 def test_overriding_a_test_of_the_kit_is_refused_by_name() -> None:
@@ -42,17 +42,17 @@ def test_hiding_a_test_of_the_kit_is_refused_by_name() -> None:
 def test_removing_a_test_after_the_class_was_made_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     suite = type("Late", (LeaseStoreContract,), {})
     monkeypatch.delattr(LeaseStoreContract, "test_an_empty_store_is_vacant")
-    assert tampered(suite) == ["test_an_empty_store_is_vacant"]
+    assert find_overridden(suite) == ["test_an_empty_store_is_vacant"]
     with pytest.raises(AssertionError, match="test_an_empty_store_is_vacant"):
         suite().test_no_test_of_the_kit_was_overridden_removed_or_excused()
 
 
 def test_a_skip_mark_on_the_suite_is_found() -> None:
     suite = type("Lazy", (LeaseStoreContract,), {"pytestmark": [pytest.mark.skip(reason="too hard")]})
-    assert excused(suite) == ["skip on Lazy"]
+    assert find_skip_marks(suite) == ["skip on Lazy"]
 
 
 def test_a_subclass_may_add_tests_of_its_own() -> None:
     suite = type("More", (LeaseStoreContract,), {"test_mine": lambda self: None})
-    assert tampered(suite) == []
-    assert excused(suite) == []
+    assert find_overridden(suite) == []
+    assert find_skip_marks(suite) == []

@@ -15,7 +15,7 @@ from cronstable.testing.kit import ContractKit, violations
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.levels import Level, NotCertified, certify
 from cronstable.testing.marks_contract import RebootMarksContract
-from cronstable.testing.memory import MemoryDoor, MemoryLease, MemoryLeaseStore
+from cronstable.testing.memory import MemoryHarness, MemoryLease, MemoryLeaseStore
 from cronstable.testing.planted import PLANTED_BUGS, PLANTED_CLAIM_BUGS
 
 ALL = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
@@ -23,34 +23,34 @@ ALL = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, C
 
 class TestMemoryLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryLeaseFaults(LeaseFaultContract):
     expires_itself = True
 
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryClaimFaults(ClaimFaultContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self) -> MemoryDoor:
-        return MemoryDoor()
+    def door(self) -> MemoryHarness:
+        return MemoryHarness()
 
 
 class TestMemoryElection(ElectionContract):
@@ -113,8 +113,8 @@ def test_a_suite_with_a_test_marked_away_certifies_nothing() -> None:
 
 
 def test_the_fault_suites_find_nothing_wrong_with_the_reference() -> None:
-    assert violations(TestMemoryLeaseFaults, MemoryDoor) == {}
-    assert violations(TestMemoryClaimFaults, MemoryDoor) == {}
+    assert violations(TestMemoryLeaseFaults, MemoryHarness) == {}
+    assert violations(TestMemoryClaimFaults, MemoryHarness) == {}
 
 
 @pytest.mark.parametrize(
@@ -131,9 +131,9 @@ def test_the_fault_suites_find_nothing_wrong_with_the_reference() -> None:
     ],
 )
 def test_the_lease_faults_catch(bug: str) -> None:
-    assert violations(TestMemoryLeaseFaults, lambda: MemoryDoor(PLANTED_BUGS[bug]))
+    assert violations(TestMemoryLeaseFaults, lambda: MemoryHarness(PLANTED_BUGS[bug]))
 
 
 @pytest.mark.parametrize("bug", ["AppendsWithoutTheTerm", "AppendsAtTheEnd", "AnswersWithItsOwnRecord"])
 def test_the_claim_faults_catch(bug: str) -> None:
-    assert violations(TestMemoryClaimFaults, lambda: MemoryDoor(PLANTED_CLAIM_BUGS[bug]))
+    assert violations(TestMemoryClaimFaults, lambda: MemoryHarness(PLANTED_CLAIM_BUGS[bug]))

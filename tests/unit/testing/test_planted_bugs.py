@@ -8,29 +8,29 @@ from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.kit import violations
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.marks_contract import RebootMarksContract
-from cronstable.testing.memory import MemoryDoor
+from cronstable.testing.memory import MemoryHarness
 from cronstable.testing.planted import PLANTED_BUGS, PLANTED_CLAIM_BUGS, PLANTED_MARK_BUGS
 
 
 def test_the_reference_store_violates_nothing() -> None:
-    assert violations(LeaseStoreContract, MemoryDoor) == {}
-    assert violations(RebootMarksContract, MemoryDoor) == {}
-    assert violations(ClaimLogContract, MemoryDoor) == {}
+    assert violations(LeaseStoreContract, MemoryHarness) == {}
+    assert violations(RebootMarksContract, MemoryHarness) == {}
+    assert violations(ClaimLogContract, MemoryHarness) == {}
 
 
 @pytest.mark.parametrize("bug", sorted(PLANTED_BUGS))
 def test_the_contract_catches(bug: str) -> None:
-    assert violations(LeaseStoreContract, lambda: MemoryDoor(PLANTED_BUGS[bug]))
+    assert violations(LeaseStoreContract, lambda: MemoryHarness(PLANTED_BUGS[bug]))
 
 
 @pytest.mark.parametrize("bug", sorted(PLANTED_MARK_BUGS))
 def test_the_marks_contract_catches(bug: str) -> None:
-    assert violations(RebootMarksContract, lambda: MemoryDoor(PLANTED_MARK_BUGS[bug]))
+    assert violations(RebootMarksContract, lambda: MemoryHarness(PLANTED_MARK_BUGS[bug]))
 
 
 @pytest.mark.parametrize("bug", sorted(PLANTED_CLAIM_BUGS))
 def test_the_claims_contract_catches(bug: str) -> None:
-    assert violations(ClaimLogContract, lambda: MemoryDoor(PLANTED_CLAIM_BUGS[bug]))
+    assert violations(ClaimLogContract, lambda: MemoryHarness(PLANTED_CLAIM_BUGS[bug]))
 
 
 def test_there_are_enough_planted_bugs_and_each_says_what_it_is() -> None:

@@ -34,7 +34,7 @@ from cronstable.testing.state_contract import StateStoreContract
 
 
 class Door:
-    """A ``StateDoor`` over memory; ``kind`` makes the handles, so that a broken one can be put in their place."""
+    """A ``StateHarness`` over memory; ``kind`` makes the handles, so that a broken one can be put in their place."""
 
     def __init__(self, kind: type[MemoryStateStore] = MemoryStateStore) -> None:
         self.contents = Contents()
@@ -76,8 +76,8 @@ class Garbled(Lease):
         return Unreadable("not a lease")
 
 
-class LeaseDoor:
-    """A ``LeaseDoor`` over one lease of a store in memory."""
+class LeaseHarness:
+    """A ``LeaseHarness`` over one lease of a store in memory."""
 
     def __init__(self) -> None:
         self.door = Door()
@@ -107,8 +107,8 @@ class TestMemoryState(StateStoreContract):
 
 class TestMemoryStateLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> LeaseDoor:
-        return LeaseDoor()
+    def door(self) -> LeaseHarness:
+        return LeaseHarness()
 
 
 # -- planted bugs ---------------------------------------------------------------------------------------------------
@@ -458,7 +458,7 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
 
 def test_the_memory_store_violates_nothing() -> None:
     assert violations(StateStoreContract, Door) == {}
-    assert violations(LeaseStoreContract, LeaseDoor) == {}
+    assert violations(LeaseStoreContract, LeaseHarness) == {}
 
 
 @pytest.mark.parametrize("bug", sorted(PLANTED))
