@@ -1,7 +1,4 @@
-"""What plugin authors rely on. A change here is a change of API_VERSION, or a mistake.
-
-After an intended change: ``make snapshot`` writes the file anew, and the commit shows what changed.
-"""
+"""Snapshot of the plugin API. After an intended change, run ``make snapshot`` and commit the difference."""
 
 from __future__ import annotations
 
@@ -12,7 +9,6 @@ import os
 import textwrap
 from collections.abc import Callable
 from enum import Enum
-from importlib import import_module
 from pathlib import Path
 from typing import is_typeddict
 
@@ -29,8 +25,8 @@ HOOKS: dict[str, Callable[..., object]] = {
 }
 
 
-def kind(value: object) -> str:
-    """One word for what a public name is."""
+def describe(value: object) -> str:
+    """Describe a public value for the snapshot."""
     if inspect.isclass(value):
         if issubclass(value, BaseException):
             return "error"
@@ -49,31 +45,37 @@ def kind(value: object) -> str:
     return "marker" if value is hookspecs.hookimpl else "type alias"
 
 
-def snapshot() -> str:
-    lines = [f"{name}: {kind(getattr(cronstable.api, name))}" for name in sorted(cronstable.api.__all__)]
+def take_snapshot() -> str:
+    lines = [f"{name}: {describe(getattr(cronstable.api, name))}" for name in sorted(cronstable.api.__all__)]
     lines += [f"{name}{inspect.signature(hook)}" for name, hook in sorted(HOOKS.items())]
     return "\n".join(lines) + "\n"
 
 
-def test_the_public_surface_is_the_one_on_record() -> None:
+def test_the_public_surface_matches_the_snapshot() -> None:
     record = Path(__file__).with_name("public_surface.txt")
     if os.environ.get("CRONSTABLE_WRITE_SNAPSHOTS"):
-        record.write_text(snapshot())
-    assert snapshot().splitlines() == record.read_text().splitlines(), "intended? then: make snapshot"
+        record.write_text(take_snapshot())
+    assert take_snapshot().splitlines() == record.read_text().splitlines(), "intended? then: make snapshot"
 
 
-def test_the_api_fetches_every_name_from_where_type_checkers_see_it() -> None:
-    tree = ast.parse(inspect.getsource(cronstable.api))
-    seen = {
-        alias.name: node.module
-        for node in ast.walk(tree)
-        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("cronstable.")
-        for alias in node.names
-    }
-    assert sorted(cronstable.api.__all__) == list(cronstable.api.__all__), "sorted, so that a diff shows one line"
-    assert sorted(seen) == list(cronstable.api.__all__) == dir(cronstable.api)
-    for name, module in seen.items():
-        assert getattr(cronstable.api, name) is getattr(import_module(module or ""), name)
+def test_the_stub_exports_every_name_to_type_checkers() -> None:
+    stub = ast.parse(Path(cronstable.api.__file__).with_suffix(".pyi").read_bytes())
+    exported = [node.name for node in ast.walk(stub) if isinstance(node, ast.alias) and node.asname == node.name]
+    assert sorted(exported) == cronstable.api.__all__ == dir(cronstable.api)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("Bounded", "HasSendTimeout"),
+        ("Claimant", "HasClaimLog"),
+        ("Hasty", "SupportsFastStop"),
+        ("Locking", "HasLockCounts"),
+        ("Rehearsable", "SupportsPreflight"),
+    ],
+)
+def test_old_names_are_aliases(old, new):
+    assert getattr(cronstable.api, old) is getattr(cronstable.api, new)
 
 
 def test_the_api_has_no_other_name() -> None:
@@ -81,8 +83,8 @@ def test_the_api_has_no_other_name() -> None:
         getattr(cronstable.api, "Daemon")  # noqa: B009  # mypy knows that it is not there
 
 
-def example_of(hook: str) -> str:
-    """The plugin in the docstring of a hook."""
+def read_example(hook: str) -> str:
+    """Return the example plugin in the docstring of a hook."""
     documentation = inspect.getdoc(HOOKS[hook]) or ""
     _, found, example = documentation.partition("A whole plugin::\n")
     assert found, f"the docstring of {hook} has no whole plugin"
@@ -90,19 +92,17 @@ def example_of(hook: str) -> str:
 
 
 @pytest.mark.parametrize("hook", sorted(HOOKS))
-def test_the_example_in_a_hook_s_docstring_is_a_plugin_that_works(
-    hook: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_example_plugin_of_each_hook_loads(hook: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     module = f"documented_{hook}"
     schema = {"$id": "urn:x", "type": "object", "additionalProperties": False, "examples": [{}]}
-    (tmp_path / f"{module}.py").write_text(f"SCHEMA = {schema!r}\n{example_of(hook)}")
+    (tmp_path / f"{module}.py").write_text(f"SCHEMA = {schema!r}\n{read_example(hook)}")
     metadata = tmp_path / f"{module}-1.0.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: documented\nVersion: 1.0\n")
     (metadata / "entry_points.txt").write_text(f"[cronstable.plugins]\ndocumented = {module}\n")
     monkeypatch.syspath_prepend(tmp_path)
     plugins = load_plugins({})
-    (health,) = [one for one in plugins.health if one.plugin.name == "documented"]
+    (health,) = [health for health in plugins.health if health.plugin.name == "documented"]
     assert health.error is None
     assert health.hooks == (hook,)
     if hook == "cronstable_check_config":

@@ -91,7 +91,7 @@ class Adjustable(Protocol):
 
 
 @runtime_checkable
-class Rehearsable(Protocol):
+class SupportsPreflight(Protocol):
     """Optional side of an ``Election`` that needs files, such as certificates: it can be asked whether they load."""
 
     async def rehearse(self) -> None:
@@ -105,7 +105,7 @@ class Rehearsable(Protocol):
 
 
 @runtime_checkable
-class Hasty(Protocol):
+class SupportsFastStop(Protocol):
     """Optional side of an ``Election`` whose end waits for others, as for a store: it can be told not to."""
 
     def hurry(self) -> None:
@@ -124,3 +124,8 @@ class RebootLedger(Protocol):
     async def mark_reboot_ran(self, job: str) -> bool:
         """Record the run before it starts. False: another node was first, or it could not be recorded."""
         ...
+
+
+# Older public names.
+Hasty = SupportsFastStop
+Rehearsable = SupportsPreflight

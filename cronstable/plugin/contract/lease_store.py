@@ -134,7 +134,7 @@ class Claims(Protocol):
 
 
 @runtime_checkable
-class Claimant(Protocol):
+class HasClaimLog(Protocol):
     """Optional side of an ``Election`` on a store that keeps claims."""
 
     @property
@@ -154,3 +154,7 @@ class RebootMarks(Protocol):
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         """Create the mark; True only when this very call (this nonce) created it."""
         ...
+
+
+# Older public name.
+Claimant = HasClaimLog

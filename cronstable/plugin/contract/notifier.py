@@ -63,10 +63,14 @@ class Notifier(Protocol):
 
 
 @runtime_checkable
-class Bounded(Protocol):
+class HasSendTimeout(Protocol):
     """Optional side of a ``Notifier``: it bounds its own time."""
 
     @property
     def longest_send(self) -> Seconds:
         """How long one ``send`` can take; the host gives up 5 s later. Without this it gives up after 60 s."""
         ...
+
+
+# Older public name.
+Bounded = HasSendTimeout

@@ -158,9 +158,13 @@ class LockCount:
 
 
 @runtime_checkable
-class Locking(Protocol):
+class HasLockCounts(Protocol):
     """Optional side of a ``StateStore``: it takes locks, and counts them since it was made."""
 
     def locks(self) -> LockCount:
         """The counts so far. No I/O."""
         ...
+
+
+# Older public name.
+Locking = HasLockCounts
