@@ -1,14 +1,16 @@
-"""What must hold: the invariants of DESIGN 6, judged from outside by what reached the store and what was started.
+"""Checks the invariants (S1, L2 and so on) that docs/simulate.md lists.
 
-Nothing here asks the machines under test: deadlines, terms and claims are followed from the requests themselves.
+The checker derives deadlines, terms and claims from requests, stored records and starts. It does not take them from
+the rules under test.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from msgspec import Struct
 
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.sweep import is_claimable
@@ -16,63 +18,28 @@ from cronstable.claims.rules.types import Head, Record
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.lease import Grant, Held
+from cronstable.model.lease import Grant, Holder
 from cronstable.model.runs import RunKey, Trigger
+from cronstable.testing.sim.node import Node, Process
+from cronstable.testing.sim.types import Counts, Violation
+from cronstable.testing.sim.world import World
 
-if TYPE_CHECKING:
-    from cronstable.testing.sim.node import Node, Process
-    from cronstable.testing.sim.world import World
-
-LATE: Final[Seconds] = 10.0
-"""A start this long after T is a late one."""
-ENOUGH: Final[Seconds] = 12.0
-"""A node that could work so long without a break has swept what was owed (L2)."""
-BURST: Final = 30.0
-"""Requests of a node to a failing store are counted over so many seconds (L4)."""
-
-
-@dataclass(frozen=True, slots=True)
-class Violation:
-    """An invariant that did not hold."""
-
-    invariant: str
-    at: Seconds
-    text: str
-
-    def __str__(self) -> str:
-        return f"{self.invariant} at t={self.at:.3f}: {self.text}"
+LATE_AFTER: Final[Seconds] = 10.0
+"""The delay after which a start counts as late."""
+CATCH_UP_TIME: Final[Seconds] = 12.0
+"""The uninterrupted time within which a leader must decide all overdue occurrences (L2)."""
+RATE_WINDOW: Final[Seconds] = 30.0
+"""The period over which a node's requests to a failing store are counted (L4)."""
 
 
-@dataclass(slots=True)
-class Counts:
-    """What the report shows."""
-
-    due: int = 0
-    starts: int = 0
-    claimed: int = 0
-    retries: int = 0
-    late: int = 0
-    duplicates: int = 0
-    misses: int = 0
-    terms: int = 0
-    worst_takeover: Seconds = 0.0
-    worst_lateness: Seconds = 0.0
-    skipped_seconds: Seconds = 0.0
-    skips: dict[str, int] = field(default_factory=dict)
-    alarms: dict[str, int] = field(default_factory=dict)
-    moments: dict[str, int] = field(default_factory=dict)
-
-
-@dataclass(slots=True)
-class _Claim:
-    """A claim as it stands in the log."""
+class _Claim(Struct):
+    """A claim that was written to the log."""
 
     job: str
     at: EpochSeconds
     attempt: int
     head: Head
-    run_id: str
-    process: Process
+    process_number: int
     landed: float
     fence: int
     given_up: bool = False
@@ -80,194 +47,180 @@ class _Claim:
 
 
 class Checker:
-    """Follows everything, and collects what is wrong."""
+    """Collects the violations and statistics of a simulation. ``is_leader`` tells if a node would act as leader."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, is_leader: Callable[[Node], bool]) -> None:
         self._world = world
+        self._is_leader = is_leader
         self.violations: list[Violation] = []
         self.counts = Counts()
         self._starts: dict[tuple[str, EpochSeconds], list[tuple[int, str]]] = {}
-        self._decided: dict[tuple[str, EpochSeconds], float] = {}
+        self._decided: set[tuple[str, EpochSeconds]] = set()
         self._claims: dict[str, _Claim] = {}
         self._last_claim: dict[tuple[str, EpochSeconds], _Claim] = {}
         self._deadlines: dict[str, float] = {}
         self._fence = 0
-        self._given: tuple[int, Process] | None = None
+        self._last_run_fence: tuple[int, Process] | None = None
         self._head: Head | None = None
         self._floor: EpochSeconds | None = None
-        self._forgot: float | None = None
+        self._log_deleted_at: float | None = None
         self._covered: list[tuple[float, EpochSeconds]] = []
         self._ahead_of_time: set[tuple[str, EpochSeconds]] = set()
-        self._asked: dict[tuple[str, str], list[float]] = {}
-        self._working: list[tuple[float, float]] = []
-        self._since: tuple[str, float] | None = None
+        self._request_times: dict[tuple[str, str], list[float]] = {}
+        self._working_periods: list[tuple[float, float]] = []
+        self._working_since: tuple[str, float] | None = None
         self._led_until: float | None = None
-        self._verdicts: dict[tuple[str, str, EpochSeconds], Verdict] = {}
-        self._excused = 0.0
+        self._final_decisions: set[tuple[int, str, EpochSeconds]] = set()
+        self._released_in_term: dict[int, int] = {}  # by process number; orderly releases only
+        self._two_leaders_until = 0.0
         self._abstain_until = 0.0
-        self._froze: dict[str, float] = {}
+        self._thawed_at: dict[str, float] = {}
 
-    def violate(self, invariant: str, text: str) -> None:
-        """Something does not hold."""
+    def _report(self, invariant: str, text: str) -> None:
         self._world.log("!!", f"{invariant} {text}")
         self.violations.append(Violation(invariant, self._world.engine.at, text))
         if self._world.setup.first_only:
-            self._world.engine.halt()
+            self._world.engine.halted = True
+
+    def record_alarm(self, node: Node, kind: str, text: str) -> None:
+        self.counts.alarms[kind] = self.counts.alarms.get(kind, 0) + 1
+        if kind != "unknown":
+            self._world.log(node.name, f"alarm {kind}: {text}")
 
     # -- leadership ---------------------------------------------------------------------------------------------------
 
-    def excuse(self, seconds: Seconds) -> None:
-        """The store broke its word (a lease that was deleted or dropped): S1 is not promised for a while (DESIGN 6)."""
-        self._excused = max(self._excused, self._world.engine.at + seconds)
+    def allow_two_leaders(self, seconds: Seconds) -> None:
+        """Suspend S1 for ``seconds``. No lease can guarantee it after a deletion, an early expiry or a freeze."""
+        self._two_leaders_until = max(self._two_leaders_until, self._world.engine.at + seconds)
 
-    def _is_excused(self) -> bool:
-        """Whether a second leader may stand beside the first one for now."""
-        return self._world.engine.at < self._excused
+    def _allows_two_leaders(self) -> bool:
+        return self._world.engine.at < self._two_leaders_until
 
-    def froze(self, node: Node) -> None:
-        """The clocks of a node stood still: what it may do by them it does late, and no clock of its own can tell."""
-        self._froze[node.name] = self._world.engine.at
-        self.excuse(2 * self._world.timing_of(node.index).ttl)
+    def record_thaw(self, node: Node) -> None:
+        """Record the end of a freeze. The node's clocks missed that time, so it may act after its real deadline."""
+        self._thawed_at[node.name] = self._world.engine.at
+        self.allow_two_leaders(2 * self._world.timings[node].ttl)
 
-    def leaders(self) -> None:
-        """S1: at most one node may act as leader at this instant."""
-        if self._is_excused():
-            return
-        found = [
-            node.name
-            for node in self._world.nodes
-            if not node.stopped
-            and node.process is not None
-            and node.process.lease is not None
-            and node.process.lease.leads()
-        ]
-        if len(found) > 1:
-            self.violate("S1", f"{' and '.join(found)} lead at one instant")
+    def check_single_leader(self) -> None:
+        """Check that at most one running node acts as leader (S1)."""
+        names = [node.name for node in self._world.nodes if not node.stopped and self._is_leader(node)]
+        if len(names) > 1 and not self._allows_two_leaders():
+            self._report("S1", f"{' and '.join(names)} lead at one instant")
 
-    def held(self, node: Node, grant: Grant, *, sent: float, by: float, margin: Seconds) -> None:
-        """A node was told that it holds the lease: until when it may act, by our own reckoning."""
+    def record_grant(self, node: Node, grant: Grant, *, sent: float, by: float, margin: Seconds) -> None:
+        """Compute until when a node may act on a grant. A grant that arrives after ``by`` does not count."""
         boot = node.now().boot
         if boot <= by:
-            timing = self._world.timing_of(node.index)
-            deadline = sent + min(grant.ttl, timing.ttl) - max(margin, 1.0)
+            deadline = sent + min(grant.ttl, self._world.timings[node].ttl) - max(margin, 1.0)
             self._deadlines[node.name] = deadline
             if deadline > boot:
-                self._leads_until(self._world.engine.at + deadline - boot)
+                self._extend_leadership(self._world.engine.at + deadline - boot)
 
-    def _leads_until(self, until: float) -> None:
-        """Somebody leads; how long nobody did before."""
+    def _extend_leadership(self, until: float) -> None:
         now = self._world.engine.at
         if self._led_until is not None and now > self._led_until:
             self.counts.worst_takeover = max(self.counts.worst_takeover, now - self._led_until)
         self._led_until = until
 
-    def skipped(self, leader: str, seconds: Seconds) -> None:
-        """A node led on and renewed for so long, and that was left out."""
+    def record_idle_skip(self, leader: str, seconds: Seconds) -> None:
+        """Extend the leader's deadline by idle time that the simulation jumped over."""
         self.counts.skipped_seconds += seconds
         self._deadlines[leader] += seconds
         if self._led_until is not None:
             self._led_until += seconds
 
-    def gone(self) -> None:
-        """The leader was killed or let go at this instant."""
-        now = self._world.engine.at
+    def record_leader_gone(self) -> None:
         if self._led_until is not None:
-            self._led_until = min(self._led_until, now)
+            self._led_until = min(self._led_until, self._world.engine.at)
 
-    def asked(self, node: Node, operation: str, *, failing: bool, full: bool) -> None:
-        """L4: a request left; no more than two a second do for a failing store, nor records for a log that is full."""
+    def check_request(self, node: Node, operation: str, *, failing: bool, full: bool) -> None:
+        """Check that a node sends at most two requests a second to a failing store or a full log (L4)."""
         if failing:
-            self._count(node, "a failing store")
+            self._check_rate(node, "a failing store")
         else:
-            self._asked.pop((node.name, "a failing store"), None)
+            self._request_times.pop((node.name, "a failing store"), None)
         if operation == "append" and full and not failing:
-            self._count(node, "a full log")
+            self._check_rate(node, "a full log")
 
-    def _count(self, node: Node, what: str) -> None:
+    def _check_rate(self, node: Node, label: str) -> None:
         now = self._world.engine.at
-        recent = [at for at in self._asked.get((node.name, what), []) if at > now - BURST]
+        recent = [at for at in self._request_times.get((node.name, label), []) if at > now - RATE_WINDOW]
         recent.append(now)
-        self._asked[node.name, what] = recent
-        if len(recent) > 2 * BURST + 5:
-            self.violate("L4", f"{node.name} asked {what} {len(recent)} times in {BURST:g} s")
+        self._request_times[node.name, label] = recent
+        if len(recent) > 2 * RATE_WINDOW + 5:
+            self._report("L4", f"{node.name} asked {label} {len(recent)} times in {RATE_WINDOW:g} s")
             recent.clear()
 
     # -- the store ----------------------------------------------------------------------------------------------------
 
-    def committed(self, node: Node, operation: str, value: object) -> None:
-        """S3: every acquisition that landed has a higher fence than all before."""
-        if operation == "acquire" and isinstance(value, Held):
-            self.counts.terms += 1
-            if value.grant.fence <= self._fence:
-                self.violate("S3", f"{node.name} holds fence {value.grant.fence} after {self._fence}")
-            self._fence = max(self._fence, value.grant.fence)
-        elif operation == "release":
-            self._let_go(node)
+    def check_acquisition(self, node: Node, grant: Grant) -> None:
+        """Check that a new term has a higher fence than all earlier ones (S3)."""
+        self.counts.terms += 1
+        if grant.fence <= self._fence:
+            self._report("S3", f"{node.name} holds fence {grant.fence} after {self._fence}")
+        self._fence = max(self._fence, grant.fence)
 
-    def _let_go(self, node: Node) -> None:
-        process, lease = node.process, self._world.network.lease
-        if process is None or process.lease is None or lease.record is None or not lease.released:
-            return
-        if lease.record.holder == process.lease.state.me:
-            self.gone()
-            if process.claims is not None and process.claims.settled:
-                process.released = self.counts.terms
+    def record_release(self, process: Process, holder: Holder, *, is_orderly: bool) -> None:
+        """Record a release request that reached the store, if it freed the lease of a running process."""
+        lease = self._world.lease
+        if not process.over and lease.released and lease.record is not None and lease.record.holder == holder:
+            self.record_leader_gone()
+            if is_orderly:
+                self._released_in_term[process.number] = self.counts.terms
 
-    def appended(self, node: Node, number: int, data: bytes) -> None:
-        """A record landed. S3 and S4 for terms, and what it claims and skips."""
+    def check_record(self, node: Node, number: int, data: bytes) -> None:
+        """Check the term of a record that was written to the log (S3, S4), and record its claims and skips."""
         record = claim_records.decode(data)
         head, before = record.head, self._head
         if head.opens:
             if before is not None and head.fence <= before.fence:
-                self.violate("S3", f"{node.name} opened a term with fence {head.fence} after {before.fence}")
+                self._report("S3", f"{node.name} opened a term with fence {head.fence} after {before.fence}")
             if self._floor is None:
                 self._floor = head.floor
-            if self._forgot is not None:
-                self._covered.append((self._forgot - self._world.window, head.floor))
-                # Claimed by a clock that was further ahead than a new log allows for: nobody can know of that any more.
+            if self._log_deleted_at is not None:
+                self._covered.append((self._log_deleted_at - self._world.window, head.floor))
+                # A clock that ran far ahead claimed these above the new log's floor. They may start twice.
                 self._ahead_of_time.update(key for key in self._last_claim if key[1] > head.floor)
-                self._forgot = None
+                self._log_deleted_at = None
             self._head = head
         elif before is None or head.term != before.term:
-            self.violate("S4", f"{node.name} appended {number} in a term that a newer one had ended")
+            self._report("S4", f"{node.name} appended {number} in a term that a newer one had ended")
         process = node.process
-        what = "opens term" if head.opens else "says"
-        claims = " ".join(f"{start.job}/{self._text(start.at)}" for start in record.starts)
-        self._world.log(node.name, f"record {number} lands: {what} {head.fence} {claims}".rstrip())
+        label = "opens term" if head.opens else "says"
+        claims = " ".join(f"{start.job}/{self._format_time(start.at)}" for start in record.starts)
+        self._world.log(node.name, f"record {number} lands: {label} {head.fence} {claims}".rstrip())
         for index, start in enumerate(record.starts):
-            run_id = record.run_id(index)
             if process is not None:
-                landed = self._world.engine.at
-                fence = self._world.network.lease.last_fence
-                claim = _Claim(start.job, start.at, start.attempt, head, run_id, process, landed, fence)
-                self._claims[run_id] = self._last_claim[(start.job, start.at)] = claim
+                landed, fence = self._world.engine.at, self._world.lease.last_fence
+                claim = _Claim(start.job, start.at, start.attempt, head, process.number, landed, fence)
+                self._claims[record.run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
-        if record.skips:
-            for skip in record.skips:
-                self._skip(node, head, skip.job, skip.at, skip.reason, self._last_claim.get((skip.job, skip.at)))
+        for skip in record.skips:
+            self._check_skip(node, head, skip.job, skip.at, skip.reason, self._last_claim.get((skip.job, skip.at)))
 
-    def _skip(self, node: Node, head: Head, job: str, at: EpochSeconds, reason: str, claim: _Claim | None) -> None:
-        self._decided.setdefault((job, at), self._world.engine.at)
+    def _check_skip(
+        self, node: Node, head: Head, job: str, at: EpochSeconds, reason: str, claim: _Claim | None
+    ) -> None:
+        self._decided.add((job, at))
         self.counts.skips[reason] = self.counts.skips.get(reason, 0) + 1
-        self._world.log(node.name, f"skips {job} {self._text(at)}: {reason}")
+        self._world.log(node.name, f"skips {job} {self._format_time(at)}: {reason}")
         if reason != Reason.CLAIMED_NOT_STARTED or claim is None:
             return
         claim.given_up = True
-        # Only a claim of a process that is gone, or stood still while another one led, may be given up; or one that its
-        # own process never heard of before its term ended (claims.md 3).
-        same_term = claim.fence == self._world.network.lease.last_fence
+        # A claim may be given up only if its process died, was paused while another node led, or got no answer to the
+        # append before its term ended.
+        same_term = claim.fence == self._world.lease.last_fence
         if claim.head.token == head.token and (claim.answered or same_term):
-            self.violate("L2", f"{node.name} gave up its own claim of {job} {self._text(at)}")
-        elif claim.process.released == self.counts.terms - 1:
-            self.violate("L2", f"the claim of {job} {self._text(at)} was lost in an orderly stop")
+            self._report("L2", f"{node.name} gave up its own claim of {job} {self._format_time(at)}")
+        elif self._released_in_term.get(claim.process_number) == self.counts.terms - 1:
+            self._report("L2", f"the claim of {job} {self._format_time(at)} was lost in an orderly stop")
 
-    def forgotten(self) -> None:
-        """The claim log is gone: what it did not come to counts as claimed, up to the floor of the next one."""
-        if self._forgot is None:
-            self._forgot = self._world.wall()
+    def record_log_deleted(self) -> None:
+        """Record that the claim log was deleted. Occurrences up to the next log's floor then count as claimed."""
+        if self._log_deleted_at is None:
+            self._log_deleted_at = self._world.wall
 
-    def answered(self, record: Record) -> None:
-        """A process was told that its record landed."""
+    def record_append_answered(self, record: Record) -> None:
         for index in range(len(record.starts)):
             claim = self._claims.get(record.run_id(index))
             if claim is not None:
@@ -275,121 +228,109 @@ class Checker:
 
     # -- starts -------------------------------------------------------------------------------------------------------
 
-    def started(self, process: Process, job: Job, key: RunKey, fence: int | None) -> None:
-        """A process was spawned. S2, S3, S5, S6."""
+    def check_start(self, process: Process, job: Job, key: RunKey, fence: int | None) -> None:
+        """Count the start of a run, and check its claim, fence, deadline and node (S2, S3, S5, S6)."""
         at = key.scheduled_at
         assert at is not None
         node, world = process.node, self._world
         claimed = fence is not None
         before = self._starts.setdefault((job.name, at), [])
-        lateness = world.wall() - at
-        late = lateness > LATE and key.attempt == 0
+        lateness = world.wall - at
+        late = lateness > LATE_AFTER and key.attempt == 0
         self.counts.starts += 1
         self.counts.late += late
         self.counts.retries += key.attempt > 0
         if key.attempt == 0:
             self.counts.worst_lateness = max(self.counts.worst_lateness, lateness)
         notes = "".join((" late" if late else "", f" attempt {key.attempt}" if key.attempt else ""))
-        world.log(node.name, f"starts {job.name} {self._text(at)}{notes}{f' fence {fence}' if claimed else ''}")
-        self._decided.setdefault((job.name, at), world.engine.at)
+        world.log(node.name, f"starts {job.name} {self._format_time(at)}{notes}{f' fence {fence}' if claimed else ''}")
+        self._decided.add((job.name, at))
         if fence is not None:
-            self._fence_given(process, f"{job.name} {self._text(at)}", fence)
-            self._claimed_start(process, job, key, before)
-        elif process.lease is not None and job.options.cluster_policy is ClusterPolicy.LEADER:
-            self.violate("S2", f"{node.name} started {job.name} {self._text(at)} without a claim")
+            self._check_run_fence(process, f"{job.name} {self._format_time(at)}", fence)
+            self._check_claimed_start(process, job, key, before)
+        elif world.elects and job.options.cluster_policy is ClusterPolicy.LEADER:
+            self._report("S2", f"{node.name} started {job.name} {self._format_time(at)} without a claim")
         before.append((key.attempt if claimed else -1, node.name))
 
-    def _fence_given(self, process: Process, what: str, fence: int) -> None:
-        """S3: what a process is told never falls from one start to the next, whoever starts them."""
-        before, self._given = self._given, (fence, process)
+    def _check_run_fence(self, process: Process, label: str, fence: int) -> None:
+        """Check that the fence passed to a run is not lower than that of the previous run on any node (S3)."""
+        before, self._last_run_fence = self._last_run_fence, (fence, process)
         if before is None or fence >= before[0]:
             return
-        # A leader whose clocks stood still, or whose lease the store gave up, may act for a while beside the next one.
-        if before[1] is process or not self._is_excused():
-            self.violate("S3", f"{process.node.name} started {what} with fence {fence} after {before[0]}")
+        # A leader that was frozen, or whose lease the store dropped, may briefly overlap with its successor.
+        if before[1] is process or not self._allows_two_leaders():
+            self._report("S3", f"{process.node.name} started {label} with fence {fence} after {before[0]}")
 
-    def _claimed_start(self, process: Process, job: Job, key: RunKey, before: list[tuple[int, str]]) -> None:
+    def _check_claimed_start(self, process: Process, job: Job, key: RunKey, before: list[tuple[int, str]]) -> None:
         node, at = process.node, key.scheduled_at
-        what = f"{job.name} {self._text(at or 0)} attempt {key.attempt}"
+        label = f"{job.name} {self._format_time(at or 0)} attempt {key.attempt}"
         claim = self._claims.get(key.run_id)
         if claim is None or (claim.job, claim.at, claim.attempt) != (job.name, at, key.attempt):
-            self.violate("S2", f"{node.name} started {what} without a claim in the log")
-        elif claim.given_up and self._froze.get(node.name, -1.0) < claim.landed and not self._is_excused():
-            self.violate("S2", f"{node.name} started {what} after it was written off")
+            self._report("S2", f"{node.name} started {label} without a claim in the log")
+        elif claim.given_up and self._thawed_at.get(node.name, -1.0) < claim.landed and not self._allows_two_leaders():
+            self._report("S2", f"{node.name} started {label} after it was written off")
         others = [name for attempt, name in before if attempt == key.attempt]
         if others and (job.name, at) not in self._ahead_of_time:
             self.counts.duplicates += 1
-            self.violate("S2", f"{what} was started by {others[0]} and by {node.name}")
+            self._report("S2", f"{label} was started by {others[0]} and by {node.name}")
         if key.trigger is Trigger.RETRY:
             owner = next((name for attempt, name in reversed(before) if attempt == key.attempt - 1), node.name)
             if owner != node.name:
-                self.violate("S6", f"{node.name} goes on with the retries of {owner} at {what}")
+                self._report("S6", f"{node.name} goes on with the retries of {owner} at {label}")
         deadline = self._deadlines.get(node.name, 0.0)
         if node.now().boot >= deadline:
-            self.violate("S5", f"{node.name} started {what} {node.now().boot - deadline:.3f} s after its deadline")
+            self._report("S5", f"{node.name} started {label} {node.now().boot - deadline:.3f} s after its deadline")
 
-    def decided(self, node: Node, job: Job, at: EpochSeconds, decision: Decision) -> None:
-        """O1: a terminal record that came first is the only one; the ring sees to it, and this to the ring."""
-        process = node.process
-        if process is None:
+    def check_decision(self, node: Node, job: Job, at: EpochSeconds, decision: Decision) -> None:
+        """Check that a process records at most one final decision for an occurrence (O1), and count skips."""
+        if node.process is None:
             return
-        key = (f"{node.name}/{process.number}", job.name, at)
-        if key in self._verdicts:
-            self.violate("O1", f"{node.name} has two terminal records of {job.name} {self._text(at)}")
-        self._verdicts[key] = decision.verdict
+        key = (node.process.number, job.name, at)
+        if key in self._final_decisions:
+            self._report("O1", f"{node.name} has two terminal records of {job.name} {self._format_time(at)}")
+        self._final_decisions.add(key)
         if decision.reason is Reason.OUTSIDE_WINDOW:
             self.counts.skips[decision.reason] = self.counts.skips.get(decision.reason, 0) + 1
-        elif decision.verdict is Verdict.SKIP and (process.claims is None or not is_claimable(job)):
+        elif decision.verdict is Verdict.SKIP and not (self._world.elects and is_claimable(job)):
             self.counts.skips[decision.reason] = self.counts.skips.get(decision.reason, 0) + 1
-            self._decided.setdefault((job.name, at), self._world.engine.at)
+            self._decided.add((job.name, at))
 
     # -- liveness -----------------------------------------------------------------------------------------------------
 
-    def working(self, name: str, works: bool) -> None:
-        """Somebody can claim and start, or cannot any more."""
+    def set_working(self, name: str, is_working: bool) -> None:
+        """Record whether a node can claim and start runs now."""
         now = self._world.engine.at
-        if works and self._since is None:
-            self._since = (name, now)
-        elif not works and self._since is not None and self._since[0] == name:
-            self._close(now)
+        if is_working and self._working_since is None:
+            self._working_since = (name, now)
+        elif not is_working and self._working_since is not None and self._working_since[0] == name:
+            if now - self._working_since[1] > 1.0:
+                self._working_periods.append((self._working_since[1], now))
+            self._working_since = None
 
     def is_working(self, name: str) -> bool:
-        """Whether this node counts as the one that can claim and start."""
-        return self._since is not None and self._since[0] == name
+        return self._working_since is not None and self._working_since[0] == name
 
-    def disturbed(self, name: str) -> None:
-        """What was going on at this node is broken off."""
-        if self._since is not None and self._since[0] == name:
-            self._close(self._world.engine.at)
-
-    def _close(self, now: float) -> None:
-        assert self._since is not None
-        if now - self._since[1] > 1.0:
-            self._working.append((self._since[1], now))
-        self._since = None
-
-    def stood_down(self, seconds: Seconds) -> None:
-        """A node does not ask for the lease for so long."""
+    def record_stand_down(self, seconds: Seconds) -> None:
+        """Suspend L1 while a node with a bad clock abstains from the election. It may be the only candidate."""
         self._abstain_until = max(self._abstain_until, self._world.engine.at + seconds + 30.0)
 
-    def calm(self) -> None:
-        """L1: faults are over for as long as a takeover takes, so exactly one node leads."""
-        found = [n.name for n in self._world.nodes if n.process and n.process.lease and n.process.lease.leads()]
+    def check_recovery(self, *, is_term_open: bool) -> None:
+        """Check that exactly one node leads, with an open term, once the cluster has had time to recover (L1)."""
         if self._world.engine.at < self._abstain_until:
-            # A node whose clock made it unfit leaves the lease to others, and there may be none.
             return
-        if len(found) != 1:
-            self.violate("L1", f"{len(found)} nodes lead in calm: {', '.join(found) or 'none'}")
-        elif not any(n.process and n.process.claims and n.process.claims.works() for n in self._world.nodes):
-            self.violate("L1", f"{found[0]} leads in calm and has not opened its term")
+        names = [node.name for node in self._world.nodes if self._is_leader(node)]
+        if len(names) != 1:
+            self._report("L1", f"{len(names)} nodes lead in calm: {', '.join(names) or 'none'}")
+        elif not is_term_open:
+            self._report("L1", f"{names[0]} leads in calm and has not opened its term")
 
-    def finish(self, due: Mapping[str, tuple[EpochSeconds, ...]], end: float) -> None:
-        """L2: whatever was due and could be decided was."""
-        if self._since is not None:
-            self._close(self._world.engine.at)
-        window, start = self._world.window, self._world.start
-        if self._forgot is not None:
-            self._covered.append((self._forgot - window, math.floor(start + end)))
+    def check_all_decided(self, due: Mapping[str, tuple[EpochSeconds, ...]], end: float) -> None:
+        """Check that each occurrence was started or skipped, provided that a leader had time to decide it (L2)."""
+        if self._working_since is not None:
+            self.set_working(self._working_since[0], False)
+        window, start = self._world.window, self._world.setup.start
+        if self._log_deleted_at is not None:
+            self._covered.append((self._log_deleted_at - window, math.floor(start + end)))
         floor = self._floor if self._floor is not None else 0
         for name, fires in due.items():
             for at in fires:
@@ -400,8 +341,10 @@ class Checker:
                 first, last = at - start, min(at - start + window - 5.0, end)
                 if any(since < at <= covered + 1 for since, covered in self._covered):
                     continue
-                if at > floor + 1 and any(min(b, last) - max(a, first) >= ENOUGH for a, b in self._working):
-                    self.violate("L2", f"{name} {self._text(at)} was neither started nor skipped")
+                if at > floor + 1 and any(
+                    min(b, last) - max(a, first) >= CATCH_UP_TIME for a, b in self._working_periods
+                ):
+                    self._report("L2", f"{name} {self._format_time(at)} was neither started nor skipped")
 
-    def _text(self, at: EpochSeconds) -> str:
-        return f"T={at - int(self._world.start)}"
+    def _format_time(self, at: EpochSeconds) -> str:
+        return f"T={at - int(self._world.setup.start)}"

@@ -1,88 +1,78 @@
-"""A process's way to the claim log, and to the entries of unfinished runs: ``ClaimDoor`` and ``Entries``."""
+"""A simulated process's requests to the claim log, and its handover notes about unfinished runs."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
-from cronstable.claims.rules.handover import LOOK_EVERY, runs_to_announce
+from cronstable.claims.rules.handover import runs_to_announce
 from cronstable.claims.rules.session import Session
-from cronstable.model.lease import Fenced, Full, HeldTerm, Span, Unknown, Won
-from cronstable.testing.sim.engine import Ask, Reply, Steps, pause
-from cronstable.testing.sim.faults import How
+from cronstable.model.lease import Fenced, Full, Span, Taken, Unknown, Won
+from cronstable.testing.sim.engine import Reply, Steps, StoreCall, pause
+from cronstable.testing.sim.faults import FaultType
+from cronstable.testing.sim.lease import SimLease
+from cronstable.testing.sim.network import Network
+from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.runs import SimScheduler
 
-if TYPE_CHECKING:
-    from cronstable.testing.sim.node import LeaseSide, Process
 
+class SimClaimLog:
+    """The counterpart of ``FencedClaimLog``. A read that gets no answer in time returns None."""
 
-class Door:
-    """See ``ClaimDoor``: the store's claim log, with a deadline for each call."""
-
-    def __init__(self, process: Process, lease: LeaseSide) -> None:
+    def __init__(self, process: Process, network: Network, lease: SimLease) -> None:
         self._process = process
+        self._network = network
         self._lease = lease
-        self.ttl = lease.state.timing.ttl
 
-    @property
-    def term(self) -> HeldTerm | None:
-        """See ``Claims.term``."""
-        return self._lease.term
-
-    def append(self, number: int, record: bytes) -> Steps[object]:
-        """See ``Claims.append``."""
-        yield from self._lease.free.take()
+    def append(self, number: int, record: bytes) -> Steps[Won | Taken | Fenced | Full | Unknown]:
+        yield from self._lease.lock.acquire()
         grant, store = self._lease.grant, self._lease.store
         if grant is None:
-            self._lease.free.give()
+            self._lease.lock.release()
             return Fenced()
-        world, node = self._process.world, self._process.node
-        checker, network, engine = world.checker, world.network, world.engine
+        network, world = self._network, self._network.world
 
         def commit() -> object:
-            if How.FULL in network.wrong:
-                return Full(world.wall())
+            if FaultType.FULL in network.faults:
+                return Full(world.wall)
             answer = store.commit_append(grant, number, record)
             if isinstance(answer, Won):
-                network.landed[number] = engine.at
-                checker.appended(node, number, record)
+                network.written_at[number] = world.engine.at
+                network.checker.check_record(self._process.node, number, record)
             return answer
 
         try:
-            answer = yield from self._ask("append", commit)
+            answer = yield from self._send("append", commit)
         finally:
-            self._lease.free.give()
+            self._lease.lock.release()
+        assert isinstance(answer, Won | Taken | Fenced | Full | None)
         return Unknown() if answer is None else answer
 
     def read(self, number: int) -> Steps[tuple[bytes | None] | None]:
-        """See ``Claims.read``."""
-        lease, shows = self._lease.store.lease, self._process.world.network.shows
-        answer = yield from self._ask("read", lambda: (lease.records.get(number) if shows(number) else None,))
+        lease, is_visible = self._lease.store.lease, self._network.is_visible
+        answer = yield from self._send("read", lambda: (lease.records.get(number) if is_visible(number) else None,))
         return answer if isinstance(answer, tuple) else None
 
     def span(self) -> Steps[Span | None]:
-        """See ``Claims.span``."""
-        lease, world = self._lease.store.lease, self._process.world
+        lease, network = self._lease.store.lease, self._network
 
-        def look() -> Span:
-            numbers = [number for number in lease.records if world.network.shows(number)]
+        def read_span() -> Span:
+            numbers = [number for number in lease.records if network.is_visible(number)]
             last = max(numbers, default=max(0, lease.low - 1))
-            return Span(min(numbers, default=lease.low), last, world.wall())
+            return Span(min(numbers, default=lease.low), last, network.world.wall)
 
-        answer = yield from self._ask("span", look)
+        answer = yield from self._send("span", read_span)
         return answer if isinstance(answer, Span) else None
 
     def trim(self, first: int) -> Steps[None]:
-        """See ``Claims.trim``."""
-        yield from self._lease.free.take()
+        yield from self._lease.lock.acquire()
         grant, store = self._lease.grant, self._lease.store
         try:
             if grant is not None:
-                yield from self._ask("trim", lambda: store.commit_trim(grant, first))
+                yield from self._send("trim", lambda: store.commit_trim(grant, first))
         finally:
-            self._lease.free.give()
+            self._lease.lock.release()
 
     def put_entry(self, entry: bytes) -> Steps[None]:
-        """See ``Claims.put_entry``."""
         store = self._lease.store
 
         def commit() -> None:
@@ -90,69 +80,66 @@ class Door:
             if entry:
                 store.lease.entries[id(store)] = entry
 
-        yield from self._ask("put_entry", commit)
+        yield from self._send("put_entry", commit)
 
     def entries(self) -> Steps[tuple[bytes, ...] | None]:
-        """See ``Claims.entries``."""
         lease = self._lease.store.lease
-        answer = yield from self._ask("entries", lambda: tuple(lease.entries.values()))
+        answer = yield from self._send("entries", lambda: tuple(lease.entries.values()))
         return answer if isinstance(answer, tuple) else None
 
-    def _ask(self, operation: str, commit: Callable[[], object]) -> Steps[object]:
+    def _send(self, operation: str, commit: Callable[[], object]) -> Steps[object]:
         by = self._process.now().boot + self._lease.state.timing.op_timeout
-        answer = yield Ask(operation, commit, by)
+        answer = yield StoreCall(operation, commit, by)
         return answer.value if isinstance(answer, Reply) else None
 
 
-class Entries:
-    """See ``claims.handover.Entries``."""
+class SimHandoverNotes:
+    """The counterpart of ``HandoverNotes``: publishes this node's unfinished runs and reads those of the others."""
 
-    def __init__(self, process: Process, door: Door, session: Session) -> None:
+    def __init__(self, process: Process, log: SimClaimLog, session: Session, runs: SimScheduler) -> None:
         self._process = process
-        self._door = door
+        self._log = log
         self._session = session
+        self._runs = runs
         self._handover = session.handover
-        self._dice = process.dice.child("handover")
+        self._rng = process.rng.fork("handover")
 
-    def look(self) -> Steps[bool]:
-        """See ``Entries.look``; a coarse simulation looks less often."""
+    def poll(self, interval: float) -> Steps[bool]:
+        """Read the other nodes' entries if a poll is due. Return False if a read leaves them unknown."""
         boot = self._process.now().boot
-        if not self._handover.is_look_due(boot, max(LOOK_EVERY, self._process.world.idle)):
+        if not self._handover.is_look_due(boot, interval):
             return True
-        found = yield from self._door.entries()
-        if found is not None:
-            to_end = self._handover.looked(found, boot, self._process.now().boot)
+        entries = yield from self._log.entries()
+        if entries is not None:
+            to_end = self._handover.looked(entries, boot, self._process.now().boot)
             if to_end is not None:
-                yield from self._say({}, to_end, ())
+                yield from self._write_entry({}, to_end, ())
         return self._handover.known
 
-    def leave(self) -> Steps[None]:
-        """See ``Entries.leave``."""
-        yield from self._say(
-            runs_to_announce(self._process.runs.running(), self._session.unspawned), (), self._unsaid()
+    def publish(self) -> Steps[None]:
+        yield from self._write_entry(
+            runs_to_announce(self._runs.active, self._session.unspawned), (), self._list_unlogged_starts()
         )
 
     def drain(self) -> Steps[None]:
-        """See ``Entries.drain``."""
         while True:
             yield from pause(self._process.node, self._handover.refresh_every)
             yield from self._refresh()
 
-    def tend(self) -> Steps[None]:
-        """See ``Entries.tend``."""
-        if self._handover.tends(self._process.runs.running(), self._unsaid(), self._process.now().boot):
+    def refresh_if_due(self) -> Steps[None]:
+        if self._handover.tends(self._runs.active, self._list_unlogged_starts(), self._process.now().boot):
             yield from self._refresh()
 
     def _refresh(self) -> Steps[None]:
-        found = yield from self._door.entries()
-        if found is not None:
-            running = self._process.runs.running()
-            for job, run in self._handover.to_end(found, running, self._process.now().boot):
-                self._process.runs.cancel(job.name, run)
-        yield from self.leave()
+        entries = yield from self._log.entries()
+        if entries is not None:
+            running = self._runs.active
+            for job, run in self._handover.to_end(entries, running, self._process.now().boot):
+                self._runs.cancel(job.name, run)
+        yield from self.publish()
 
-    def _say(self, runs: dict[str, str], cancel: tuple[str, ...], begun: tuple[str, ...]) -> Steps[None]:
-        yield from self._door.put_entry(self._handover.entry(self._dice.token(8), runs, cancel, begun))
+    def _write_entry(self, runs: dict[str, str], cancel: tuple[str, ...], begun: tuple[str, ...]) -> Steps[None]:
+        yield from self._log.put_entry(self._handover.entry(self._rng.token(8), runs, cancel, begun))
 
-    def _unsaid(self) -> tuple[str, ...]:
+    def _list_unlogged_starts(self) -> tuple[str, ...]:
         return self._session.not_yet_logged(self._process.now().boot)

@@ -1,346 +1,274 @@
-"""The event heap of a simulation, and fibers: generators that yield what they wait for.
+"""The event heap of a simulation, and its tasks (fibers): generators that yield the thing they wait for.
 
-An event loop's tasks are cancelled in an order that differs from run to run; here everything happens in the order of
-(time, a seeded number, age), so that a seed replays byte for byte. Time is the world's own, in seconds from 0.
+Events run in the order of (time, a seeded number, age), so a seed replays exactly. An asyncio loop cannot do that,
+because its order of cancellation varies. Simulation time is in seconds from 0.
 """
 
 from __future__ import annotations
 
 import heapq
+import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
-from enum import Enum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
+from msgspec import Struct
+
 from cronstable.model.clock import Instant
-from cronstable.testing.sim.dice import GRID, Dice
+from cronstable.testing.sim.rng import GRID, SimRng
 
 T = TypeVar("T")
 
-
 _MASK: Final = (1 << 64) - 1
-SPINNING: Final = 100_000
-"""Events at one instant that nothing but a loop without a wait explains."""
+MAX_EVENTS_PER_INSTANT: Final = 100_000
+SHORTEST_SLEEP: Final = 0.0005
+"""The minimum length of a sleep in seconds, so that even a sleep of zero lets time pass."""
+IDLE_GAP: Final = 0.05
+"""Seconds that must lie before the next event for the engine to try skipping idle time."""
 
 
-TICK: Final = 0.0005
-"""Seconds. No timer is finer, so that a wait which rounds to nothing still lets time pass."""
-QUIET: Final = 0.05
-"""Seconds without an event: only then is it asked whether the stretch ahead can be skipped."""
-
-
-def on_grid(seconds: float) -> float:
-    """The next instant of the grid that is not sooner."""
+def round_up(seconds: float) -> float:
+    """Round a time up to the next multiple of 1/GRID seconds."""
     return math.ceil(seconds * GRID) / GRID
 
 
-class Sort(Enum):
-    """What an entry of the heap is, for whoever skips a stretch in which nothing happens.
-
-    ``STEP``: something is under way. ``ALARM``: a fiber waits. ``HELD``: the store waits. ``FIXED``: it comes when it
-    comes, whatever happens before.
-    """
-
-    STEP = "step"
-    ALARM = "alarm"
-    HELD = "held"
-    FIXED = "fixed"
-
-
-class Spinning(AssertionError):
-    """Time stands still."""
+class Livelock(AssertionError):
+    """Events keep scheduling each other while no simulated time passes."""
 
 
 class Signal:
-    """Wakes every fiber that waits for it at that moment."""
-
-    __slots__ = ("_waiting",)
+    """A notification that wakes the fibers that are waiting for it when it is set."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Fiber, int]] = []
 
     def add(self, fiber: Fiber, ticket: int) -> None:
-        """Who waits."""
         if len(self._waiting) > 8:
-            self._waiting = [(one, at) for one, at in self._waiting if not one.over and one.ticket == at]
+            self._waiting = [(other, at) for other, at in self._waiting if not other.over and other.ticket == at]
         self._waiting.append((fiber, ticket))
 
     def set(self) -> None:
-        """Wake them, each as an event of its own."""
         waiting, self._waiting = self._waiting, []
         for fiber, ticket in waiting:
-            fiber.engine.soon(partial(fiber.resume, ticket, True))
+            fiber.engine.call_soon(partial(fiber.resume, ticket, True))
 
 
-# Not frozen: making one then costs a third, and one is made for every wait.
-@dataclass(slots=True, eq=False)
-class Sleep:
-    """Until the node's boot clock shows ``until``, or ``signal`` is set (then True is sent in)."""
+class Sleep(Struct):
+    """A wait until the node's boot clock reaches ``until``. The fiber receives True if ``signal`` ends it early."""
 
     until: float
     signal: Signal | None = None
 
 
-@dataclass(slots=True, eq=False)
-class Ask:
-    """One request to the store. A ``Reply`` or a ``Refusal`` is sent in; None when nothing came until ``by`` (boot).
-
-    ``commit`` is what the store does, at one instant. ``watch``: seconds for which the store may hold the answer back
-    until something changes.
-    """
+class StoreCall(Struct):
+    """A request to the store. The fiber receives a ``Reply``, a ``Refusal``, or None after a timeout."""
 
     operation: str
-    commit: Callable[[], object]
-    by: float
-    watch: float = 0.0
+    commit: Callable[[], object]  # the store's atomic action
+    by: float  # boot time at which the request times out
+    watch: float = 0.0  # seconds that the store may wait for a change before it answers
 
 
-@dataclass(slots=True, eq=False)
-class Reply:
+class Reply(Struct):
     """The store's answer."""
 
     value: object
 
 
-@dataclass(frozen=True, slots=True)
-class Refusal:
-    """The store could not be used."""
+class Refusal(Struct):
+    """An error from a store that is unavailable."""
 
     detail: str
 
 
-Effect: TypeAlias = Sleep | Ask
-Steps: TypeAlias = Generator[Effect, object, T]
+Steps: TypeAlias = Generator[Sleep | StoreCall, object, T]
+Send: TypeAlias = Callable[["Fiber", int, StoreCall], None]
 
 
 class Machine(Protocol):
-    """The machine that a fiber runs on: a node."""
+    """The machine that a fiber runs on."""
 
     @property
     def stopped(self) -> bool:
-        """Nothing runs on it now."""
-        ...
+        """True while the machine is paused or frozen."""
 
     def now(self) -> Instant:
-        """Its clocks."""
-        ...
+        """Read the machine's clocks."""
 
-    def later(self, boot: float) -> float:
-        """World seconds until its boot clock shows ``boot``."""
-        ...
+    def seconds_until(self, boot: float) -> float:
+        """Return the simulation seconds until the machine's boot clock reaches ``boot``."""
 
     def postpone(self, action: Callable[[], None]) -> None:
-        """Do this when it runs again."""
-        ...
+        """Run ``action`` when the machine resumes."""
 
 
-class Waiting(Protocol):
-    """What an ``ALARM`` or a ``HELD`` entry does. ``number``: of the fiber that waits."""
+class Timer(Protocol):
+    """An action that ends a wait, unless another event has ended it first."""
 
     @property
     def number(self) -> int:
-        """See above."""
-        ...
+        """The number of the waiting fiber. It orders timers that fire at the same instant."""
 
     @property
     def stale(self) -> bool:
-        """Something else came before: it does nothing any more."""
-        ...
+        """True if the wait has already ended."""
 
-    def __call__(self) -> None:
-        """The wait is over."""
-        ...
+    def __call__(self) -> None: ...
 
 
-Row: TypeAlias = tuple[float, int, int, Sort, Callable[[], None]]
-"""What happens at an instant: when, in which order of those at that instant, its age, what it is, what is done."""
+Entry: TypeAlias = tuple[float, int, int, Callable[[], None], Timer | None]
+"""A heap entry: time, rank within that instant, age, action, and the action again if it is a timer."""
 
 
 class Engine:
-    """What happens when. ``dice`` orders what happens at one instant.
+    """The event queue and the clock (``at``) of a simulation. ``rng`` orders simultaneous events."""
 
-    ``skip``: called when nothing is under way and nothing happens for a moment; it may ``leap`` over what follows, and
-    returns before which instant it need not be asked again.
-    """
-
-    def __init__(self, dice: Dice) -> None:
+    def __init__(self, rng: SimRng) -> None:
         self.at = 0.0
         self.events = 0
         self.halted = False
-        self.skip: Callable[[], float] | None = None
-        self._order = dice.bits()
-        self._heap: list[Row] = []
+        self.fiber_numbers = itertools.count(1)
+        self._order = rng.bits()
+        self._heap: list[Entry] = []
+        self._fixed: list[Entry] = []  # a month has hundreds; keeping them apart keeps the busy heap small
         self._age = 0
-        self._ordinal = 0
-        self._steps = 0
-        self._fibers = 0
-        self._fixed: list[Row] = []
+        self._ordinal = 0  # calls scheduled during the current instant
+        self._pending_calls = 0
 
-    def after(self, seconds: float, action: Callable[[], None]) -> None:
-        """Do ``action`` then: it is under way until it is done."""
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Schedule a step of work in progress. No idle time is skipped until it has run."""
         if seconds != math.inf:
-            self._steps += 1
+            self._pending_calls += 1
             self._ordinal += 1
-            self._put(math.ceil((self.at + max(0.0, seconds)) * GRID), self._ordinal, action, Sort.STEP)
+            self._push(self._heap, max(0.0, seconds), self._ordinal, action, None)
 
-    def fix(self, seconds: float, action: Callable[[], None]) -> None:
-        """Do ``action`` then, whatever happens before."""
+    def call_soon(self, action: Callable[[], None]) -> None:
+        self.call_later(0.0, action)
+
+    def call_fixed(self, seconds: float, action: Callable[[], None]) -> None:
+        """Schedule an outside event, such as a fault. Skipping idle time never moves it."""
         self._ordinal += 1
-        self._put(math.ceil((self.at + max(0.0, seconds)) * GRID), self._ordinal, action, Sort.FIXED)
+        self._push(self._fixed, max(0.0, seconds), self._ordinal, action, None)
 
-    def hold(self, seconds: float, action: Waiting, sort: Sort = Sort.HELD) -> None:
-        """Do ``action`` then, unless it is stale by then: who waits for something has mostly got it before.
-
-        ``sort``: ``HELD`` or ``ALARM``.
-        """
+    def set_timer(self, seconds: float, timer: Timer) -> None:
         if seconds != math.inf:
-            self._put(math.ceil((self.at + seconds) * GRID), -action.number, action, sort)
+            self._push(self._heap, seconds, -timer.number, timer, timer)
 
-    def _put(self, ticks: int, which: int, action: Callable[[], None], sort: Sort) -> None:
+    def _push(self, heap: list[Entry], delay: float, key: int, action: Callable[[], None], timer: Timer | None) -> None:
         self._age += 1
-        row = (ticks / GRID, self._order_of(ticks, which), self._age, sort, action)
-        # What is fixed is kept apart: a month has hundreds of it, and all else comes and goes within seconds.
-        heapq.heappush(self._fixed if sort is Sort.FIXED else self._heap, row)
+        ticks = math.ceil((self.at + delay) * GRID)
+        heapq.heappush(heap, (ticks / GRID, self._rank(ticks, key), self._age, action, timer))
 
-    def _order_of(self, ticks: int, which: int) -> int:
-        """In which order something is done among all at its instant.
-
-        ``which``: what it is of what was begun at one instant, or of those who wait: nothing that came before tells, so
-        that leaving it out changes nothing.
-        """
-        mixed = (ticks * 0x9E3779B97F4A7C15 + which * 0xBF58476D1CE4E5B9 + self._order) & _MASK
+    def _rank(self, ticks: int, key: int) -> int:
+        """Rank an event within its instant. Earlier events have no influence, so skipping them changes nothing."""
+        mixed = (ticks * 0x9E3779B97F4A7C15 + key * 0xBF58476D1CE4E5B9 + self._order) & _MASK
         return ((mixed ^ (mixed >> 31)) * 0x94D049BB133111EB & _MASK) >> 48
 
-    def number(self) -> int:
-        """One for each fiber."""
-        self._fibers += 1
-        return self._fibers
+    def run(self, until: float, on_idle: Callable[[], float] | None = None) -> None:
+        """Run all events up to ``until``, or until ``halted`` is set.
 
-    def soon(self, action: Callable[[], None]) -> None:
-        """Do ``action`` at this instant, after what is being done."""
-        self.after(0.0, action)
-
-    def run(self, until: float) -> None:
-        """Everything up to ``until``."""
-        heap, fixed, pop, step = self._heap, self._fixed, heapq.heappop, Sort.STEP
-        at_once, asked = 0, 0.0 if self.skip is not None else math.inf
+        ``on_idle`` is called when no work is in progress. It may ``jump``, and returns when to call it again.
+        """
+        heap, fixed = self._heap, self._fixed
+        simultaneous, next_idle_check = 0, 0.0
         while not self.halted:
-            while heap and heap[0][3] is not step and heap[0][4].stale:  # type: ignore[attr-defined]  # see ``hold``
-                # Nothing happens, so no time passes either.
-                pop(heap)
-            rows = fixed if not heap or (fixed and fixed[0] < heap[0]) else heap
-            if not rows or rows[0][0] > until:
-                break
-            at = rows[0][0]
-            if not self._steps and self.at >= asked and at > self.at + QUIET:
-                assert self.skip is not None
-                asked = max(self.skip(), self.at + QUIET)
+            while heap and (timer := heap[0][4]) is not None and timer.stale:
+                heapq.heappop(heap)  # without advancing the time
+            source = fixed if not heap or (fixed and fixed[0] < heap[0]) else heap
+            if not source or source[0][0] > until:
+                self.at = until
+                return
+            at, _, _, action, timer = source[0]
+            if on_idle and not self._pending_calls and self.at >= next_idle_check and at > self.at + IDLE_GAP:
+                next_idle_check = max(on_idle(), self.at + IDLE_GAP)
                 continue
-            _, _, _, sort, action = pop(rows)
+            heapq.heappop(source)
             if at == self.at:
-                at_once += 1
-                if at_once > SPINNING:
-                    raise Spinning(f"something is done again and again at t={at:.3f} and no time passes")
+                simultaneous += 1
+                if simultaneous > MAX_EVENTS_PER_INSTANT:
+                    raise Livelock(f"events repeat at t={at:.3f} and no time passes")
             else:
-                self.at, self._ordinal, at_once = at, 0, 0
-            if sort is step:
-                self._steps -= 1
+                self.at, self._ordinal, simultaneous = at, 0, 0
+            if timer is None and source is heap:
+                self._pending_calls -= 1
             self.events += 1
             action()
-        if not self.halted:
-            self.at = until
 
+    @property
     def next_fixed(self) -> float:
-        """The next instant at which something comes whatever happens before; infinite when nothing does."""
+        """The time of the next ``call_fixed`` event, or infinity."""
         return self._fixed[0][0] if self._fixed else math.inf
 
-    def leap(self, to: float, move: Callable[[float, Sort, Waiting], tuple[float, Waiting]]) -> None:
-        """Go to ``to`` at once. Nothing may be under way.
-
-        ``move`` says of all that waits, but for what is fixed, when it comes and what it does then.
-        """
-        rows: list[Row] = []
-        for at, _, age, sort, action in self._heap:
-            if not action.stale:  # type: ignore[attr-defined]  # see ``hold``
-                moved, waiting = move(at, sort, action)  # type: ignore[arg-type]  # see ``hold``
-                rows.append((moved, self._order_of(int(moved * GRID), -waiting.number), age, sort, waiting))
-        heapq.heapify(rows)
-        self._heap[:] = rows
+    def jump(self, to: float, move: Callable[[float, Timer], tuple[float, Timer]]) -> None:
+        """Set the time to ``to``. ``move`` maps each timer and its time to their replacements."""
+        entries: list[Entry] = []
+        for at, _, age, _, timer in self._heap:
+            assert timer is not None, "cannot jump while work is in progress"
+            if not timer.stale:
+                moved, timer = move(at, timer)
+                entries.append((moved, self._rank(int(moved * GRID), -timer.number), age, timer, timer))
+        heapq.heapify(entries)
+        self._heap[:] = entries
         self.at, self._ordinal = to, 0
 
-    def halt(self) -> None:
-        """Nothing more happens."""
-        self.halted = True
 
+class Alarm(Struct):
+    """A ``Timer`` that resumes a fiber with ``value`` when its node's boot clock reaches ``until``."""
 
-class Alarm:
-    """Wakes a fiber when its node's boot clock shows ``until``, unless something else woke it before."""
-
-    __slots__ = ("fiber", "ticket", "until", "value")
-
-    def __init__(self, fiber: Fiber, ticket: int, until: float, value: object) -> None:
-        self.fiber, self.ticket, self.until, self.value = fiber, ticket, until, value
+    fiber: Fiber
+    ticket: int
+    until: float
+    value: object
 
     @property
     def number(self) -> int:
-        """See ``Waiting``."""
         return self.fiber.number
 
     @property
     def stale(self) -> bool:
-        """Something else came before."""
         return self.fiber.over or self.ticket != self.fiber.ticket
 
     def set(self) -> None:
-        """See ``Engine.after``."""
-        engine, machine = self.fiber.engine, self.fiber.machine
-        engine.hold(max(TICK, machine.later(self.until)), self, Sort.ALARM)
+        self.fiber.engine.set_timer(max(SHORTEST_SLEEP, self.fiber.machine.seconds_until(self.until)), self)
 
     def __call__(self) -> None:
-        """It rings."""
         if self.stale:
             return
         machine = self.fiber.machine
         if machine.stopped:
             machine.postpone(self)
         elif machine.now().boot < self.until - 1e-6:
-            # The clock was slowed or stood still meanwhile.
-            self.set()
+            self.set()  # the clock was slowed or frozen since the alarm was set
         else:
             self.fiber.resume(self.ticket, self.value)
 
 
 class Fiber:
-    """One task of one process. Nothing more happens in it once it was ended."""
+    """One task of a simulated process. ``ticket`` identifies its current wait."""
 
-    __slots__ = ("_send", "_steps", "engine", "machine", "number", "over", "ticket")
-
-    def __init__(
-        self, engine: Engine, machine: Machine, steps: Steps[None], send: Callable[[Fiber, int, Ask], None]
-    ) -> None:
+    def __init__(self, engine: Engine, machine: Machine, steps: Steps[None], send: Send) -> None:
         self.engine = engine
         self.machine = machine
         self._steps = steps
         self._send = send
-        self.number = engine.number()
+        self.number = next(engine.fiber_numbers)
         self.ticket = 0
         self.over = False
-        engine.soon(lambda: self.resume(0, None))
+        engine.call_soon(lambda: self.resume(0, None))
 
     def end(self) -> None:
-        """As when the process dies: no cleanup of its own."""
+        """End the fiber without cleanup, as when its process is killed."""
         self.over = True
 
     def cancel(self) -> None:
-        """As when a task is cancelled: what it holds is given back. Not from within itself."""
+        """End the fiber and run its ``finally`` blocks. A fiber must not cancel itself."""
         self.over = True
         self._steps.close()
 
     def resume(self, ticket: int, value: object) -> None:
-        """What was waited for under ``ticket`` has come, unless something else came before."""
+        """End the wait ``ticket`` with ``value``. Do nothing if that wait has already ended."""
         if self.over or ticket != self.ticket:
             return
         if self.machine.stopped:
@@ -362,16 +290,13 @@ class Fiber:
 
 
 class Lock:
-    """One fiber at a time, in the order in which they came."""
-
-    __slots__ = ("_held", "_queue")
+    """A first-come, first-served lock for fibers."""
 
     def __init__(self) -> None:
         self._held = False
         self._queue: deque[Signal] = deque()
 
-    def take(self) -> Steps[None]:
-        """Wait for it."""
+    def acquire(self) -> Steps[None]:
         if self._held:
             turn = Signal()
             self._queue.append(turn)
@@ -381,12 +306,11 @@ class Lock:
                 if turn in self._queue:
                     self._queue.remove(turn)
                 else:
-                    self.give()
+                    self.release()
                 raise
         self._held = True
 
-    def give(self) -> None:
-        """Let the next one have it."""
+    def release(self) -> None:
         if self._queue:
             self._queue.popleft().set()
         else:
@@ -394,5 +318,5 @@ class Lock:
 
 
 def pause(machine: Machine, seconds: float, signal: Signal | None = None) -> Steps[bool]:
-    """Wait; True when ``signal`` ended it."""
+    """Sleep for ``seconds`` of the machine's clock. Return True if ``signal`` ended the sleep early."""
     return (yield Sleep(machine.now().boot + seconds, signal)) is True

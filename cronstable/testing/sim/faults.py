@@ -1,4 +1,4 @@
-"""Faults of a simulation: what strikes whom, when and for how long. A plan is drawn before anything runs."""
+"""The faults of a simulation, and the random plan of them that is drawn before it starts."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
-from cronstable.testing.sim.dice import Dice
+from cronstable.testing.sim.rng import SimRng
 
 
 class Kind(StrEnum):
-    """What ``--faults`` names."""
+    """A group of faults, as named in ``cronstable simulate --faults``."""
 
     KILL = "kill"
     PAUSE = "pause"
@@ -24,8 +26,8 @@ class Kind(StrEnum):
 ALL_KINDS: Final = tuple(Kind)
 
 
-class How(StrEnum):
-    """What exactly happens."""
+class FaultType(StrEnum):
+    """The effect of a fault. The values appear in the event log."""
 
     KILLED = "killed"
     STOPPED = "told to stop"
@@ -49,29 +51,29 @@ class How(StrEnum):
     FULL = "the claim log has no room"
 
 
-VARIANTS: Final[dict[Kind, tuple[How, ...]]] = {
-    Kind.KILL: (How.KILLED, How.KILLED, How.STOPPED),
-    Kind.PAUSE: (How.PAUSED,),
-    Kind.PARTITION: (How.CUT_SILENT, How.CUT_REFUSED, How.CUT_ANSWERS),
-    Kind.CLOCK: (How.STEPPED, How.DRIFTS, How.FROZEN),
+TYPES_BY_KIND: Final[dict[Kind, tuple[FaultType, ...]]] = {
+    Kind.KILL: (FaultType.KILLED, FaultType.KILLED, FaultType.STOPPED),
+    Kind.PAUSE: (FaultType.PAUSED,),
+    Kind.PARTITION: (FaultType.CUT_SILENT, FaultType.CUT_REFUSED, FaultType.CUT_ANSWERS),
+    Kind.CLOCK: (FaultType.STEPPED, FaultType.DRIFTS, FaultType.FROZEN),
     Kind.STORE: (
-        How.REFUSES,
-        How.HANGS,
-        How.SLOW,
-        How.LOSES_ANSWERS,
-        How.LATE,
-        How.REPEATED,
-        How.DELETED,
-        How.EXPIRED_EARLY,
-        How.KEPT,
-        How.LAGS,
-        How.FULL,
+        FaultType.REFUSES,
+        FaultType.HANGS,
+        FaultType.SLOW,
+        FaultType.LOSES_ANSWERS,
+        FaultType.LATE,
+        FaultType.REPEATED,
+        FaultType.DELETED,
+        FaultType.EXPIRED_EARLY,
+        FaultType.KEPT,
+        FaultType.LAGS,
+        FaultType.FULL,
     ),
 }
 
 
 class Moment(StrEnum):
-    """An awkward instant that a fault waits for; it then strikes the node that is at it."""
+    """A critical point in the protocol. A fault can wait for one, and then hits the first node that reaches it."""
 
     RENEWING = "as a renewal leaves"
     OPENING = "as the open record leaves"
@@ -88,90 +90,83 @@ MOMENTS: Final = tuple(Moment)
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault. ``at``: world seconds; with a ``moment``, the first such one after ``at``.
+    """One planned fault."""
 
-    ``node``: index of the node, where it strikes one. ``seconds``: how long it lasts, or how long the node stays down.
-    ``value``: seconds of a step, the rate of a drift.
-    """
-
-    at: Seconds
-    how: How
-    node: int
-    seconds: Seconds
-    moment: Moment | None = None
-    value: float = 0.0
+    at: Seconds  # simulation time
+    how: FaultType
+    node: int  # index of the affected node
+    seconds: Seconds  # duration of the fault, or downtime of the node
+    moment: Moment | None = None  # if set, the fault waits from ``at`` until a node reaches this moment
+    value: float = 0.0  # seconds of a clock step, or rate of a drift
 
     def __str__(self) -> str:
-        where = "" if self.how in VARIANTS[Kind.STORE] else f" node {self.node + 1}"
+        where = "" if self.how in TYPES_BY_KIND[Kind.STORE] else f" node {self.node + 1}"
         when = f" {self.moment}" if self.moment is not None else ""
         value = f" ({self.value:+g})" if self.value else ""
         who = " whoever is there" if self.moment is not None and where else where
         return f"t={self.at:.3f}{who}: {self.how}{value} for {self.seconds:.3f} s{when}"
 
 
-@dataclass(frozen=True, slots=True)
-class Weather:
-    """How a plan is drawn. ``every``: seconds from one fault to the next, on average; from one bad spell to the next
-    when ``spell`` is more than 1: up to so many faults close together, as one trouble brings another.
-
-    ``spans``: (from, to) in world seconds with faults; between them there is calm. ``due``: the next instant after one
-    that is worth aiming at.
-    """
+class FaultProfile(Struct, frozen=True):
+    """The fields of ``Setup`` that shape a plan. ``due`` returns the time of the next occurrence after a given time."""
 
     kinds: Sequence[Kind]
     every: Seconds
-    spans: Sequence[tuple[Seconds, Seconds]]
+    spell: int
     nodes: int
     ttl: Seconds
-    due: Callable[[Seconds], Seconds | None] = lambda after: None
-    spell: int = 1
+    due: Callable[[Seconds], Seconds | None]
 
 
-AIMED: Final = 0.5
-"""So many faults wait for a moment or strike about a scheduled time: blind ones find little (reliability 4)."""
-DRIFT: Final = 0.02
-"""A clock that is further off than this, one fast and one slow, breaks what a lease of 15 s less 1 s can promise."""
+TARGETED_FRACTION: Final = 0.5
+"""The probability that a fault targets a ``Moment``, or else an occurrence. Faults at random times find few bugs."""
+MAX_DRIFT: Final = 0.02
+"""The largest rate error of a clock. With more, a fast and a slow clock can exceed the 1 s margin of a 15 s lease."""
 
 
-def draw(dice: Dice, weather: Weather) -> tuple[Fault, ...]:
-    """A plan. Everything in it is over when its span is."""
+def draw_plan(rng: SimRng, profile: FaultProfile, periods: Sequence[tuple[Seconds, Seconds]]) -> tuple[Fault, ...]:
+    """Draw random faults for the (start, end) ``periods``. Each fault ends within its period."""
     faults: list[Fault] = []
-    if not weather.kinds:
+    if not profile.kinds:
         return ()
-    for start, end in weather.spans:
-        at = start + weather.every * dice.between(0.2, 1.8)
+    for start, end in periods:
+        at = start + profile.every * rng.uniform(0.2, 1.8)
         while at < end:
-            for _ in range(1 + dice.below(weather.spell) if weather.spell > 1 else 1):
-                faults.append(_one(dice, weather, at, end))
-                at = min(at + weather.ttl * dice.between(0.1, 2.0) if weather.spell > 1 else at, end - 1.0)
-            at += weather.every * dice.between(0.2, 1.8)
+            for _ in range(1 + rng.randrange(profile.spell) if profile.spell > 1 else 1):
+                faults.append(_draw_fault(rng, profile, at, end))
+                at = min(at + profile.ttl * rng.uniform(0.1, 2.0) if profile.spell > 1 else at, end - 1.0)
+            at += profile.every * rng.uniform(0.2, 1.8)
     return tuple(faults)
 
 
-def _one(dice: Dice, weather: Weather, at: Seconds, end: Seconds) -> Fault:
-    how = dice.one_of(VARIANTS[dice.one_of(weather.kinds)])
-    moment = dice.one_of(MOMENTS) if dice.chance(AIMED) and how not in (How.STEPPED, How.DRIFTS) else None
-    if moment is None and dice.chance(AIMED):
-        near = weather.due(at)
+def _draw_fault(rng: SimRng, profile: FaultProfile, at: Seconds, end: Seconds) -> Fault:
+    how = rng.choice(TYPES_BY_KIND[rng.choice(profile.kinds)])
+    moment = (
+        rng.choice(MOMENTS)
+        if rng.chance(TARGETED_FRACTION) and how not in (FaultType.STEPPED, FaultType.DRIFTS)
+        else None
+    )
+    if moment is None and rng.chance(TARGETED_FRACTION):
+        near = profile.due(at)
         if near is not None and near < end:
-            at = max(0.0, near + dice.between(-0.02, 0.02))
+            at = max(0.0, near + rng.uniform(-0.02, 0.02))
     value = 0.0
-    if how is How.STEPPED:
-        value = dice.one_of((-3600.0, -30.0, -5.0, -1.0, 1.0, 5.0, 30.0, 3600.0))
-    elif how is How.DRIFTS:
-        value = dice.one_of((1 - DRIFT, 1 + DRIFT))
-    return Fault(at, how, dice.below(weather.nodes), min(_length(dice, weather, how), end - at), moment, value)
+    if how is FaultType.STEPPED:
+        value = rng.choice((-3600.0, -30.0, -5.0, -1.0, 1.0, 5.0, 30.0, 3600.0))
+    elif how is FaultType.DRIFTS:
+        value = rng.choice((1 - MAX_DRIFT, 1 + MAX_DRIFT))
+    return Fault(at, how, rng.randrange(profile.nodes), min(_draw_duration(rng, profile, how), end - at), moment, value)
 
 
-def _length(dice: Dice, weather: Weather, how: How) -> Seconds:
-    ttl = weather.ttl
-    around = (0.1, 1.0, ttl - 1 - 0.05, ttl - 1 + 0.05, ttl, ttl + 1, 1.5 * ttl, 3 * ttl)
+def _draw_duration(rng: SimRng, profile: FaultProfile, how: FaultType) -> Seconds:
+    ttl = profile.ttl
+    near_ttl = (0.1, 1.0, ttl - 1 - 0.05, ttl - 1 + 0.05, ttl, ttl + 1, 1.5 * ttl, 3 * ttl)
     match how:
-        case How.KILLED | How.STOPPED:
-            return dice.one_of((0.5, 2.0, ttl, 2 * ttl))
-        case How.DRIFTS | How.STEPPED:
-            return dice.between(ttl, 8 * ttl)
-        case How.REFUSES | How.HANGS:
-            return dice.one_of((0.3, 2.0, ttl / 2, ttl, 1.5 * ttl))
+        case FaultType.KILLED | FaultType.STOPPED:
+            return rng.choice((0.5, 2.0, ttl, 2 * ttl))
+        case FaultType.DRIFTS | FaultType.STEPPED:
+            return rng.uniform(ttl, 8 * ttl)
+        case FaultType.REFUSES | FaultType.HANGS:
+            return rng.choice((0.3, 2.0, ttl / 2, ttl, 1.5 * ttl))
         case _:
-            return dice.one_of(around)
+            return rng.choice(near_ttl)

@@ -1,8 +1,7 @@
-"""How the lease of a backend behaves, as far as the state machines can tell: cadence, expiry, claims, bounds."""
+"""The lease behaviour of each simulated backend."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
@@ -14,24 +13,19 @@ from cronstable.model.clock import Seconds
 
 @dataclass(frozen=True, slots=True)
 class Flavour:
-    """One lease backend. ``takeover``: within how long somebody leads once nothing is wrong any more (L1).
-
-    ``expires_itself``: the store removes a dead holder's record. ``wall_expiry``: records carry the holder's wall
-    clock. ``polls``: a waiting node asks again and again; else it watches. ``holds_all``: the claim log stands in the
-    lease, and is gone when that is deleted.
-    """
+    """The timing and the store features of one lease backend."""
 
     name: str
     timing: LeaseTiming
-    takeover: Seconds
-    expires_itself: bool = False
-    wall_expiry: bool = False
-    polls: bool = True
-    holds_all: bool = False
+    takeover: Seconds  # the longest time from the last fault until a node leads
+    expires_itself: bool = False  # the store removes a dead holder's record
+    wall_expiry: bool = False  # records carry an expiry from the holder's wall clock
+    polls: bool = True  # followers poll instead of watching
+    holds_all: bool = False  # the claim log is stored in the lease and is deleted with it
 
     @property
     def worst_handover(self) -> Seconds:
-        """As the host's claim door says."""
+        """The longest change of leader, computed as ``FencedClaimLog`` does."""
         return 2 * self.timing.ttl + self.timing.renew_every + CHALLENGER_MARGIN
 
 
@@ -47,7 +41,7 @@ def _etcd(ttl: Seconds, connect_timeout: Seconds, deadline: Seconds | None, retr
 
 
 def _kubernetes(ttl: Seconds, connect_timeout: Seconds, deadline: Seconds | None, retry: Seconds | None) -> Flavour:
-    # leaseDurationSeconds 15, renewDeadlineSeconds 10, retryPeriodSeconds 2, in these proportions (reference 3.4).
+    # Keep the proportions of the defaults: leaseDurationSeconds 15, renewDeadlineSeconds 10, retryPeriodSeconds 2.
     deadline = ttl * 2 / 3 if deadline is None else deadline
     retry = ttl * 2 / 15 if retry is None else retry
     timing = LeaseTiming(
@@ -62,6 +56,4 @@ def _kubernetes(ttl: Seconds, connect_timeout: Seconds, deadline: Seconds | None
 
 
 FLAVOURS: Final = MappingProxyType({"filesystem": _filesystem, "etcd": _etcd, "kubernetes": _kubernetes})
-"""Backend to what makes its flavour: of a ttl, a connect timeout, and a renewal's deadline and period."""
-
-DEFAULT_TTL: Final[Mapping[str, Seconds]] = MappingProxyType({"filesystem": 15.0, "etcd": 15.0, "kubernetes": 15.0})
+"""A ``Flavour`` factory for each backend. Its arguments: ttl, connect timeout, renew deadline, retry period."""

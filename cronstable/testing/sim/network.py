@@ -1,32 +1,29 @@
-"""The store and the way to it: latencies, lost requests and answers, watches, leases that run out."""
+"""The simulated store and the network to it: latency, lost requests and answers, watches and lease expiry."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Held, LeaseRecord, Seen, Won
-from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
-from cronstable.testing.sim.dice import TimedDice
-from cronstable.testing.sim.engine import Ask, Engine, Fiber, Refusal, Reply, on_grid
-from cronstable.testing.sim.faults import How
-from cronstable.testing.sim.flavour import Flavour
+from cronstable.testing.memory import MemoryLease
+from cronstable.testing.sim.checker import Checker
+from cronstable.testing.sim.engine import Fiber, Refusal, Reply, StoreCall, round_up
+from cronstable.testing.sim.faults import FaultType, Moment
+from cronstable.testing.sim.node import Node
+from cronstable.testing.sim.rng import TimedRng
+from cronstable.testing.sim.world import World
 
-if TYPE_CHECKING:
-    from cronstable.testing.sim.node import Node
-    from cronstable.testing.sim.world import World
-
-LAG: Seconds = 2.0
-"""How long a fresh record may stay hidden: less than the claim log's patience with what must exist."""
+READ_LAG: Seconds = 2.0
+"""The time for which a new record can be invisible. The claim rules wait longer than this for a missing record."""
 WRITES = frozenset({"acquire", "renew", "release", "append", "trim", "put_entry"})
 
 
-@dataclass(slots=True, eq=False)
-class _Watcher:
-    """A request that the store holds back, until something changes or the watch is over: called then."""
+class _Watcher(Struct):
+    """A ``Timer`` that answers a watch request when the lease changes or the watch times out."""
 
     node: Node
     fiber: Fiber
@@ -36,12 +33,10 @@ class _Watcher:
 
     @property
     def number(self) -> int:
-        """See ``Waiting``."""
         return self.fiber.number
 
     @property
     def stale(self) -> bool:
-        """It was answered, or nobody waits for the answer."""
         return self.done or self.fiber.over or self.fiber.ticket != self.ticket
 
     def __call__(self) -> None:
@@ -50,9 +45,8 @@ class _Watcher:
             self.answer()
 
 
-@dataclass(slots=True, eq=False)
-class _Expiry:
-    """A lease runs out that is not written again: its record still has this mark then."""
+class _Expiry(Struct):
+    """A ``Timer`` that expires the lease unless it has been renewed or released."""
 
     lease: MemoryLease
     mark: str
@@ -61,7 +55,6 @@ class _Expiry:
 
     @property
     def stale(self) -> bool:
-        """It was written again, or let go."""
         record = self.lease.record
         return record is None or record.mark != self.mark or self.lease.released
 
@@ -71,166 +64,149 @@ class _Expiry:
 
 
 class Network:
-    """One store with one lease, and what is wrong with it and with the ways to it at the moment."""
+    """Carries the nodes' requests to the store and reports them to the checker. ``faults``: active store faults."""
 
-    def __init__(self, world: World, engine: Engine, flavour: Flavour, poll: Seconds) -> None:
-        self._world = world
-        self._engine = engine
-        self._dice: dict[Node, TimedDice] = {}
-        self._expires_itself = flavour.expires_itself
-        self.poll = poll
+    def __init__(self, world: World, checker: Checker) -> None:
+        self.world = world
+        self.checker = checker
+        self.faults: list[FaultType] = []
+        self.written_at: dict[int, float] = {}  # by record number
+        self._engine = world.engine
+        self._lease = world.lease
+        self._rngs = {node: node.rng.fork("network") for node in world.nodes}
         self._watchers: list[_Watcher] = []
-        self._seen: dict[str, int] = {}
-        self._guarded = ""
-        self.lease = MemoryLease(holds_all=flavour.holds_all)
-        self.handles: list[MemoryLeaseStore] = []
-        self.wrong: dict[How, int] = {}
-        self.landed: dict[int, float] = {}
-        self.version = 0
+        self._version = 0  # counts the changes of the lease
+        self._seen: dict[str, int] = {}  # the version that each node observed last
 
-    # -- requests -----------------------------------------------------------------------------------------------------
-
-    def send(self, fiber: Fiber, ticket: int, ask: Ask) -> None:
-        """A request leaves a node."""
-        node = self._world.node_of(fiber)
-        self._world.checker.asked(node, ask.operation, failing=self.fails(node), full=How.FULL in self.wrong)
-        dice = self._dice_of(node)
-        before = self._latency(dice)
-        if How.REFUSES in self.wrong or How.CUT_REFUSED in node.cut:
-            self._engine.after(before, partial(fiber.resume, ticket, Refusal("injected: connection refused")))
+    def send(self, node: Node, fiber: Fiber, ticket: int, call: StoreCall) -> None:
+        """Send a request to the store. The answer resumes ``fiber``, unless a fault loses it."""
+        self.checker.check_request(
+            node, call.operation, failing=self._is_unreachable(node), full=FaultType.FULL in self.faults
+        )
+        rng = self._rngs[node]
+        before = self._draw_latency(rng)
+        if FaultType.REFUSES in self.faults or FaultType.CUT_REFUSED in node.partitions:
+            self._engine.call_later(before, partial(fiber.resume, ticket, Refusal("injected: connection refused")))
             return
-        if How.HANGS in self.wrong or How.CUT_SILENT in node.cut:
+        if FaultType.HANGS in self.faults or FaultType.CUT_SILENT in node.partitions:
             return
-        if How.LATE in self.wrong and dice.chance(0.3):
-            before += dice.between(0.5, 20.0)
-        self._engine.after(before, partial(self._arrive, fiber, ticket, ask, node))
-        if How.REPEATED in self.wrong and ask.operation in WRITES and dice.chance(0.5):
-            self._engine.after(before + dice.between(0.0, 10.0), partial(self._again, ask, node))
+        if FaultType.LATE in self.faults and rng.chance(0.3):
+            before += rng.uniform(0.5, 20.0)
+        self._engine.call_later(before, partial(self._arrive, fiber, ticket, call, node))
+        if FaultType.REPEATED in self.faults and call.operation in WRITES and rng.chance(0.5):
+            self._engine.call_later(before + rng.uniform(0.0, 10.0), partial(self._repeat, call, node))
 
-    def fails(self, node: Node) -> bool:
-        """Whether the store cannot be used by this node now."""
-        return bool(node.cut) or How.REFUSES in self.wrong or How.HANGS in self.wrong
+    def _is_unreachable(self, node: Node) -> bool:
+        return bool(node.partitions) or FaultType.REFUSES in self.faults or FaultType.HANGS in self.faults
 
-    def _dice_of(self, node: Node) -> TimedDice:
-        """Each node has ways of its own to the store."""
-        if node not in self._dice:
-            self._dice[node] = node.dice.child("network")
-        return self._dice[node]
-
-    def _latency(self, dice: TimedDice) -> Seconds:
-        # One draw for both: the upper bits say how long, the lower ones whether it is one of those that take long.
-        drawn = dice.bits()
+    def _draw_latency(self, rng: TimedRng) -> Seconds:
+        # The upper bits of one random number give the latency. The lower bits make 1% of the requests slow.
+        drawn = rng.bits()
         seconds = 0.0005 + 0.0075 * ((drawn >> 11) / (1 << 53))
         if (drawn & 1023) < 10:
-            seconds += dice.between(0.01, 0.4)
-        if How.SLOW in self.wrong:
-            seconds += dice.between(0.05, 4.0)
+            seconds += rng.uniform(0.01, 0.4)
+        if FaultType.SLOW in self.faults:
+            seconds += rng.uniform(0.05, 4.0)
         return seconds
 
-    def _arrive(self, fiber: Fiber, ticket: int, ask: Ask, node: Node) -> None:
-        if ask.watch > 0 and self._seen.get(node.name) == self.version and not self.fails(node):
-            self._hold(fiber, ticket, ask, node)
+    def _arrive(self, fiber: Fiber, ticket: int, call: StoreCall, node: Node) -> None:
+        if call.watch > 0 and self._seen.get(node.name) == self._version and not self._is_unreachable(node):
+            self._start_watch(fiber, ticket, call, node)
             return
-        answer = self._commit(ask, node)
-        if ask.operation == "observe":
-            self._seen[node.name] = self.version
-        lost = How.CUT_ANSWERS in node.cut or (How.LOSES_ANSWERS in self.wrong and self._dice_of(node).chance(0.4))
+        answer = self._commit(call, node)
+        if call.operation == "observe":
+            self._seen[node.name] = self._version
+        lost = FaultType.CUT_ANSWERS in node.partitions or (
+            FaultType.LOSES_ANSWERS in self.faults and self._rngs[node].chance(0.4)
+        )
         if not lost:
-            self._engine.after(self._latency(self._dice_of(node)), partial(fiber.resume, ticket, answer))
+            self._engine.call_later(self._draw_latency(self._rngs[node]), partial(fiber.resume, ticket, answer))
 
-    def _hold(self, fiber: Fiber, ticket: int, ask: Ask, node: Node) -> None:
-        """Until something changes, or the watch is over."""
-
+    def _start_watch(self, fiber: Fiber, ticket: int, call: StoreCall, node: Node) -> None:
         def answer() -> None:
-            reply = self._commit(ask, node)
-            self._seen[node.name] = self.version
-            if not self.fails(node):
-                self._engine.after(self._latency(self._dice_of(node)), partial(fiber.resume, ticket, reply))
+            reply = self._commit(call, node)
+            self._seen[node.name] = self._version
+            if not self._is_unreachable(node):
+                self._engine.call_later(self._draw_latency(self._rngs[node]), partial(fiber.resume, ticket, reply))
 
         watcher = _Watcher(node, fiber, ticket, answer)
         self._watchers.append(watcher)
-        self._engine.hold(ask.watch, watcher)
+        self._engine.set_timer(call.watch, watcher)
 
-    def _again(self, ask: Ask, node: Node) -> None:
-        """A proxy sends it once more; nobody hears the answer."""
-        self._world.log(node.name, f"{ask.operation} arrives a second time")
-        self._commit(ask, node)
+    def _repeat(self, call: StoreCall, node: Node) -> None:
+        """Deliver a request a second time, as a proxy might, and discard the answer."""
+        self.world.log(node.name, f"{call.operation} arrives a second time")
+        self._commit(call, node)
 
-    def _commit(self, ask: Ask, node: Node) -> object:
-        if ask.operation not in WRITES:
-            return Reply(ask.commit())
-        writes = self.lease.writes
-        stands = self.lease.look()
+    def _commit(self, call: StoreCall, node: Node) -> object:
+        if call.operation not in WRITES:
+            return Reply(call.commit())
+        writes = self._lease.writes
+        before = self._lease.look()
         try:
-            value = ask.commit()
+            value = call.commit()
         except ConnectionError as error:
             return Refusal(str(error))
         if isinstance(value, Won):
-            value = Won(self._world.wall())
-        self._world.checker.committed(node, ask.operation, value)
-        if self.lease.writes != writes:
-            self._guard()
-        if self.lease.writes != writes or self.lease.look() != stands:
-            self._changed()
-        if isinstance(value, Held) or ask.operation == "append":
-            self._world.moment_landed(node, ask.operation)
+            value = Won(self.world.wall)
+        elif call.operation == "acquire" and isinstance(value, Held):
+            self.checker.check_acquisition(node, value.grant)
+        record = self._lease.record
+        if self._lease.writes != writes and self.world.flavour.expires_itself and record is not None:
+            self._expire_after(record.ttl, record)
+        if self._lease.writes != writes or self._lease.look() != before:
+            self._notify_watchers()
+        if call.operation == "append":
+            self.world.on_moment(node, Moment.LANDED)
         return Reply(value)
 
     def is_watching(self, node: Node) -> bool:
-        """Whether the store holds back an answer to this node until something changes."""
         return any(watcher.node is node and not watcher.stale for watcher in self._watchers)
 
-    def seen_at(self, sent: float, leader: Node, others: Iterable[Node]) -> float:
-        """When a renewal that leaves at ``sent`` is answered, has been seen by all others, and they watch again.
+    def predict_seen_at(self, sent: float, leader: Node, others: Iterable[Node]) -> float:
+        """Predict when a renewal sent at ``sent`` is answered and all ``others`` have seen it and watch again.
 
-        Nothing is wrong, and the others watch when it lands. What chance makes of it is known beforehand: it depends on
-        the instants alone.
+        The result is exact if no fault is active and the others are watching, because latencies depend only on time.
         """
-        landed = on_grid(sent + self._latency(self._dice_of(leader).by(lambda: sent)))
-        last = on_grid(landed + self._latency(self._dice_of(leader).by(lambda: landed)))
-        return max((last, *(self._watches_again(landed, other) for other in others)))
+        landed = round_up(sent + self._draw_latency(self._rngs[leader].with_clock(lambda: sent)))
+        last = round_up(landed + self._draw_latency(self._rngs[leader].with_clock(lambda: landed)))
+        return max((last, *(self._predict_next_watch(landed, other) for other in others)))
 
-    def _watches_again(self, landed: float, node: Node) -> float:
+    def _predict_next_watch(self, landed: float, node: Node) -> float:
         at = landed
-        # Two throws at one instant are two numbers, as they are when it comes to that.
-        dice = self._dice_of(node).by(lambda: at)
-        at = on_grid(at + dice.between(0.0, self.poll))
+        # Use one generator throughout, as a real request does: two draws at the same instant must differ.
+        rng = self._rngs[node].with_clock(lambda: at)
+        at = round_up(at + rng.uniform(0.0, self.world.poll))
         for _ in ("the answer", "the next watch"):
-            at = on_grid(at + self._latency(dice))
+            at = round_up(at + self._draw_latency(rng))
         return at
 
-    def shows(self, number: int) -> bool:
-        """Whether a record is seen: a network file system may hide a fresh one for a while."""
-        return How.LAGS not in self.wrong or self.landed.get(number, -LAG) <= self._engine.at - LAG
+    def is_visible(self, number: int) -> bool:
+        """Return whether a claim record can be read yet. A network file system may hide a new one for a while."""
+        return FaultType.LAGS not in self.faults or self.written_at.get(number, -READ_LAG) <= self._engine.at - READ_LAG
 
-    # -- what happens at the store by itself --------------------------------------------------------------------------
-
-    def _changed(self) -> None:
-        self.version += 1
+    def _notify_watchers(self) -> None:
+        self._version += 1
         watchers, self._watchers = self._watchers, []
-        for watcher in sorted(watchers, key=lambda one: one.node.index):
-            # A node that polls sees it at its next look, one that watches at once.
-            self._engine.after(self._dice_of(watcher.node).between(0.0, self.poll), watcher)
+        for watcher in sorted(watchers, key=lambda watcher: watcher.node.index):
+            # A polling node sees the change at its next poll. A watching node sees it at once.
+            self._engine.call_later(self._rngs[watcher.node].uniform(0.0, self.world.poll), watcher)
 
-    def _guard(self) -> None:
-        """An expiring store forgets a lease that is not written again."""
-        record = self.lease.record
-        if self._expires_itself and record is not None:
-            self._engine.hold(record.ttl, _Expiry(self.lease, record.mark, partial(self._expire, record)))
+    def _expire_after(self, seconds: Seconds, record: LeaseRecord) -> None:
+        self._engine.set_timer(seconds, _Expiry(self._lease, record.mark, partial(self._expire, record)))
 
     def _expire(self, record: LeaseRecord) -> None:
-        if How.KEPT in self.wrong:
-            self._engine.hold(0.5, _Expiry(self.lease, record.mark, partial(self._expire, record)))
+        if FaultType.KEPT in self.faults:
+            self._expire_after(0.5, record)
             return
-        self._world.log("store", f"the lease of {record.holder.name} runs out")
-        self.lease.delete()
-        self._changed()
+        self.world.log("store", f"the lease of {record.holder.name} runs out")
+        self._lease.delete()
+        self._notify_watchers()
 
-    def delete(self, why: str) -> None:
-        """Somebody or something removes the lease."""
-        if isinstance(self.lease.look(), Seen):
-            self._world.log("store", why)
-            self.lease.delete()
-            if self.lease.holds_all:
-                self._world.checker.forgotten()
-            self._changed()
+    def delete_lease(self, reason: str) -> None:
+        if isinstance(self._lease.look(), Seen):
+            self.world.log("store", reason)
+            self._lease.delete()
+            if self._lease.holds_all:
+                self.checker.record_log_deleted()
+            self._notify_watchers()

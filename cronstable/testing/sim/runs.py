@@ -1,11 +1,13 @@
-"""A process's scheduler, launcher and retries: what the daemon does with what is due, with the same machines."""
+"""The simulated scheduler, launcher and retry driver, built on the daemon's own rules."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from dataclasses import replace
+from typing import Protocol
+
+from msgspec import Struct, field
 
 from cronstable.claims.rules.sweep import is_claimable
 from cronstable.election.rules import gate
@@ -19,156 +21,152 @@ from cronstable.runs.launcher import REPLACE_GRACE, SILENT_SKIPS
 from cronstable.runs.rules.overlap import Enqueue, Full, Replace, Skip, decide_overlap
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 from cronstable.scheduler.scheduler import LONGEST_SLEEP
+from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
+from cronstable.testing.sim.lease import SimLease
+from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.world import World
 
-if TYPE_CHECKING:
-    from cronstable.testing.sim.node import Process
-
-RETRIES_REST = 3600.0
-"""Seconds that nobody looks for retries, as long as none waits."""
+RETRY_IDLE_SLEEP = 3600.0
+"""Seconds that the retry loop sleeps while no retry is pending."""
 
 
-@dataclass(slots=True, eq=False)
-class Flight:
-    """A run from the decision to start it until it is over."""
+class Claimer(Protocol):
+    """The scheduler's view of the claims driver. A ``submit`` method returns False if the caller must start the run."""
+
+    def submit(self, job: Job, scheduled_at: EpochSeconds) -> bool: ...
+    def submit_retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool: ...
+    def forget_retries(self, job: str) -> None: ...
+    def record_start(self, job: Job, run_id: str) -> None: ...
+
+
+class _ActiveRun(Struct, eq=False):
+    """A run, from the decision to start it until it ends. ``ahead`` holds the runs that must end first."""
 
     job: Job
     key: RunKey
     at: float
-    ahead: tuple[Flight, ...] = ()
+    ahead: tuple[_ActiveRun, ...] = ()
     queued: bool = False
     fence: int | None = None
-    first_run_id: str | None = None
     on_over: Callable[[Decision | None], None] | None = None
     cancelled: bool = False
     over: bool = False
     changed: Signal = field(default_factory=Signal)
 
     def as_live(self) -> LiveRun:
-        """What the overlap decision sees."""
         return LiveRun(self.key, 0, self.at)
 
 
-class RunsSide:
-    """See ``Scheduler``, ``Launcher`` and ``Retries``."""
+class SimScheduler:
+    """The counterpart of the daemon's scheduler, launcher and retry driver."""
 
-    def __init__(self, process: Process) -> None:
+    def __init__(
+        self, process: Process, world: World, checker: Checker, lease: SimLease, get_claimer: Callable[[], Claimer]
+    ) -> None:
         self._process = process
-        self._world = process.world
+        self._world = world
+        self._checker = checker
+        self._lease = lease
+        self._get_claimer = get_claimer
         self._node = process.node
-        self._dice = process.dice.child("runs")
-        self._flights: dict[str, list[Flight]] = {}
-        self._ladders: dict[str, RetrySequence] = {}
+        self._rng = process.rng.fork("runs")
+        self._runs: dict[str, list[_ActiveRun]] = {}
+        self._sequences: dict[str, RetrySequence] = {}
         self._retry_wake = Signal()
-        self._agenda = DueQueue()
-        self._agenda.load(self._world.jobs.values(), process.now().wall)
-        self._before: Instant | None = None
+        self._due_queue = DueQueue()
+        self._due_queue.load(self._world.jobs.values(), process.now().wall)
+        self._last_reading: Instant | None = None
         self.decisions = DecisionRing()
 
     @property
     def is_idle(self) -> bool:
-        """No run, and no retry that waits."""
-        return not (self._flights or self._ladders)
+        return not (self._runs or self._sequences)
 
+    @property
     def next_due(self) -> EpochSeconds | None:
-        """When something falls due, by this node's clock."""
-        return self._agenda.next_at
+        return self._due_queue.next_at
 
-    def wakes(self, at: float, until: float) -> float:
-        """When its scheduler, whose wait ends at ``at``, wakes for the first time that is not before ``until``.
+    def predict_wakeup(self, at: float, until: float) -> float:
+        """Return the first wake-up at or after ``until`` of an idle scheduler whose current sleep ends at ``at``."""
+        sleeps = math.ceil((until - at) / LONGEST_SLEEP) if at < until else 0
+        due, now = self._due_queue.next_at, self._process.now().wall
+        wakeup = at + sleeps * LONGEST_SLEEP
+        return wakeup if due is None else min(wakeup, self._world.engine.at + due - now)
 
-        World seconds. Nothing is due before ``until``, so that it wakes again and again without doing anything.
-        """
-        rests = math.ceil((until - at) / LONGEST_SLEEP) if at < until else 0
-        due, now = self._agenda.next_at, self._process.now().wall
-        wakes = at + rests * LONGEST_SLEEP
-        return wakes if due is None else min(wakes, self._world.engine.at + due - now)
+    @property
+    def active(self) -> Mapping[str, Job]:
+        """The job of each active run, by run id."""
+        return {run.key.run_id: run.job for runs in self._runs.values() for run in runs}
 
-    # -- what is known ------------------------------------------------------------------------------------------------
+    def has_run(self, job: str) -> bool:
+        return job in self._runs
 
-    def running(self) -> Mapping[str, Job]:
-        """See ``Launcher.running``."""
-        return {f.key.run_id: f.job for flights in self._flights.values() for f in flights}
-
-    def occupied(self, job: str) -> bool:
-        """See ``Launcher.occupied``."""
-        return job in self._flights
-
-    def waits(self, run_id: str) -> bool:
-        """See ``Launcher.waits``."""
-        return any(f.key.run_id == run_id and bool(f.ahead) for flights in self._flights.values() for f in flights)
+    def is_waiting(self, run_id: str) -> bool:
+        return any(run.key.run_id == run_id and bool(run.ahead) for runs in self._runs.values() for run in runs)
 
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, *, provisional: bool = False) -> None:
-        """See ``Launcher.record``."""
         provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
         now = self._process.now().wall
         record = DecisionRecord(self._node.name, job.name, at, now, decision, None, provisional)
         if self.decisions.add(record) and not provisional and at is not None:
-            self._world.checker.decided(self._node, job, at, decision)
+            self._checker.check_decision(self._node, job, at, decision)
 
     # -- the scheduler ------------------------------------------------------------------------------------------------
 
-    def schedule(self) -> Steps[None]:
-        """See ``Scheduler.run``."""
+    def run_schedule(self) -> Steps[None]:
         while not self._process.stopping:
             now = self._process.now()
-            self._notice_steps(now)
-            batch = self._agenda.take(now.wall)
+            self._handle_clock_step(now)
+            batch = self._due_queue.take(now.wall)
             for missed in batch.missed:
                 self._skip_missed(missed, now)
             for due in batch.rounds:
                 for occurrence in due:
-                    self._due(occurrence)
-            ahead = self._agenda.next_at
+                    self._launch_due(occurrence)
+            ahead = self._due_queue.next_at
             wall = self._process.now().wall
             delay = LONGEST_SLEEP if ahead is None else min(ahead - wall, LONGEST_SLEEP)
             yield from pause(self._node, max(0.001, delay))
 
-    def _due(self, due: Due) -> None:
-        """See ``Scheduler.launch``."""
+    def _launch_due(self, due: Due) -> None:
         job, at = due.job, due.scheduled_at
         decision = self._decide(job, at)
         if decision.verdict is not Verdict.RUN:
-            self.record(job, at, decision, provisional=self._claims(job))
+            self.record(job, at, decision, provisional=self._needs_claim(job))
             return
-        claims = self._process.claims
-        if claims is not None and claims.takes(job, at):
+        if self._world.elects and self._get_claimer().submit(job, at):
             return
         self.start(
-            job, decision, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=lambda: _terminal(self.recheck(job))
+            job, decision, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=lambda: _make_final(self.recheck(job))
         )
 
-    def _claims(self, job: Job) -> bool:
-        return self._process.claims is not None and is_claimable(job)
+    def _needs_claim(self, job: Job) -> bool:
+        return self._world.elects and is_claimable(job)
 
     def _decide(self, job: Job, at: EpochSeconds | None) -> Decision:
         if self._process.stopping:
             return Decision(Verdict.SKIP, Reason.STOPPING)
         now = self._process.now()
         due = None if at is None else now.boot - (now.wall - at)
-        view = self._process.view()
+        elects = self._world.elects
+        view = self._lease.view() if elects else None
         return gate.decide(
-            job.options.cluster_policy,
-            job.name,
-            election_configured=self._process.lease is not None,
-            view=view,
-            boot=now.boot,
-            due=due,
+            job.options.cluster_policy, job.name, election_configured=elects, view=view, boot=now.boot, due=due
         )
 
     def recheck(self, job: Job) -> Decision:
-        """See ``Scheduler.recheck``."""
         return self._decide(job, None)
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
         decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC)
-        self.record(missed.job, missed.last, decision, provisional=self._claims(missed.job))
+        self.record(missed.job, missed.last, decision, provisional=self._needs_claim(missed.job))
 
-    def _notice_steps(self, now: Instant) -> None:
-        before, self._before = self._before, now
+    def _handle_clock_step(self, now: Instant) -> None:
+        before, self._last_reading = self._last_reading, now
         if before is not None and (now.wall - before.wall) - (now.boot - before.boot) < -BACKWARD_LIMIT:
-            self._agenda.reseed(now.wall)
+            self._due_queue.reseed(now.wall)
 
     # -- the launcher -------------------------------------------------------------------------------------------------
 
@@ -181,149 +179,141 @@ class RunsSide:
         trigger: Trigger,
         recheck: Callable[[], Decision],
         attempt: int = 0,
-        first_run_id: str | None = None,
         run_id: str | None = None,
         fence: int | None = None,
         on_over: Callable[[Decision | None], None] | None = None,
     ) -> str | Decision:
-        """See ``Launcher.start``."""
-        flights = self._flights.get(job.name, [])
-        waiting = next((f.as_live() for f in flights if f.queued), None)
-        verdict = decide_overlap(job.options.concurrency_policy, [f.as_live() for f in flights], waiting=waiting)
+        """Start a run and return its id, or return the decision to skip it if the concurrency policy forbids it."""
+        runs = self._runs.get(job.name, [])
+        waiting = next((run.as_live() for run in runs if run.queued), None)
+        verdict = decide_overlap(job.options.concurrency_policy, [run.as_live() for run in runs], waiting=waiting)
         if isinstance(verdict, Skip | Full):
             reason = Reason.CONCURRENCY_FORBID if isinstance(verdict, Skip) else Reason.QUEUE_FULL
             refused = Decision(Verdict.SKIP, reason)
             self.record(job, scheduled_at, refused)
             return refused
         queued = isinstance(verdict, Enqueue)
-        ahead = tuple(flights) if isinstance(verdict, Replace) or queued else ()
-        key = RunKey(run_id or self._dice.token(8), job.name, scheduled_at, attempt, trigger)
-        flight = Flight(job, key, self._process.now().wall, ahead, queued, fence, first_run_id, on_over)
-        self._flights.setdefault(job.name, []).append(flight)
+        ahead = tuple(runs) if isinstance(verdict, Replace) or queued else ()
+        key = RunKey(run_id or self._rng.token(8), job.name, scheduled_at, attempt, trigger)
+        run = _ActiveRun(job, key, self._process.now().wall, ahead, queued, fence, on_over)
+        self._runs.setdefault(job.name, []).append(run)
         if trigger is not Trigger.CATCHUP:
-            self._ladder(job.name, policy.Admitted(key, policy.retry_policy(job.options.raw)))
-        self._process.start(self._fly(flight, decision, recheck))
+            self._step_retries(job.name, policy.Admitted(key, policy.retry_policy(job.options.raw)))
+        self._process.start(self._run(run, decision, recheck))
         return key.run_id
 
     def cancel(self, job: str, run_id: str) -> None:
-        """End one run of a job."""
-        for flight in self._flights.get(job, []):
-            if flight.key.run_id == run_id:
-                flight.cancelled = True
-                flight.changed.set()
+        for run in self._runs.get(job, []):
+            if run.key.run_id == run_id:
+                run.cancelled = True
+                run.changed.set()
 
-    def _fly(self, flight: Flight, decision: Decision, recheck: Callable[[], Decision]) -> Steps[None]:
-        refusal = yield from self._wait_for_others(flight)
+    def _run(self, run: _ActiveRun, decision: Decision, recheck: Callable[[], Decision]) -> Steps[None]:
+        refusal = yield from self._wait_for_others(run)
         if refusal is None:
-            yield from pause(self._node, self._spawn_time())
-            self._world.moment(self._node, Moment.SPAWNING)
-            # A fault of that moment strikes here, between the way to the process and the last look.
+            yield from pause(self._node, self._draw_spawn_time())
+            self._world.on_moment(self._node, Moment.SPAWNING)
+            # Yield, so that a fault at this moment takes effect before the final check.
             yield from pause(self._node, 0.0)
             final = recheck()
             refusal = final if final.verdict is not Verdict.RUN else None
         if refusal is None:
-            self.record(flight.job, flight.key.scheduled_at, decision)
-            self._world.checker.started(self._process, flight.job, flight.key, flight.fence)
-            if self._process.claims is not None:
-                self._process.claims.started(flight.job, flight.key.run_id)
-            self._world.moment(self._node, Moment.STARTED)
-            yield from self._live(flight)
-            self._land(flight, None)
-            self._ended(flight)
+            self.record(run.job, run.key.scheduled_at, decision)
+            self._checker.check_start(self._process, run.job, run.key, run.fence)
+            if self._world.elects:
+                self._get_claimer().record_start(run.job, run.key.run_id)
+            self._world.on_moment(self._node, Moment.STARTED)
+            yield from self._wait_for_exit(run)
+            self._finish(run, None)
+            self._on_run_ended(run)
         else:
-            self.record(flight.job, flight.key.scheduled_at, refusal)
-            self._land(flight, refusal)
-            self._denied(flight, refusal)
+            self.record(run.job, run.key.scheduled_at, refusal)
+            self._finish(run, refusal)
+            self._on_run_refused(run, refusal)
 
-    def _wait_for_others(self, flight: Flight) -> Steps[Decision | None]:
-        if not flight.queued:
-            for other in flight.ahead:
+    def _wait_for_others(self, run: _ActiveRun) -> Steps[Decision | None]:
+        if not run.queued:
+            for other in run.ahead:
                 other.cancelled = True
                 other.changed.set()
-        end = self._process.now().boot + flight.job.options.kill_timeout + REPLACE_GRACE
-        for other in flight.ahead:
+        end = self._process.now().boot + run.job.options.kill_timeout + REPLACE_GRACE
+        for other in run.ahead:
             while not other.over:
-                if not flight.queued and self._process.now().boot >= end:
+                if not run.queued and self._process.now().boot >= end:
                     return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID)
-                yield from pause(self._node, 0.05 if not flight.queued else 1.0, other.changed)
-        flight.ahead, flight.queued = (), False
+                yield from pause(self._node, 0.05 if not run.queued else 1.0, other.changed)
+        run.ahead, run.queued = (), False
         return None
 
-    def _spawn_time(self) -> float:
-        seconds = self._dice.between(0.001, 0.02)
-        return seconds + self._dice.between(0.0, 2.0) if self._dice.chance(0.01) else seconds
+    def _draw_spawn_time(self) -> float:
+        seconds = self._rng.uniform(0.001, 0.02)
+        return seconds + self._rng.uniform(0.0, 2.0) if self._rng.chance(0.01) else seconds
 
-    def _live(self, flight: Flight) -> Steps[None]:
-        longest = self._world.run_seconds
-        until = self._process.now().boot + self._dice.between(0.0, 2 * longest)
-        while not flight.cancelled and self._process.now().boot < until:
-            yield Sleep(until, flight.changed)
+    def _wait_for_exit(self, run: _ActiveRun) -> Steps[None]:
+        until = self._process.now().boot + self._rng.uniform(0.0, 2 * self._world.setup.run_seconds)
+        while not run.cancelled and self._process.now().boot < until:
+            yield Sleep(until, run.changed)
 
-    def _land(self, flight: Flight, refusal: Decision | None) -> None:
-        flights = self._flights[flight.job.name]
-        flights.remove(flight)
-        if not flights:
-            del self._flights[flight.job.name]
-        flight.over = True
-        flight.changed.set()
-        if flight.on_over is not None:
-            flight.on_over(refusal)
+    def _finish(self, run: _ActiveRun, refusal: Decision | None) -> None:
+        runs = self._runs[run.job.name]
+        runs.remove(run)
+        if not runs:
+            del self._runs[run.job.name]
+        run.over = True
+        run.changed.set()
+        if run.on_over is not None:
+            run.on_over(refusal)
 
     # -- retries ------------------------------------------------------------------------------------------------------
 
-    def retry_refused(self, name: str) -> None:
-        """See ``Retries.refused``."""
-        self._ladder(name, policy.Refused(None, Answer.NOT_NOW))
+    def on_retry_refused(self, name: str) -> None:
+        self._step_retries(name, policy.Refused(None, Answer.NOT_NOW))
 
-    def retry_spent(self, name: str) -> None:
-        """See ``Retries.spent``."""
-        self._ladder(name, policy.Spent())
+    def on_retry_spent(self, name: str) -> None:
+        self._step_retries(name, policy.Spent())
 
     def stop_retries(self) -> None:
-        """See ``Retries.stop``."""
-        for name in tuple(self._ladders):
-            self._ladder(name, policy.Settled())
+        for name in tuple(self._sequences):
+            self._step_retries(name, policy.Settled())
 
-    def _ended(self, flight: Flight) -> None:
-        name, key = flight.job.name, flight.key
-        if self._process.stopping and name in self._ladders:
-            self._ladder(name, policy.Settled())
-        if flight.cancelled:
-            self._ladder(name, policy.Dropped(key))
-        elif self._dice.chance(self._world.failing):
-            self._ladder(name, policy.Failed(key))
+    def _on_run_ended(self, run: _ActiveRun) -> None:
+        name, key = run.job.name, run.key
+        if self._process.stopping and name in self._sequences:
+            self._step_retries(name, policy.Settled())
+        if run.cancelled:
+            self._step_retries(name, policy.Dropped(key))
+        elif self._rng.chance(self._world.setup.failing):
+            self._step_retries(name, policy.Failed(key))
         else:
-            self._ladder(name, policy.Succeeded(key))
+            self._step_retries(name, policy.Succeeded(key))
 
-    def _denied(self, flight: Flight, decision: Decision) -> None:
-        name, key = flight.job.name, flight.key
+    def _on_run_refused(self, run: _ActiveRun, decision: Decision) -> None:
+        name, key = run.job.name, run.key
         if decision.reason in (Reason.STOPPING, Reason.DISABLED):
-            self._ladder(name, policy.Settled())
+            self._step_retries(name, policy.Settled())
         elif key.trigger is Trigger.RETRY:
-            answer = self._ask(flight.job)[0]
-            self._ladder(name, policy.Refused(key, Answer.MOVED if answer is Answer.MOVED else Answer.NOT_NOW))
+            answer = self._decide_retry(run.job)[0]
+            self._step_retries(name, policy.Refused(key, Answer.MOVED if answer is Answer.MOVED else Answer.NOT_NOW))
         else:
-            self._ladder(name, policy.Dropped(key))
+            self._step_retries(name, policy.Dropped(key))
 
-    def retries(self) -> Steps[None]:
-        """See ``Retries.run``."""
+    def run_retries(self) -> Steps[None]:
         while True:
             now = self._process.now().boot
-            for name, ladder in tuple(self._ladders.items()):
-                if ladder.waiting is not None and ladder.waiting.due <= now:
-                    self._attempt(name, ladder)
-            dues = [ladder.waiting.due for ladder in self._ladders.values() if ladder.waiting is not None]
-            yield Sleep(max(now + 0.001, min(dues, default=now + RETRIES_REST)), self._retry_wake)
+            for name, sequence in tuple(self._sequences.items()):
+                if sequence.waiting is not None and sequence.waiting.due <= now:
+                    self._start_retry(name, sequence)
+            dues = [sequence.waiting.due for sequence in self._sequences.values() if sequence.waiting is not None]
+            yield Sleep(max(now + 0.001, min(dues, default=now + RETRY_IDLE_SLEEP)), self._retry_wake)
 
-    def _attempt(self, name: str, ladder: RetrySequence) -> None:
+    def _start_retry(self, name: str, sequence: RetrySequence) -> None:
         job = self._world.jobs[name]
-        answer, decision = self._ask(job)
-        action = self._ladder(name, policy.Due(answer))
-        at = ladder.first.scheduled_at
+        answer, decision = self._decide_retry(job)
+        action = self._step_retries(name, policy.Due(answer))
+        at = sequence.first.scheduled_at
         if not isinstance(action, Relaunch) or at is None:
             return
-        claims = self._process.claims
-        if claims is not None and claims.retry(job, at, action.attempt, ladder.first.run_id):
+        if self._world.elects and self._get_claimer().submit_retry(job, at, action.attempt, sequence.first.run_id):
             return
         started = self.start(
             job,
@@ -332,32 +322,31 @@ class RunsSide:
             trigger=Trigger.RETRY,
             recheck=lambda: self.recheck(job),
             attempt=action.attempt,
-            first_run_id=ladder.first.run_id,
         )
         if isinstance(started, Decision):
-            self._ladder(name, policy.Refused(None, Answer.NOT_NOW))
+            self._step_retries(name, policy.Refused(None, Answer.NOT_NOW))
 
-    def _ask(self, job: Job) -> tuple[Answer, Decision]:
+    def _decide_retry(self, job: Job) -> tuple[Answer, Decision]:
         decision = self.recheck(job)
         if decision.verdict is Verdict.RUN:
             return Answer.GO, decision
-        gone = self._process.lease is not None and policy.moved(job.name, self._process.view())
+        gone = self._world.elects and policy.moved(job.name, self._lease.view())
         return (Answer.MOVED if gone else Answer.NOT_NOW), decision
 
-    def _ladder(self, name: str, event: RetryEvent) -> policy.Action:
-        before = self._ladders.get(name)
-        ladder, action = policy.step(before, event, self._process.now().boot)
-        if ladder is None:
-            self._ladders.pop(name, None)
-            if before is not None and self._process.claims is not None:
-                self._process.claims.forget_retries(name)
+    def _step_retries(self, name: str, event: RetryEvent) -> policy.Action:
+        before = self._sequences.get(name)
+        sequence, action = policy.step(before, event, self._process.now().boot)
+        if sequence is None:
+            self._sequences.pop(name, None)
+            if before is not None and self._world.elects:
+                self._get_claimer().forget_retries(name)
         else:
-            self._ladders[name] = ladder
-        if ladder is not None and ladder.waiting is not None:
+            self._sequences[name] = sequence
+        if sequence is not None and sequence.waiting is not None:
             self._retry_wake.set()
         return action
 
 
-def _terminal(decision: Decision) -> Decision:
-    """See ``Scheduler``: a decision that is not asked for again."""
+def _make_final(decision: Decision) -> Decision:
+    """Turn a deferral into a skip, for an occurrence that will not be considered again."""
     return replace(decision, verdict=Verdict.SKIP) if decision.verdict is Verdict.DEFER else decision

@@ -1,4 +1,4 @@
-"""Cluster-years: simulations of a month each, in several processes, and what came of all of them together."""
+"""Simulates years as independent months, in parallel processes, and adds up the results."""
 
 from __future__ import annotations
 
@@ -7,21 +7,22 @@ import math
 import multiprocessing
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from multiprocessing.connection import Connection, wait
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.model.clock import Seconds
-from cronstable.testing.sim.checker import Counts, Violation
-from cronstable.testing.sim.world import Setup, simulate
+from cronstable.testing.sim.simulation import simulate
+from cronstable.testing.sim.types import Counts, Setup, Violation
 
 MONTH: Final[Seconds] = 730 * 3600.0
 """A twelfth of a year."""
 
 
-@dataclass(frozen=True, slots=True)
-class Month:
-    """What came of one simulation. ``setup``: how to see it again; ``faults``: how many there were."""
+class Month(Struct, frozen=True):
+    """The result of one simulated month, without its log. ``faults`` is the number of planned faults."""
 
     setup: Setup
     faults: int
@@ -31,9 +32,9 @@ class Month:
 
 
 def months(setup: Setup, years: float, backends: Sequence[str]) -> list[Setup]:
-    """The simulations that ``years`` are made of: months one after the other, each with a seed of its own.
+    """Split ``years`` into consecutive months, each with its own seed.
 
-    They take turns with ``backends``; of so little time that not every one had a month, each has the same share.
+    The months rotate through ``backends``. With fewer months than backends, each backend gets an equal share.
     """
     total = years * 12
     length = min(1.0, total / len(backends))
@@ -50,53 +51,53 @@ def months(setup: Setup, years: float, backends: Sequence[str]) -> list[Setup]:
 
 
 def run(setups: Sequence[Setup], processes: int = 1) -> Iterator[Month]:
-    """Run them all, each month as it is done. Where there is no ``fork`` everything is done in this process.
+    """Simulate all setups and yield each result when it is ready. Without ``fork``, use only this process.
 
-    Raises ``RuntimeError`` when a process ends without having done its part.
+    Raises ``RuntimeError`` if a worker process fails.
     """
     if processes <= 1 or len(setups) < 2 or "fork" not in multiprocessing.get_all_start_methods():
-        yield from map(_month, setups)
+        yield from map(_simulate_month, setups)
         return
     context = multiprocessing.get_context("fork")
     workers = {}
     for first in range(min(processes, len(setups))):
-        here, there = context.Pipe(duplex=False)
-        worker = context.Process(target=_work, args=(setups[first::processes], there), daemon=True)
+        receiver, sender = context.Pipe(duplex=False)
+        worker = context.Process(target=_work, args=(setups[first::processes], sender), daemon=True)
         worker.start()
-        there.close()
-        workers[here] = worker
+        sender.close()
+        workers[receiver] = worker
     while workers:
         for ready in wait(list(workers)):
             assert isinstance(ready, Connection)
             try:
-                index, faults, counts, violations, events = ready.recv()
+                seed, faults, counts, violations, events = ready.recv()
             except EOFError:
                 worker = workers.pop(ready)
                 worker.join()
                 if worker.exitcode:
                     raise RuntimeError(f"a simulating process ended with {worker.exitcode}") from None
             else:
-                setup = next(one for one in setups if one.seed == index)
+                setup = next(setup for setup in setups if setup.seed == seed)
                 yield Month(setup, faults, counts, violations, events)
 
 
 def _work(setups: Iterable[Setup], out: Connection) -> None:
-    """In a process of its own: jobs need not be picklable, what came of them is."""
-    # A simulation makes millions of small things and few circles of them: a tenth of its time went into looking.
+    """Simulate in a forked worker. Send back the seed instead of the setup, because jobs may not be picklable."""
+    # A simulation creates millions of objects and few cycles. Default garbage collection takes a tenth of its time.
     gc.freeze()
     gc.set_threshold(100_000, 50, 100)
-    for month in map(_month, setups):
+    for month in map(_simulate_month, setups):
         out.send((month.setup.seed, month.faults, month.counts, month.violations, month.events))
     out.close()
 
 
-def _month(setup: Setup) -> Month:
+def _simulate_month(setup: Setup) -> Month:
     result = simulate(setup)
     return Month(setup, len(result.plan), result.counts, result.violations, result.events)
 
 
 def total(parts: Iterable[Month]) -> tuple[Counts, int]:
-    """All counts together, and the number of faults."""
+    """Return the combined statistics of the months and their total number of faults."""
     sums, faults = Counts(), 0
     for part in parts:
         counts = part.counts

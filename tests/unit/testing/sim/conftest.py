@@ -1,4 +1,4 @@
-"""Jobs of every kind, often enough due that a few simulated minutes say something."""
+"""Jobs with various policies, scheduled often enough to exercise a cluster in a few simulated minutes."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def jobs() -> tuple[Job, ...]:
 
 
 @pytest.fixture(scope="session")
-def setup_of(jobs: tuple[Job, ...]) -> Callable[..., Setup]:
-    """A few stormy minutes on three nodes."""
+def make_setup(jobs: tuple[Job, ...]) -> Callable[..., Setup]:
+    """Return a factory of setups: four minutes on three nodes with frequent faults."""
 
     def make(seed: int | str, **more: object) -> Setup:
         given = {"backend": "filesystem", "seconds": 240.0, "kinds": ALL_KINDS, "every": 15.0, **more}
@@ -51,5 +51,5 @@ def setup_of(jobs: tuple[Job, ...]) -> Callable[..., Setup]:
 
 @pytest.fixture(scope="session")
 def seeds() -> int:
-    """How many seeds each backend is tried on; ``make endurance`` asks for more."""
+    """The number of seeds to try on each backend. ``make endurance`` raises it."""
     return int(os.environ.get("CRONSTABLE_SIM_SEEDS", "8"))

@@ -8,12 +8,12 @@ import pytest
 
 from cronstable.model.clock import Instant
 from cronstable.testing.sim.clocks import NodeClock
-from cronstable.testing.sim.dice import Dice
-from cronstable.testing.sim.engine import Ask, Engine, Fiber, Lock, Signal, Sleep, Spinning, Steps, pause
+from cronstable.testing.sim.engine import Engine, Fiber, Livelock, Lock, Signal, Sleep, Steps, StoreCall, pause
+from cronstable.testing.sim.rng import SimRng
 
 
 class Machine:
-    """One that runs, with true clocks."""
+    """A machine with accurate clocks."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
@@ -23,133 +23,136 @@ class Machine:
     def now(self) -> Instant:
         return Instant(self.engine.at, self.engine.at)
 
-    def later(self, boot: float) -> float:
+    def seconds_until(self, boot: float) -> float:
         return boot - self.engine.at
 
     def postpone(self, action: Callable[[], None]) -> None:
         self.waiting.append(action)
 
 
-class Stage:
+class Harness:
     def __init__(self) -> None:
-        self.engine = Engine(Dice("stage"))
+        self.engine = Engine(SimRng("stage"))
         self.machine = Machine(self.engine)
-        self.said: list[tuple[float, str]] = []
+        self.events: list[tuple[float, str]] = []
 
-    def say(self, text: str) -> None:
-        self.said.append((round(self.engine.at, 2), text))
+    def record(self, text: str) -> None:
+        self.events.append((round(self.engine.at, 2), text))
 
     def start(self, steps: Steps[None]) -> Fiber:
         return Fiber(self.engine, self.machine, steps, self._send)
 
     @staticmethod
-    def _send(fiber: Fiber, ticket: int, ask: Ask) -> None:
-        raise AssertionError("nobody asks here")
+    def _send(fiber: Fiber, ticket: int, ask: StoreCall) -> None:
+        raise AssertionError("unexpected store call")
 
 
 def test_a_sleep_ends_in_time_or_by_its_signal() -> None:
-    stage, signal = Stage(), Signal()
+    harness, signal = Harness(), Signal()
 
     def sleeper(name: str, on: Signal | None) -> Steps[None]:
-        woken = yield from pause(stage.machine, 5.0, on)
-        stage.say(f"{name} {woken}")
+        woken = yield from pause(harness.machine, 5.0, on)
+        harness.record(f"{name} {woken}")
 
-    stage.start(sleeper("slept", None))
-    stage.start(sleeper("woken", signal))
-    stage.engine.after(2.0, signal.set)
-    stage.engine.run(10.0)
-    assert stage.said == [(2.0, "woken True"), (5.0, "slept False")]
+    harness.start(sleeper("slept", None))
+    harness.start(sleeper("woken", signal))
+    harness.engine.call_later(2.0, signal.set)
+    harness.engine.run(10.0)
+    assert harness.events == [(2.0, "woken True"), (5.0, "slept False")]
 
 
-def test_a_lock_goes_to_who_came_first_also_when_one_of_them_is_cancelled() -> None:
-    stage, lock = Stage(), Lock()
+def test_lock_is_fifo_even_if_a_waiter_is_cancelled() -> None:
+    harness, lock = Harness(), Lock()
 
     def holder(name: str, seconds: float) -> Steps[None]:
-        yield from pause(stage.machine, seconds)
-        yield from lock.take()
+        yield from pause(harness.machine, seconds)
+        yield from lock.acquire()
         try:
-            stage.say(name)
-            yield from pause(stage.machine, 3.0)
+            harness.record(name)
+            yield from pause(harness.machine, 3.0)
         finally:
-            lock.give()
+            lock.release()
 
     for seconds, name in enumerate(("first", "second", "third")):
-        fiber = stage.start(holder(name, float(seconds)))
+        fiber = harness.start(holder(name, float(seconds)))
         if name == "second":
-            stage.engine.after(2.5, fiber.cancel)
-    stage.engine.run(20.0)
-    assert stage.said == [(0.0, "first"), (3.0, "third")]
+            harness.engine.call_later(2.5, fiber.cancel)
+    harness.engine.run(20.0)
+    assert harness.events == [(0.0, "first"), (3.0, "third")]
 
 
-def test_a_process_that_was_killed_does_nothing_more_and_one_that_was_stopped_does_it_later() -> None:
-    stage = Stage()
+def test_killed_fiber_never_runs_and_paused_fiber_resumes() -> None:
+    harness = Harness()
 
-    def talker(name: str) -> Steps[None]:
+    def tick(name: str) -> Steps[None]:
         for _ in range(3):
-            yield from pause(stage.machine, 1.0)
-            stage.say(name)
+            yield from pause(harness.machine, 1.0)
+            harness.record(name)
 
-    killed = stage.start(talker("killed"))
-    stage.engine.after(1.5, killed.end)
-    stage.engine.run(1.9)
-    stage.start(talker("stopped"))
-    stage.machine.stopped = True
-    stage.engine.run(10.0)
-    assert stage.said == [(1.0, "killed")]
-    stage.machine.stopped = False
-    for action in stage.machine.waiting:
+    killed = harness.start(tick("killed"))
+    harness.engine.call_later(1.5, killed.end)
+    harness.engine.run(1.9)
+    harness.start(tick("stopped"))
+    harness.machine.stopped = True
+    harness.engine.run(10.0)
+    assert harness.events == [(1.0, "killed")]
+    harness.machine.stopped = False
+    for action in harness.machine.waiting:
         action()
-    stage.engine.run(20.0)
-    assert [text for _, text in stage.said[1:]] == ["stopped"] * 3
-    assert stage.said[1][0] >= 10.0
+    harness.engine.run(20.0)
+    assert [text for _, text in harness.events[1:]] == ["stopped"] * 3
+    assert harness.events[1][0] >= 10.0
 
 
-def test_what_goes_on_without_time_passing_is_an_error() -> None:
-    engine = Engine(Dice("spin"))
+def test_livelock_is_an_error() -> None:
+    engine = Engine(SimRng("spin"))
 
     def again() -> None:
-        engine.soon(again)
+        engine.call_soon(again)
 
     again()
-    with pytest.raises(Spinning, match="no time passes"):
+    with pytest.raises(Livelock, match="no time passes"):
         engine.run(1.0)
 
 
 def test_a_timer_waits_for_a_clock_that_was_slowed() -> None:
-    stage = Stage()
+    harness = Harness()
     clock = NodeClock(0.0, 0.0)
-    stage.machine.now = lambda: clock.read(stage.engine.at)  # type: ignore[method-assign]
-    stage.machine.later = lambda boot: clock.until(boot, stage.engine.at)  # type: ignore[method-assign]
+    harness.machine.now = lambda: clock.read(harness.engine.at)  # type: ignore[method-assign]
+    harness.machine.seconds_until = lambda boot: clock.seconds_until(boot, harness.engine.at)  # type: ignore[method-assign]
 
     def sleeper() -> Steps[None]:
         yield Sleep(10.0)
-        stage.say("awake")
+        harness.record("awake")
 
-    stage.start(sleeper())
-    stage.engine.after(5.0, lambda: clock.set_rate(0.5, stage.engine.at))
-    stage.engine.run(30.0)
-    assert stage.said == [(15.0, "awake")]
+    harness.start(sleeper())
+    harness.engine.call_later(5.0, lambda: clock.set_rate(0.5, harness.engine.at))
+    harness.engine.run(30.0)
+    assert harness.events == [(15.0, "awake")]
 
 
-def test_a_clock_steps_drifts_and_stands_still() -> None:
+def test_clock_steps_drifts_and_freezes() -> None:
     clock = NodeClock(1000.0, 50.0)
     assert clock.read(10.0) == Instant(1010.0, 60.0)
     clock.step(-30.0)
     assert clock.read(10.0) == Instant(980.0, 60.0)
     clock.set_rate(2.0, 10.0)
     assert clock.read(15.0) == Instant(990.0, 70.0)
-    assert clock.until(80.0, 15.0) == 5.0
+    assert clock.seconds_until(80.0, 15.0) == 5.0
     clock.freeze(True, 15.0)
     assert clock.read(100.0) == Instant(990.0, 70.0)
     clock.freeze(False, 100.0)
     clock.set_rate(1.0, 100.0)
     assert clock.read(101.0) == Instant(991.0, 71.0)
-    assert clock.error(101.0) == pytest.approx(-110.0)
+    assert clock.measure_error(101.0) == pytest.approx(-110.0)
 
 
-def test_the_dice_are_the_same_everywhere() -> None:
-    assert [Dice("a").below(1000), Dice("b").below(1000)] == [Dice("a").below(1000), Dice("b").below(1000)]
-    dice = Dice("a")
-    assert sorted(dice.shuffled(range(10))) == list(range(10))
-    assert all(2.0 <= dice.between(2.0, 3.0) < 3.0 for _ in range(100))
-    assert len(dice.token(9)) == 18
+def test_rng_is_repeatable_and_in_range() -> None:
+    assert [SimRng("a").randrange(1000), SimRng("b").randrange(1000)] == [
+        SimRng("a").randrange(1000),
+        SimRng("b").randrange(1000),
+    ]
+    rng = SimRng("a")
+    assert sorted(rng.shuffled(range(10))) == list(range(10))
+    assert all(2.0 <= rng.uniform(2.0, 3.0) < 3.0 for _ in range(100))
+    assert len(rng.token(9)) == 18

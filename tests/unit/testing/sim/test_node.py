@@ -5,18 +5,18 @@ from __future__ import annotations
 from cronstable.testing.sim import Setup
 from cronstable.testing.sim.engine import Sleep, Steps
 from cronstable.testing.sim.node import Process
-from cronstable.testing.sim.world import World
+from cronstable.testing.sim.simulation import Simulation
 
 
-def test_a_task_that_a_killed_process_still_asks_for_never_begins() -> None:
-    world = World(Setup(jobs=(), nodes=1))
+def test_killed_process_starts_no_new_fiber() -> None:
+    world = Simulation(Setup(jobs=(), nodes=1)).world
     begun = []
 
     def steps(name: str) -> Steps[None]:
         begun.append(name)
         yield Sleep(0.0)
 
-    alive, dead = Process(world.nodes[0], 1), Process(world.nodes[0], 2)
+    alive, dead = (Process(world.nodes[0], number, send=lambda *_: None) for number in (1, 2))
     dead.end()
     alive.start(steps("alive"))
     dead.start(steps("dead"))

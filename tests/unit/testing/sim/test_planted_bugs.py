@@ -1,4 +1,4 @@
-"""The simulator finds every protocol bug that is planted in the machines, and leaves the machines as they were."""
+"""The simulator finds every planted protocol bug."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from cronstable.election.rules import lease
 from cronstable.testing.sim import Setup, simulate
 from cronstable.testing.sim.bugs import BUGS, Bug
 
-WITHIN = 2000
+MAX_SEEDS = 2000
 """Seeds within which each bug has to be found."""
-FIRST = {
+KNOWN_SEEDS = {
     "deadline-from-the-answer": 37,
     "no-margin": 9,
     "takeover-by-wall-clock": 13,
@@ -28,28 +28,29 @@ FIRST = {
     "store-says-won-for-taken": 3,
     "rerun-with-the-same-number": 7,
 }
-"""A seed that is known to find a bug is tried first: for the time it saves, not for what it proves."""
+"""A seed that is known to find each bug. It is tried first, only to save time."""
 
 
 def seeds_for(bug: Bug) -> range:
     if "CRONSTABLE_SIM_SEEDS" in os.environ:
-        return range(WITHIN)
-    first = FIRST.get(bug.name, 0)
-    return range(first, first + WITHIN)
+        return range(MAX_SEEDS)
+    first = KNOWN_SEEDS.get(bug.name, 0)
+    return range(first, first + MAX_SEEDS)
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_the_simulator_finds(bug: Bug, setup_of: Callable[..., Setup]) -> None:
+def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None:
     with bug.planted():
         found = next(
-            (result for seed in seeds_for(bug) if (result := simulate(bug.setup(setup_of(seed)))).violations), None
+            (result for seed in seeds_for(bug) if (result := simulate(bug.configure(make_setup(seed)))).violations),
+            None,
         )
     assert found is not None
-    clean = simulate(Bug("none", "", kinds=bug.kinds, nodes=bug.nodes, ttl=bug.ttl, ttls=bug.ttls).setup(found.setup))
-    assert not clean.violations, "found without the bug as well: it is the check that is wrong"
+    clean = simulate(Bug("none", kinds=bug.kinds, nodes=bug.nodes, ttls=bug.ttls).configure(found.setup))
+    assert not clean.violations, "the violation also occurs without the bug"
 
 
-def test_a_planted_bug_is_dug_out_again(setup_of: Callable[..., Setup]) -> None:
+def test_planting_restores_the_real_functions(make_setup: Callable[..., Setup]) -> None:
     before = lease.step, lease.is_leader, claim_log.step, claim_log._looked
     for bug in BUGS:
         with bug.planted():
@@ -57,5 +58,5 @@ def test_a_planted_bug_is_dug_out_again(setup_of: Callable[..., Setup]) -> None:
     assert (lease.step, lease.is_leader, claim_log.step, claim_log._looked) == before
 
 
-def test_there_are_enough_of_them_and_each_has_its_name() -> None:
+def test_there_are_twenty_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 20

@@ -1,4 +1,4 @@
-"""The same seed gives the same log, byte for byte; a violation is shrunk to the faults that it takes."""
+"""The same seed gives the same log, and a violation shrinks to the faults that cause it."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ def replay(hash_seed: str) -> str:
     return done.stdout
 
 
-def test_two_processes_with_other_hashes_write_the_same_log() -> None:
+def test_log_does_not_depend_on_the_hash_seed() -> None:
     first = replay("1")
     assert first.count("\n") == 3
     assert replay("4711") == first
 
 
-def test_another_seed_gives_another_log(setup_of: Callable[..., Setup]) -> None:
-    assert simulate(setup_of(1)).digest == simulate(setup_of(1)).digest != simulate(setup_of(2)).digest
+def test_another_seed_gives_another_log(make_setup: Callable[..., Setup]) -> None:
+    assert simulate(make_setup(1)).digest == simulate(make_setup(1)).digest != simulate(make_setup(2)).digest
 
 
-def test_a_violation_is_shrunk_to_what_it_takes(setup_of: Callable[..., Setup]) -> None:
+def test_shrink_keeps_only_the_necessary_faults(make_setup: Callable[..., Setup]) -> None:
     bug = next(bug for bug in BUGS if bug.name == "takeover-by-own-ttl")
     with bug.planted():
-        found = next(r for seed in range(50) if (r := simulate(bug.setup(setup_of(seed)))).violations)
+        found = next(r for seed in range(50) if (r := simulate(bug.configure(make_setup(seed)))).violations)
         least = shrink(found)
         again = simulate(least.setup)
     assert least.violations[0].invariant == found.violations[0].invariant
@@ -52,6 +52,6 @@ def test_a_violation_is_shrunk_to_what_it_takes(setup_of: Callable[..., Setup]) 
     assert again.digest == least.digest
 
 
-def test_a_run_without_a_violation_is_left_as_it_is(setup_of: Callable[..., Setup]) -> None:
-    fine = simulate(setup_of(1, seconds=60.0))
+def test_a_run_without_a_violation_is_left_as_it_is(make_setup: Callable[..., Setup]) -> None:
+    fine = simulate(make_setup(1, seconds=60.0))
     assert shrink(fine) is fine

@@ -1,4 +1,4 @@
-"""A stretch in which nothing happens is left out, and what follows is the same, byte for byte."""
+"""Skipping idle time changes no later event."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ from cronstable.model.clock import Instant
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Vacant
 from cronstable.testing.sim import ALL_KINDS, FLAVOURS, Moment, Result, Setup, simulate
-from cronstable.testing.sim.dice import GRID, Dice
-from cronstable.testing.sim.engine import Ask, Engine, Fiber, Sleep, Steps
+from cronstable.testing.sim.engine import Engine, Fiber, Sleep, Steps, StoreCall
 from cronstable.testing.sim.node import Node
-from cronstable.testing.sim.skip import later
-from cronstable.testing.sim.world import World
+from cronstable.testing.sim.rng import GRID, SimRng
+from cronstable.testing.sim.simulation import Simulation
+from cronstable.testing.sim.skip import shift_state
 
-MARK = "nothing happens for"
+SKIP_LINE = "nothing happens for"
 RETRY: dict[str, Json] = {"onFailure": {"retry": {"maximumRetries": 2, "initialDelay": 30}}}
 
 
@@ -64,20 +64,18 @@ def quiet() -> Callable[..., Setup]:
     return make
 
 
-def told(result: Result) -> list[str]:
-    """The log without what was left out."""
-    return [line for line in result.log if MARK not in line]
+def strip_skip_lines(result: Result) -> list[str]:
+    """Return the log without the lines that report skipped time."""
+    return [line for line in result.log if SKIP_LINE not in line]
 
 
 @pytest.mark.parametrize("backend", sorted(FLAVOURS))
-def test_what_follows_a_stretch_that_was_left_out_is_the_same(
-    backend: str, seeds: int, quiet: Callable[..., Setup]
-) -> None:
+def test_log_is_the_same_with_and_without_skipping(backend: str, seeds: int, quiet: Callable[..., Setup]) -> None:
     skipped = 0.0
     for seed in range(max(2, seeds // 8)):
         setup = quiet(seed, backend=backend, nodes=(3, 2)[seed % 2], ttl=(15.0, 6.0, 10.0)[seed % 3])
         short, whole = simulate(setup), simulate(replace(setup, skip_idle=False))
-        assert told(short) == list(whole.log), f"seed {seed}"
+        assert strip_skip_lines(short) == list(whole.log), f"seed {seed}"
         assert short.violations == whole.violations == ()
         assert replace(short.counts, skipped_seconds=0.0) == whole.counts
         assert short.events < whole.events
@@ -85,69 +83,67 @@ def test_what_follows_a_stretch_that_was_left_out_is_the_same(
     assert skipped > 0.3
 
 
-def test_the_same_seed_leaves_out_the_same(quiet: Callable[..., Setup]) -> None:
-    one, other = simulate(quiet(1)), simulate(quiet(1))
-    assert one.digest == other.digest
-    assert any(MARK in line for line in one.log)
+def test_skipping_is_deterministic(quiet: Callable[..., Setup]) -> None:
+    first, other = simulate(quiet(1)), simulate(quiet(1))
+    assert first.digest == other.digest
+    assert any(SKIP_LINE in line for line in first.log)
 
 
-def test_nothing_happens_in_what_is_left_out(quiet: Callable[..., Setup]) -> None:
+def test_no_event_lies_in_skipped_time(quiet: Callable[..., Setup]) -> None:
     result = simulate(quiet(3, every=60.0, seconds=2400.0))
-    moments = [float(line.split()[0]) for line in result.log if MARK not in line]
-    stretches = [(float(line.split()[0]), float(line.split()[-2])) for line in result.log if MARK in line]
+    moments = [float(line.split()[0]) for line in result.log if SKIP_LINE not in line]
+    stretches = [(float(line.split()[0]), float(line.split()[-2])) for line in result.log if SKIP_LINE in line]
     assert len(stretches) > 5
     assert [seconds for _, seconds in stretches if seconds < 4.0] == []
     assert [at for at in moments for since, seconds in stretches if since < at <= since + seconds] == []
 
 
 @pytest.mark.parametrize("backend", sorted(FLAVOURS))
-def test_what_chance_makes_of_a_renewal_is_known_before_it_leaves(backend: str, quiet: Callable[..., Setup]) -> None:
-    world = World(quiet(1, backend=backend, nodes=4, seconds=400.0, kinds=(), skip_idle=False))
-    network, engine, tick = world.network, world.engine, 1 / GRID
-    said: list[float] = []
+def test_renewal_latency_is_predicted_exactly(backend: str, quiet: Callable[..., Setup]) -> None:
+    simulation = Simulation(quiet(1, backend=backend, nodes=4, seconds=400.0, kinds=(), skip_idle=False))
+    world, network, engine, tick = simulation.world, simulation.network, simulation.engine, 1 / GRID
+    predictions: list[float] = []
 
     def expect(leader: Node, others: list[Node], is_done: bool) -> None:
-        lease = leader.process.lease if leader.process is not None else None
-        assert lease is not None
+        lease = simulation.daemons[leader].lease
         done = lease.state.in_flight is None and all(network.is_watching(other) for other in others)
         assert done is is_done, f"t={engine.at:.6f}"
 
     def note(node: Node, moment: Moment) -> None:
         others = [other for other in world.nodes if other is not node]
         if moment is Moment.RENEWING and all(network.is_watching(other) for other in others):
-            seen = network.seen_at(engine.at, node, others)
+            seen = network.predict_seen_at(engine.at, node, others)
             if seen >= engine.at + world.flavour.timing.renew_every:
-                # The next one leaves before all have seen this one: nothing is said about that.
+                # The prediction does not cover renewals that overlap.
                 return
-            said.append(seen)
-            engine.fix(seen - engine.at - tick, partial(expect, node, others, False))
-            engine.fix(seen - engine.at + tick, partial(expect, node, others, True))
+            predictions.append(seen)
+            engine.call_fixed(seen - engine.at - tick, partial(expect, node, others, False))
+            engine.call_fixed(seen - engine.at + tick, partial(expect, node, others, True))
 
-    world.moment = note  # type: ignore[method-assign]
-    assert world.run().violations == ()
-    assert len(said) > 50
+    world.on_moment = note
+    assert simulation.run().violations == ()
+    assert len(predictions) > 50
 
 
-def test_who_waits_longest_is_not_who_comes_first() -> None:
-    """The order at one instant is of the instant and of who waits, not of what came before."""
+def test_order_of_simultaneous_timers_ignores_earlier_events() -> None:
 
     def order(before: int) -> list[int]:
-        came: list[int] = []
-        engine = Engine(Dice("order"))
+        woken: list[int] = []
+        engine = Engine(SimRng("order"))
         machine = Waiter(engine)
-        fibers = [Fiber(engine, machine, machine.sleep(number, came), machine.send) for number in range(20)]
+        fibers = [Fiber(engine, machine, machine.sleep(number, woken), machine.send) for number in range(20)]
         for _ in range(before):
-            engine.after(1.0, machine.nothing)
+            engine.call_later(1.0, machine.nothing)
         engine.run(100.0)
         assert all(fiber.over for fiber in fibers)
-        return came
+        return woken
 
     assert order(0) == order(7)
     assert sorted(order(0)) == list(range(20)) != order(0)
 
 
 class Waiter:
-    """A machine that runs, with true clocks. On it some begin to wait later than others, and all for the same."""
+    """A machine with accurate clocks. Its fibers begin to sleep at different times and wake at the same time."""
 
     stopped = False
 
@@ -157,25 +153,25 @@ class Waiter:
     def now(self) -> Instant:
         return Instant(self.engine.at, self.engine.at)
 
-    def later(self, boot: float) -> float:
+    def seconds_until(self, boot: float) -> float:
         return boot - self.engine.at
 
     def postpone(self, action: Callable[[], None]) -> None:
-        raise AssertionError("this one never stands still")
+        raise AssertionError("this machine never pauses")
 
-    def send(self, fiber: Fiber, ticket: int, ask: Ask) -> None:
-        raise AssertionError("nobody asks here")
+    def send(self, fiber: Fiber, ticket: int, ask: StoreCall) -> None:
+        raise AssertionError("unexpected store call")
 
     def nothing(self) -> None:
-        """Something that is done meanwhile."""
+        """Act as an unrelated event."""
 
-    def sleep(self, number: int, came: list[int]) -> Steps[None]:
+    def sleep(self, number: int, woken: list[int]) -> Steps[None]:
         yield Sleep(float(number % 3))
         yield Sleep(50.0)
-        came.append(number)
+        woken.append(number)
 
 
-# -- the lease does not tell one hour from another --------------------------------------------------------------------
+# The lease rules depend only on differences between times.
 
 ME, OTHER = Holder("a", "ta"), Holder("b", "tb")
 START = Instant(1_767_225_600.0, 1000.0)
@@ -216,11 +212,10 @@ def _answer(draw: Callable[[st.SearchStrategy[str]], str], state: LeaseState, wa
 
 
 @given(st.data(), st.booleans(), st.integers(1, 2**30))
-def test_a_lease_that_is_later_goes_on_as_much_later(data: st.DataObject, expires_itself: bool, whole: int) -> None:
-    """Whatever comes: the state that is ``by`` later does ``by`` later what the other one does."""
+def test_shifted_lease_state_behaves_the_same(data: st.DataObject, expires_itself: bool, whole: int) -> None:
     by = whole / 1024
     state = initial(ME, LeaseTiming.for_ttl(15.0), expires_itself=expires_itself)
-    moved, passed = later(state, by), 0.0
+    moved, passed = shift_state(state, by), 0.0
     for number in range(data.draw(st.integers(1, 12))):
         passed += data.draw(st.integers(0, 40)) / 4
         now = Instant(START.wall + passed, START.boot + passed)
@@ -233,5 +228,5 @@ def test_a_lease_that_is_later_goes_on_as_much_later(data: st.DataObject, expire
             event = Stop() if kind == "stop" else Resign(60.0) if kind == "resign" else ready
         state, commands = lease.step(state, event, now)
         moved, others = lease.step(moved, _move(event, by), Instant(now.wall + by, now.boot + by))
-        assert moved == later(state, by)
+        assert moved == shift_state(state, by)
         assert [type(command) for command in others] == [type(command) for command in commands]

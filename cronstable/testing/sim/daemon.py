@@ -1,0 +1,56 @@
+"""A simulated daemon: one process with a scheduler, a lease driver and a claims driver."""
+
+from __future__ import annotations
+
+from cronstable.model.clock import Seconds
+from cronstable.testing.memory import MemoryLeaseStore
+from cronstable.testing.sim.claims import SimClaims
+from cronstable.testing.sim.engine import Steps, pause
+from cronstable.testing.sim.lease import SimLease
+from cronstable.testing.sim.network import Network
+from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.runs import SimScheduler
+
+RELEASE_ROUNDS = 3
+"""The time that a stopping daemon allows for releasing its lease, in request timeouts."""
+DRAIN_TIMEOUT: Seconds = 10.0
+"""The time that a stopping daemon waits for its runs."""
+
+
+class SimDaemon:
+    """Connects the drivers of one process and starts them. Without an election only the scheduler runs."""
+
+    def __init__(self, process: Process, network: Network, store: MemoryLeaseStore) -> None:
+        self.process = process
+        self.node = process.node
+        world = network.world
+        self.lease: SimLease = SimLease(process, network, store, on_change=lambda: self.claims.wake())
+        self.runs: SimScheduler = SimScheduler(process, world, network.checker, self.lease, lambda: self.claims)
+        self.claims: SimClaims = SimClaims(process, network, self.lease, self.runs)
+        self.lease_fiber = process.start(self.lease.run()) if world.elects else None
+        self.claims_fiber = process.start(self.claims.run()) if world.elects else None
+        self.schedule_fiber = process.start(self.runs.run_schedule())
+        self.retries_fiber = process.start(self.runs.run_retries())
+
+    def stop(self) -> Steps[None]:
+        """Shut down in the real daemon's order: start no more runs, release the lease, wait for active runs."""
+        process, claims = self.process, self.claims
+        self.runs.stop_retries()
+        if self.lease_fiber is None or self.claims_fiber is None:
+            return
+        self.claims_fiber.cancel()
+        yield from claims.close()
+        self.lease_fiber.cancel()
+        releasing = process.start(self.lease.release())
+        until = process.now().boot + RELEASE_ROUNDS * self.lease.state.timing.op_timeout
+        while not releasing.over and process.now().boot < until:
+            yield from pause(self.node, 0.02)
+        releasing.cancel()
+        draining = process.start(claims.notes.drain()) if claims.had_term else None
+        until = process.now().boot + DRAIN_TIMEOUT
+        while self.runs.active and process.now().boot < until:
+            yield from pause(self.node, 0.1)
+        if draining is not None:
+            draining.cancel()
+            process.start(claims.notes.publish())
+            yield from pause(self.node, 0.1)
