@@ -1,6 +1,6 @@
-"""Fills the marked blocks of the pages from their sources: key tables from the schema, code from the examples.
+"""Generates the marked blocks of the documentation: key and metric tables, availability figures and example code.
 
-Run by ``make docs``; a test holds the pages to it.
+Run it with ``make docs``. Tests check that the pages are up to date.
 """
 
 from __future__ import annotations
@@ -9,10 +9,9 @@ import json
 import os
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from math import comb, log10
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cronstable.api import JobOptions, quorum_size
 from cronstable.builtin.web.documents.metric_families import OF_JOBS, OF_NODE
@@ -23,17 +22,15 @@ DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)", re.DOTALL)
 MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)", re.DOTALL)
-UP = (0.9, 0.99, 0.999)
-"""How much of the time one node is up."""
-HOURS = 8760
-"""Occurrences a year of an hourly job."""
+UPTIMES = (0.9, 0.99, 0.999)
+"""Fractions of the time that a single node is up."""
+HOURS_PER_YEAR = 8760
 FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.on[A-Za-z]+|notify)\.report")
 
 
-@dataclass(frozen=True, slots=True)
-class Row:
-    """One key."""
+class Row(NamedTuple):
+    """The table row for one configuration key."""
 
     key: str
     kind: str
@@ -44,27 +41,27 @@ class Row:
         return f"| `{self.key}` | {self.kind} | {self.default} | {self.about} |"
 
 
-def rows(schema: Mapping[str, Any]) -> Iterator[Row]:
-    """All keys below a composed schema, each report block once, ``defaults`` (which mirrors ``jobs[]``) not at all."""
+def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
+    """Yield a row per key. Report keys appear once, and ``defaults`` is omitted because it repeats ``jobs[]``."""
     seen: set[str] = set()
     for key, part in _walk("", schema):
         key = REPORT.sub("report", key)
         if key not in seen and not key.startswith("defaults") and key != "jobs":
             seen.add(key)
-            yield Row(key, _kind(part), _default(key, part), " ".join(str(part.get("description", "")).split()))
+            yield Row(key, _format_type(part), _format_default(key, part), " ".join(str(part.get("description", "")).split()))
 
 
 def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
     for name, child in part.get("properties", {}).items():
-        below = f"{key}.{name}" if key else name
-        yield below, child
-        yield from _walk(below, child)
+        path = f"{key}.{name}" if key else name
+        yield path, child
+        yield from _walk(path, child)
     items = part.get("items", {})
     if "properties" in items:
         yield from _walk(f"{key}[]", items)
 
 
-def _kind(part: Mapping[str, Any]) -> str:
+def _format_type(part: Mapping[str, Any]) -> str:
     if "enum" in part:
         return " ".join(f"`{value}`" for value in part["enum"])
     kinds = part.get("type", "any")
@@ -72,54 +69,54 @@ def _kind(part: Mapping[str, Any]) -> str:
     return " or ".join(words.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
 
 
-def _default(key: str, part: Mapping[str, Any]) -> str:
+def _format_default(key: str, part: Mapping[str, Any]) -> str:
     if "default" in part:
-        return f"`{_shown(part['default'])}`"
+        return f"`{_format_value(part['default'])}`"
     name = re.sub(r"(?<=[a-z])([A-Z])", r"_\1", key.removeprefix("jobs[].")).lower()
     value = getattr(JobOptions(), name, None) if key.startswith("jobs[].") else None
-    return f"`{_shown(value)}`" if isinstance(value, str | int | float) else ""
+    return f"`{_format_value(value)}`" if isinstance(value, str | int | float) else ""
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def filled(page: str, schema: Mapping[str, Any]) -> str:
-    """The page with its blocks written anew."""
-    every = list(rows(schema))
+def render_page(page: str, schema: Mapping[str, Any]) -> str:
+    """Return the page with its marked blocks regenerated."""
+    key_rows = list(list_keys(schema))
 
-    def table(match: re.Match[str]) -> str:
-        heads = match[2].split()
-        mine = [row for row in every if re.split(r"[.\[]", row.key)[0] in [head.removesuffix("[]") for head in heads]]
-        lines = "".join(f"{row}\n" for row in mine)
-        return f"{match[1]}| key | value | default | |\n|---|---|---|---|\n{lines}{match[3]}"
+    def render_keys(match: re.Match[str]) -> str:
+        sections = match[2].replace("[]", "").split()
+        lines = "".join(f"{row}\n" for row in key_rows if re.split(r"[.\[]", row.key)[0] in sections)
+        return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
-    def code(match: re.Match[str]) -> str:
-        return f"{match[1]}```python\n{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
-
-    def metrics(match: re.Match[str]) -> str:
-        found = OF_JOBS if match[2] == "jobs" else OF_NODE
-        lines = "".join(f"| `{one.shown}` | {one.kind} | {', '.join(one.labels)} | {one.about} |\n" for one in found)
-        return f"{match[1]}| metric | kind | labels | |\n|---|---|---|---|\n{lines}{match[3]}"
-
-    def majority(match: re.Match[str]) -> str:
-        heads = "".join(f" up {up:g} each: nines | skipped a year |" for up in UP)
-        lines = "".join(f"{majority_row(nodes)}\n" for nodes in range(1, 8))
-        return (
-            f"{match[1]}| nodes | majority | may fail |{heads}\n|---|---|---|{'---|' * 2 * len(UP)}\n{lines}{match[2]}"
-        )
-
-    page = MAJORITY.sub(majority, METRICS.sub(metrics, page))
-    return FILE.sub(code, KEYS.sub(table, page))
+    page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
+    return FILE.sub(_render_code, KEYS.sub(render_keys, page))
 
 
-def majority_row(nodes: int) -> str:
-    """One line: nines of the time with a majority up, and occurrences of an hourly Leader job skipped in a year."""
+def _render_code(match: re.Match[str]) -> str:
+    return f"{match[1]}```python\n{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
+
+
+def _render_metrics(match: re.Match[str]) -> str:
+    families = OF_JOBS if match[2] == "jobs" else OF_NODE
+    lines = "".join(f"| `{f.shown}` | {f.kind} | {', '.join(f.labels)} | {f.about} |\n" for f in families)
+    return f"{match[1]}| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
+
+
+def _render_majority(match: re.Match[str]) -> str:
+    heads = "".join(f" Nines at {up:.1%} | Skipped per year |" for up in UPTIMES)
+    lines = "".join(f"{_format_majority_row(nodes)}\n" for nodes in range(1, 8))
+    return f"{match[1]}| Nodes | Majority | May fail |{heads}\n|{'---|' * (3 + 2 * len(UPTIMES))}\n{lines}{match[2]}"
+
+
+def _format_majority_row(nodes: int) -> str:
+    """Return the table row for a cluster size: availability of a majority, and skips of an hourly job per year."""
     quorum = quorum_size(nodes)
     cells = [f"| {nodes} | {quorum} | {nodes - quorum} |"]
-    for up in UP:
+    for up in UPTIMES:
         down = sum(comb(nodes, k) * up**k * (1 - up) ** (nodes - k) for k in range(quorum))
-        skipped = HOURS * down
+        skipped = HOURS_PER_YEAR * down
         cells.append(
             f" {-log10(down):.2f} | {skipped:.0f} |" if skipped >= 100 else f" {-log10(down):.2f} | {skipped:.3g} |"
         )
@@ -128,5 +125,5 @@ def majority_row(nodes: int) -> str:
 
 if __name__ == "__main__":
     composed = compose_schema(load_plugins(os.environ))
-    for page in sorted(DOCS.glob("*.md")):
-        page.write_text(filled(page.read_text(encoding="utf-8"), composed), encoding="utf-8")
+    for page in sorted(DOCS.rglob("*.md")):
+        page.write_text(render_page(page.read_text(encoding="utf-8"), composed), encoding="utf-8")

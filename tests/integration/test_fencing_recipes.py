@@ -1,4 +1,4 @@
-"""Every recipe of docs/fencing.md, on the real thing: a run of an older term changes nothing any more."""
+"""Runs each recipe in docs/fencing.md and checks that it rejects writes from an older term."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import shutil
 import sqlite3
 import subprocess
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -25,7 +26,7 @@ ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/lo
 DEADLINE = 60.0
 
 
-def recipes() -> Mapping[str, str]:
+def load_recipes() -> Mapping[str, str]:
     found = re.findall(r"<!-- recipe: (\S+) -->\n```\w+\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
     return dict(found)
 
@@ -35,12 +36,12 @@ Run = Callable[..., "subprocess.CompletedProcess[str]"]
 
 @pytest.fixture
 def run() -> Run:
-    """Run a recipe as the job of a run: ``run(name, fence, occurrence, VARIABLE=...)``."""
+    """A function that runs a recipe like a job: ``run(name, fence, occurrence, VARIABLE=...)``."""
 
     def as_job(name: str, fence: int, occurrence: str, **variables: str) -> subprocess.CompletedProcess[str]:
         facts = {"CRONSTABLE_FENCE": str(fence), "CRONSTABLE_OCCURRENCE_ID": occurrence, "CRONSTABLE_RUN_ID": "r1"}
         return subprocess.run(
-            ["sh", "-c", recipes()[name]],
+            ["sh", "-c", load_recipes()[name]],
             env={"PATH": os.environ["PATH"], "no_proxy": "127.0.0.1", **facts, **variables},
             capture_output=True,
             text=True,
@@ -57,15 +58,15 @@ def assert_refused(done: subprocess.CompletedProcess[str]) -> None:
 
 def test_every_recipe_of_the_page_is_tested_here() -> None:
     source = Path(__file__).read_text(encoding="utf-8")
-    names = set(recipes())
+    names = set(load_recipes())
     assert len(names) == 6
     assert {name for name in names if f'"{name}"' not in source} == set()
 
 
 def test_a_database_refuses_an_older_fence_and_charges_an_occurrence_once() -> None:
     database = sqlite3.connect(":memory:", isolation_level=None)
-    database.executescript(recipes()["schema.sql"])
-    take, charge = recipes()["run.sql"].split(";\n\n")
+    database.executescript(load_recipes()["schema.sql"])
+    take, charge = load_recipes()["run.sql"].split(";\n\n")
 
     def run(fence: int, occurrence: str) -> int:
         given = {"fence": fence, "occurrence": occurrence, "amount": 5}
@@ -76,23 +77,23 @@ def test_a_database_refuses_an_older_fence_and_charges_an_occurrence_once() -> N
         return taken
 
     assert [run(1000, "a"), run(1000, "a"), run(1000, "b"), run(1007, "c")] == [1, 1, 1, 1]
-    # The frozen job of the first leader wakes up; its client does not look at the count.
+    # The first leader's frozen job wakes up, and its client ignores the row count.
     assert run(1000, "late") == 0
     assert database.execute("SELECT occurrence FROM charges ORDER BY occurrence").fetchall() == [("a",), ("b",), ("c",)]
     assert database.execute("SELECT fence FROM fences").fetchall() == [(1007,)]
 
 
 def test_a_file_under_a_lock_refuses_an_older_fence(run: Run, tmp_path: Path) -> None:
-    where = {"DIR": str(tmp_path)}
+    env = {"DIR": str(tmp_path)}
     for fence, occurrence in ((1000, "a"), (1000, "b"), (999_999_999_999, "c")):
-        done = run("file.sh", fence, occurrence, **where)
+        done = run("file.sh", fence, occurrence, **env)
         assert (done.returncode, done.stderr) == (0, "")
-    assert_refused(run("file.sh", 1000, "late", **where))
+    assert_refused(run("file.sh", 1000, "late", **env))
     assert (tmp_path / "report").read_text() == "report of c\n"
     assert (tmp_path / "fence").read_text() == "1000\n999999999999\n"
 
 
-def test_of_files_named_by_their_fence_the_newest_is_read(run: Run, tmp_path: Path) -> None:
+def test_readers_pick_the_file_with_the_highest_fence(run: Run, tmp_path: Path) -> None:
     for fence, occurrence in ((999, "a"), (1000, "b"), (999, "late")):
         assert run("names.sh", fence, occurrence, DIR=str(tmp_path)).returncode == 0
     read = re.search(r"Read it with `(.*?)`", PAGE.read_text(encoding="utf-8"))
@@ -105,7 +106,7 @@ def test_of_files_named_by_their_fence_the_newest_is_read(run: Run, tmp_path: Pa
 @pytest.mark.parametrize("name", ["file.sh", "names.sh", "object.sh", "etcd.sh"])
 def test_without_a_fence_a_recipe_ends_before_it_writes(name: str, tmp_path: Path) -> None:
     done = subprocess.run(
-        ["sh", "-c", recipes()[name]],
+        ["sh", "-c", load_recipes()[name]],
         env={
             "PATH": os.environ["PATH"],
             "DIR": str(tmp_path),
@@ -122,13 +123,13 @@ def test_without_a_fence_a_recipe_ends_before_it_writes(name: str, tmp_path: Pat
     assert list(tmp_path.iterdir()) == []
 
 
-class Objects(ThreadingHTTPServer):
-    """An object store with one object, which writes on condition. ``between``: called once after a read."""
+class ObjectStore(ThreadingHTTPServer):
+    """A store with one object and conditional writes. It calls ``after_read`` once, after the next read."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.data: bytes | None = None
-        self.between: Callable[[], None] = lambda: None
+        self.after_read: Callable[[], None] = lambda: None
 
     @property
     def url(self) -> str:
@@ -140,15 +141,15 @@ class Objects(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    server: Objects
+    server: ObjectStore
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Suppress the access log."""
 
     def do_GET(self) -> None:
         found, etag = self.server.data, self.server.etag
-        between, self.server.between = self.server.between, lambda: None
-        between()
+        after_read, self.server.after_read = self.server.after_read, lambda: None
+        after_read()
         self._answer(404 if found is None else 200, found or b"", etag)
 
     def do_PUT(self) -> None:
@@ -170,8 +171,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def objects() -> Iterator[Objects]:
-    with Objects() as server:
+def objects() -> Iterator[ObjectStore]:
+    with ObjectStore() as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
         thread.start()
         yield server
@@ -179,15 +180,15 @@ def objects() -> Iterator[Objects]:
         thread.join()
 
 
-def test_an_object_store_refuses_an_older_fence_also_when_it_looked_in_time(run: Run, objects: Objects) -> None:
+def test_an_object_store_refuses_an_older_fence_even_in_a_race(run: Run, objects: ObjectStore) -> None:
     for fence, occurrence in ((1000, "a"), (1000, "b")):
         done = run("object.sh", fence, occurrence, URL=objects.url)
         assert (done.returncode, done.stderr) == (0, "")
 
-    def overtaken() -> None:
+    def write_as_new_leader() -> None:
         objects.data = b"fence 1007\nreport of c\n"
 
-    objects.between = overtaken
+    objects.after_read = write_as_new_leader
     assert run("object.sh", 1000, "late", URL=objects.url).returncode != 0
     assert_refused(run("object.sh", 1000, "later", URL=objects.url))
     assert objects.data == b"fence 1007\nreport of c\n"
@@ -211,7 +212,7 @@ def etcd(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[int
         process.wait(10)
 
 
-def value_of(port: int, key: str) -> str:
+def read_key(port: int, key: str) -> str:
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     connection.request("POST", "/v3/kv/range", json.dumps({"key": base64.b64encode(key.encode()).decode()}))
     answer = json.loads(connection.getresponse().read())
@@ -220,16 +221,15 @@ def value_of(port: int, key: str) -> str:
 
 
 def test_an_etcd_refuses_an_older_fence(run: Run, etcd: int) -> None:
-    where = {"ETCD": f"http://127.0.0.1:{etcd}"}
-    patience = threading.Event()
+    env = {"ETCD": f"http://127.0.0.1:{etcd}"}
     for _ in range(300):
-        first = run("etcd.sh", 999, "a", **where)
+        first = run("etcd.sh", 999, "a", **env)
         if first.returncode == 0:
             break
-        patience.wait(0.1)
+        time.sleep(0.1)
     assert first.returncode == 0, first.stderr
     for fence, occurrence in ((999, "b"), (1000, "c")):
-        assert run("etcd.sh", fence, occurrence, **where).returncode == 0
-    assert_refused(run("etcd.sh", 999, "late", **where))
-    assert value_of(etcd, "report/last") == "c"
-    assert value_of(etcd, "report/fence") == f"{1000:020d}"
+        assert run("etcd.sh", fence, occurrence, **env).returncode == 0
+    assert_refused(run("etcd.sh", 999, "late", **env))
+    assert read_key(etcd, "report/last") == "c"
+    assert read_key(etcd, "report/fence") == f"{1000:020d}"

@@ -1,12 +1,11 @@
-"""The pages say what the code does: names, keys, reasons, endpoints, commands, examples and links."""
+"""The documentation matches the code: names, keys, reasons, endpoints, commands, examples and links."""
 
 from __future__ import annotations
 
-import importlib.util
 import inspect
 import os
 import re
-import sys
+import runpy
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import cast, get_args
@@ -34,14 +33,15 @@ from cronstable.testing.host import FakeHost
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
 PAGES = sorted([REPO / "README.md", *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
+LINKING_PAGES = [*PAGES, REPO / "CONTRIBUTING.md", *sorted(REPO.glob("plugins/*/README.md"))]
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
-def page(name: str) -> str:
+def read_page(name: str) -> str:
     return (DOCS / name).read_text(encoding="utf-8")
 
 
-def table_rows(text: str) -> Iterator[list[str]]:
+def parse_table_rows(text: str) -> Iterator[list[str]]:
     for line in text.splitlines():
         if line.startswith("| "):
             yield [cell.strip() for cell in line.strip("|").split("|")]
@@ -53,17 +53,11 @@ def plugins() -> Plugins:
 
 
 @pytest.fixture(scope="module")
-def filled(plugins: Plugins) -> Callable[[str], str]:
-    """What ``make docs`` makes of a page."""
-    spec = importlib.util.spec_from_file_location("docs_build", DOCS / "build.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    # Dataclasses look their module up while they are made.
-    sys.modules[spec.name] = module
-    spec.loader.exec_module(module)
+def render(plugins: Plugins) -> Callable[[str], str]:
+    """A function that regenerates a page as ``make docs`` does."""
+    render_page = runpy.run_path(str(DOCS / "build.py"))["render_page"]
     schema = compose_schema(plugins)
-    return lambda text: cast("str", module.filled(text, schema))
+    return lambda text: render_page(text, schema)
 
 
 def load_config(path: Path, plugins: Plugins, environ: Mapping[str, str]) -> LoadResult:
@@ -73,39 +67,45 @@ def load_config(path: Path, plugins: Plugins, environ: Mapping[str, str]) -> Loa
 # -- pages and code ---------------------------------------------------------------------------------------------------
 
 
-def test_the_configuration_page_has_every_key_of_the_schema_and_no_other(filled: Callable[[str], str]) -> None:
-    text = page("configuration.md")
-    shown = {row[0]: row[2] for row in table_rows(text) if len(row) == 4}
-    wanted = {row[0]: row[2] for row in table_rows(filled(text)) if len(row) == 4}
+def test_the_configuration_page_has_every_key_of_the_schema_and_no_other(render: Callable[[str], str]) -> None:
+    text = read_page("configuration.md")
+    shown = {row[0]: row[2] for row in parse_table_rows(text) if len(row) == 4}
+    wanted = {row[0]: row[2] for row in parse_table_rows(render(text)) if len(row) == 4}
     assert len(wanted) > 100
     assert shown == wanted, "run: make docs"
 
 
-def test_the_code_in_the_plugin_guide_is_that_of_the_examples(filled: Callable[[str], str]) -> None:
-    text = page("plugin-author-guide.md")
+def test_the_plugin_guide_shows_the_current_example_code(render: Callable[[str], str]) -> None:
+    text = read_page("plugin-author-guide.md")
     assert text.count("<!-- file: ") == len(list((REPO / "example").glob("plugin-*/src/*/*.py"))) + 1
-    assert text == filled(text), "run: make docs"
+    assert text == render(text), "run: make docs"
+
+
+def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
+    text = read_page("backends/gossip.md")
+    assert "<!-- how often a majority is up -->" in text
+    assert text == render(text), "run: make docs"
 
 
 def test_every_reason_is_explained_once() -> None:
-    section = page("operator-guide.md").partition("## Why it ran")[2]
-    explained = [row[0].strip("`") for row in table_rows(section) if row[0].startswith("`")]
+    section = read_page("operations/reasons.md").partition("## Reason codes")[2]
+    explained = [row[0].strip("`") for row in parse_table_rows(section) if row[0].startswith("`")]
     assert sorted(explained) == sorted(reason.value for reason in Reason)
 
 
-def test_the_messages_that_the_failure_table_quotes_are_those_of_the_code() -> None:
-    section = page("operator-guide.md").partition("## When something fails")[2].partition("\n## ")[0]
-    quoted = [text for row in table_rows(section) for text in re.findall(r"`([^`]* [^`]*)`", row[1])]
+def test_messages_in_the_failure_table_exist_in_the_code() -> None:
+    section = read_page("operations/troubleshooting.md").partition("## Failures")[2].partition("\n## ")[0]
+    quoted = [text for row in parse_table_rows(section) for text in re.findall(r"`([^`]* [^`]*)`", row[1])]
     assert len(quoted) > 10
     files = [*(REPO / "cronstable").rglob("*.py"), *(REPO / "plugins").glob("*/src/**/*.py")]
     code = re.sub(r"%s|\{[^{}]*\}", "filesystem", "\n".join(file.read_text(encoding="utf-8") for file in files))
-    # Parts that come from somewhere else (a path, the system's own words, a reason) are between these marks.
+    # Split around the parts that are filled in at run time, such as paths and system errors.
     parts = [part for text in quoted for part in re.split(r": |\.\.\.|PATH|No space left|quorate: false", text)]
     assert [part for part in parts if part.strip() and part.strip() not in code] == []
 
 
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
-    text = page("plugin-author-guide.md")
+    text = read_page("plugin-author-guide.md")
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
     assert len(hooks) == 7
     for name, hook in hooks.items():
@@ -114,7 +114,7 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
 
 
 def test_every_name_of_the_api_appears_in_the_plugin_guide() -> None:
-    text = page("plugin-author-guide.md")
+    text = read_page("plugin-author-guide.md")
     missing = [name for name in api.__all__ if not re.search(rf"\b{name}s?\b", text)]
     assert missing == []
 
@@ -127,36 +127,38 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
     for route in app.router.routes():
         if route.method in ("GET", "POST") and route.resource is not None:
             served.add(f"{route.method} {re.sub(r':[^}]*', '', route.resource.canonical)}")
-    # The files of the dashboard are its own business.
+    # The dashboard's static files are not part of the API.
     served = {path for path in served if not path.startswith("GET /ui/")}
     documented = {
         f"{method} {path.strip('`')}"
-        for row in table_rows(page("http-api.md"))
+        for row in parse_table_rows(read_page("http-api.md"))
         for method, _, path in [row[0].partition(" ")]
         if method in ("GET", "POST")
     }
     assert documented == served
 
 
-def test_every_command_is_in_the_user_guide() -> None:
-    text = page("user-guide.md")
+def test_every_command_is_documented() -> None:
+    text = read_page("operations/command-line.md")
     assert [name for name in COMMANDS if f"`cronstable {name}" not in text] == []
 
 
-def test_every_nickname_and_every_variable_of_a_run_is_in_the_user_guide() -> None:
-    text = page("user-guide.md")
+def test_every_schedule_nickname_is_documented() -> None:
+    text = read_page("jobs/schedules.md")
     assert [name for name in (*NICKNAMES, "@reboot") if f"`{name}`" not in text] == []
+
+
+def test_every_run_variable_is_documented() -> None:
+    text = read_page("jobs/environment.md")
     variables = occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
-    documented = {row[0].strip("`") for row in table_rows(text) if row[0].startswith("`CRONSTABLE_")}
+    documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
 
 
-def test_every_variable_of_a_report_is_in_the_user_guide() -> None:
-    section = page("user-guide.md").partition("## Reports")[2].partition("\n## ")[0]
+def test_every_report_variable_and_hook_is_documented() -> None:
     variables = template_variables(LeaderChange("node", True, "node", 0.0))
-    documented = set(re.findall(r"`([A-Za-z_]+)`", section))
-    only_for_clusters = {"role", "is_leader", "leader"}
-    assert set(variables) - documented - only_for_clusters == set()
+    documented = set(re.findall(r"`([A-Za-z_]+)`", read_page("reports.md")))
+    assert set(variables) - documented == set()
     assert set(environment(variables)) - documented == set()
     assert set(get_args(JobEvent)) - documented == set()
 
@@ -179,7 +181,7 @@ def test_the_nodes_of_the_sample_cluster_have_one_job_set_and_three_names(plugin
     assert names == {"node-a", "node-b", "node-c"}
 
 
-def yaml_blocks() -> list[tuple[str, str]]:
+def find_yaml_blocks() -> list[tuple[str, str]]:
     found = []
     for path in PAGES:
         blocks = re.findall(r"```yaml\n(.*?)```", path.read_text(encoding="utf-8"), re.DOTALL)
@@ -187,7 +189,7 @@ def yaml_blocks() -> list[tuple[str, str]]:
     return found
 
 
-@pytest.mark.parametrize("block", [pytest.param(text, id=name) for name, text in yaml_blocks()])
+@pytest.mark.parametrize("block", [pytest.param(text, id=name) for name, text in find_yaml_blocks()])
 def test_the_yaml_of_the_pages_is_valid(
     block: str, plugins: Plugins, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -204,14 +206,14 @@ def test_the_yaml_of_the_pages_is_valid(
 # -- links ------------------------------------------------------------------------------------------------------------
 
 
-def anchors(text: str) -> set[str]:
-    """What a heading is called in a link."""
+def find_anchors(text: str) -> set[str]:
+    """Return the link anchors of a page's headings."""
     heads = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
     return {re.sub(r"[^a-z0-9 _-]", "", head.lower()).replace(" ", "-") for head in heads}
 
 
-@pytest.mark.parametrize("path", [pytest.param(p, id=str(p.relative_to(REPO))) for p in PAGES])
-def test_every_link_leads_somewhere(path: Path) -> None:
+@pytest.mark.parametrize("path", [pytest.param(p, id=str(p.relative_to(REPO))) for p in LINKING_PAGES])
+def test_no_link_is_broken(path: Path) -> None:
     text = re.sub(r"```.*?```", "", path.read_text(encoding="utf-8"), flags=re.DOTALL)
     broken = []
     for target in re.findall(r"\]\(([^)\s]+)\)", text):
@@ -219,26 +221,22 @@ def test_every_link_leads_somewhere(path: Path) -> None:
             continue
         name, _, anchor = target.partition("#")
         file = (path.parent / name) if name else path
-        if not file.exists() or (anchor and anchor not in anchors(file.read_text(encoding="utf-8"))):
+        if not file.exists() or (anchor and anchor not in find_anchors(file.read_text(encoding="utf-8"))):
             broken.append(target)
     assert broken == []
 
 
-def test_every_decision_is_listed_and_complete() -> None:
-    index = (DOCS / "adr" / "README.md").read_text(encoding="utf-8")
-    decisions = sorted((DOCS / "adr").glob("0*.md"))
-    assert [path.name[:4] for path in decisions] == [f"{i:04}" for i in range(1, len(decisions) + 1)]
-    for path in decisions:
-        text = path.read_text(encoding="utf-8")
-        assert f"]({path.name})" in index
-        for part in ("**Context.**", "**Decision.**", "**Consequences.**"):
-            assert part in text, path.name
+def test_the_readme_lists_every_page() -> None:
+    index = read_page("../README.md").partition("## Documentation")[2]
+    assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(REPO)})" not in index] == []
 
 
-def test_the_files_that_decisions_name_exist() -> None:
+def test_source_files_named_in_design_pages_exist() -> None:
+    pages = sorted((DOCS / "design").glob("*.md"))
+    assert pages
     missing = []
-    for path in sorted((DOCS / "adr").glob("0*.md")):
-        for name in re.findall(r"`([a-z_/-]+/[a-z_0-9/-]+\.(?:py|yaml))`", path.read_text(encoding="utf-8")):
+    for path in pages:
+        for name in re.findall(r"`([a-z_0-9/-]+/[a-z_0-9/-]+\.(?:py|yaml))`", path.read_text(encoding="utf-8")):
             if not ((REPO / "cronstable" / name).exists() or (REPO / name).exists()):
                 missing.append(f"{path.name}: {name}")
     assert missing == []

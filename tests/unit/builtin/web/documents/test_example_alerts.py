@@ -1,4 +1,4 @@
-"""The example alerts and the example dashboard ask for nothing but what is there."""
+"""The example alerts and the Grafana dashboard query only metrics that exist."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from cronstable.builtin.web.documents.metric_families import OF_JOBS, OF_NODE
 NAME = re.compile(r"cronstable_\w+")
 SELECTOR = re.compile(r"(cronstable_\w+)\{([^}]*)\}")
 GROUPED = re.compile(r"\bby \(([^)]*)\)")
-SCRAPED = {"instance", "job", "le"}
-"""Labels that are not ours: Prometheus adds them."""
+SCRAPE_LABELS = {"instance", "job", "le"}
+"""Labels that Prometheus adds."""
 
 
-def names() -> dict[str, set[str]]:
-    """What a query can name, and the labels it has."""
+def list_series() -> dict[str, set[str]]:
+    """Return the labels of each series name."""
     found: dict[str, set[str]] = {}
     for family in (*OF_JOBS, *OF_NODE):
         suffixes = ("_bucket", "_sum", "_count") if family.kind == "histogram" else ("",)
@@ -30,55 +30,55 @@ def names() -> dict[str, set[str]]:
     return found
 
 
-def rules(repo: Path) -> list[dict[str, Any]]:
+def load_rules(repo: Path) -> list[dict[str, Any]]:
     document = yaml.safe_load((repo / "example/monitoring/rules.yaml").read_text("utf-8"))
     return [rule for group in document["groups"] for rule in group["rules"]]
 
 
-def expressions(repo: Path) -> list[str]:
+def load_queries(repo: Path) -> list[str]:
     dashboard = json.loads((repo / "example/monitoring/dashboard.json").read_text("utf-8"))
-    asked = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
-    asked += [found["query"] for found in dashboard["templating"]["list"] if found["type"] == "query"]
-    return [*(rule["expr"] for rule in rules(repo)), *asked]
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
+    queries += [found["query"] for found in dashboard["templating"]["list"] if found["type"] == "query"]
+    return [*(rule["expr"] for rule in load_rules(repo)), *queries]
 
 
-def test_every_metric_and_label_that_is_asked_for_is_one_of_ours(repo: Path) -> None:
-    ours = names()
-    asked = expressions(repo)
-    assert len(asked) > 30
-    for text in asked:
+def test_queries_use_only_exported_metrics_and_labels(repo: Path) -> None:
+    exported = list_series()
+    queries = load_queries(repo)
+    assert len(queries) > 30
+    for text in queries:
         used = set(NAME.findall(text))
-        assert used <= set(ours), text
-        labels = {label for name in used for label in ours[name]} | SCRAPED
+        assert used <= set(exported), text
+        labels = {label for name in used for label in exported[name]} | SCRAPE_LABELS
         for name, selected in SELECTOR.findall(text):
-            assert set(re.findall(r"(\w+)\s*(?:=~|!~|!=|=)", selected)) <= ours[name], text
+            assert set(re.findall(r"(\w+)\s*(?:=~|!~|!=|=)", selected)) <= exported[name], text
         for grouped in GROUPED.findall(text):
             assert {label.strip() for label in grouped.split(",")} <= labels, text
 
 
-def test_promtool_finds_nothing_wrong_with_the_alerts(repo: Path) -> None:
+def test_promtool_accepts_the_alert_rules(repo: Path) -> None:
     promtool = shutil.which("promtool")
     if promtool is None:
         pytest.skip("promtool (Debian package prometheus) is not installed")
     command = [promtool, "check", "rules", str(repo / "example/monitoring/rules.yaml")]
     checked = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert checked.returncode == 0, checked.stdout + checked.stderr
-    assert f"SUCCESS: {len(rules(repo))} rules found" in checked.stdout
+    assert f"SUCCESS: {len(load_rules(repo))} rules found" in checked.stdout
 
 
-def test_every_alert_says_how_bad_it_is_what_happened_and_what_it_means(repo: Path) -> None:
-    found = rules(repo)
+def test_every_alert_has_a_severity_a_summary_and_a_description(repo: Path) -> None:
+    found = load_rules(repo)
     assert len({rule["alert"] for rule in found}) == len(found)
     for rule in found:
         assert rule["labels"]["severity"] in ("page", "ticket"), rule["alert"]
         assert set(rule["annotations"]) == {"summary", "description"}, rule["alert"]
 
 
-def test_every_alert_of_the_operator_guide_is_a_rule_that_asks_for_the_metrics_it_names(repo: Path) -> None:
-    expressions = {rule["alert"]: rule["expr"] for rule in rules(repo)}
+def test_documented_gossip_alerts_match_the_example_rules(repo: Path) -> None:
+    expressions = {rule["alert"]: rule["expr"] for rule in load_rules(repo)}
     table = [
         [cell.strip() for cell in line.split("|")[1:-1]]
-        for line in (repo / "docs/operator-guide.md").read_text("utf-8").splitlines()
+        for line in (repo / "docs/backends/gossip.md").read_text("utf-8").splitlines()
         if "| `Cronstable" in line
     ]
     assert len(table) == 6
@@ -89,13 +89,13 @@ def test_every_alert_of_the_operator_guide_is_a_rule_that_asks_for_the_metrics_i
 
 
 @pytest.mark.parametrize("alert", ["CronstableNoLeader", "CronstableNoQuorum", "CronstableOneFailureLeft"])
-def test_a_cluster_that_elects_nobody_is_not_said_to_miss_a_leader(repo: Path, alert: str) -> None:
-    """What counts transitions is there only where a leader is elected."""
-    expression = next(rule["expr"] for rule in rules(repo) if rule["alert"] == alert)
+def test_leader_alerts_apply_only_to_clusters_that_elect(repo: Path, alert: str) -> None:
+    """The transition counter exists only on nodes that elect a leader."""
+    expression = next(rule["expr"] for rule in load_rules(repo) if rule["alert"] == alert)
     assert re.search(r"\band\b[^\n]*cronstable_cluster_leader_transitions_total", expression)
 
 
-def test_a_panel_has_its_own_number_and_lies_within_the_grid(repo: Path) -> None:
+def test_panels_have_unique_ids_and_fit_the_grid_without_overlap(repo: Path) -> None:
     panels = json.loads((repo / "example/monitoring/dashboard.json").read_text("utf-8"))["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     assert all(panel["gridPos"]["x"] + panel["gridPos"]["w"] <= 24 for panel in panels)
@@ -109,6 +109,6 @@ def test_a_panel_has_its_own_number_and_lies_within_the_grid(repo: Path) -> None
 
 
 @pytest.mark.parametrize("family", [*OF_JOBS, *OF_NODE], ids=lambda family: family.name)
-def test_every_metric_is_on_its_page(family: Any, repo: Path) -> None:
+def test_every_metric_is_documented(family: Any, repo: Path) -> None:
     rows = [line for line in (repo / "docs/metrics.md").read_text("utf-8").splitlines() if f"`{family.shown}`" in line]
     assert any(family.about in line and ", ".join(family.labels) in line for line in rows), "run: make docs"
