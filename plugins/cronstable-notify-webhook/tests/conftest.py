@@ -1,4 +1,4 @@
-"""A network that answers as a test says, and messages to send."""
+"""Fixtures that send messages over a fake network."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SECRET_URL = "https://user:sesame@hooks.example.org/T0/sesame?key=sesame"
 
 
 class Network:
-    """Remembers requests. ``answers``: what comes back, in order; then 200."""
+    """A fake HTTP client that records requests. It returns ``answers`` in order, and then 200."""
 
     def __init__(self) -> None:
         self.answers: list[HttpResponse | Exception] = []
@@ -43,19 +43,17 @@ class Network:
 
 @pytest.fixture
 def network() -> Network:
-    """The network of ``send``."""
     return Network()
 
 
 @pytest.fixture
 def fake_host(network: Network) -> FakeHost:
-    """A host on that network."""
     return FakeHost(VirtualClock(), http=network)
 
 
 @pytest.fixture
 def send(fake_host: FakeHost) -> Callable[..., NotDelivered | None]:
-    """``send(message, **section)``: what went wrong, None when it was delivered."""
+    """A function ``send(message, **section)`` that returns the delivery error, or None on success."""
 
     def call(message: Message | None = None, **section: object) -> NotDelivered | None:
         settings = parse({"url": {"value": SECRET_URL}, "contentType": "application/json", **section})  # type: ignore[dict-item]

@@ -1,4 +1,4 @@
-"""One request per message; what an answer means; what no error ever says."""
+"""Webhook requests, response handling, and keeping secrets out of errors."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def answer(status: int, **headers: str) -> HttpResponse:
     return HttpResponse(status, {name.replace("_", "-"): value for name, value in headers.items()}, b"")
 
 
-def test_the_usual_request_is_a_post_of_slack_s_text(send: Send, network: Network) -> None:
+def test_the_default_request_posts_slack_style_json(send: Send, network: Network) -> None:
     assert send() is None
     ((method, url, headers, content, timeout),) = network.requests
     assert (method, timeout) == ("POST", 10)
@@ -37,7 +37,7 @@ def test_the_usual_request_is_a_post_of_slack_s_text(send: Send, network: Networ
     assert text.startswith("node node-a is not quorate\n\nNode node-a is not quorate any more (the view changed).")
 
 
-def test_method_type_headers_body_and_timeout_are_the_section_s(
+def test_the_request_uses_the_configured_settings(
     send: Send, network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PAGER_TOKEN", "Bearer abc")
@@ -49,7 +49,7 @@ def test_method_type_headers_body_and_timeout_are_the_section_s(
 
 
 @pytest.mark.parametrize("method", ["GET", "DELETE"])
-def test_a_method_without_a_body_sends_none_unless_it_is_given_one(send: Send, network: Network, method: str) -> None:
+def test_get_and_delete_send_a_body_only_if_configured(send: Send, network: Network, method: str) -> None:
     assert send(method=method) is None
     assert send(method=method, body='{"a": 1}') is None
     (_, _, bare, nothing, _), (_, _, full, something, _) = network.requests
@@ -87,7 +87,7 @@ def test_a_2xx_is_a_delivery(send: Send, network: Network, status: int) -> None:
         (ConnectionRefusedError("https://hooks.example.org/sesame"), True, "cannot be reached (ConnectionRefusedError"),
     ],
 )
-def test_what_an_answer_means(
+def test_only_temporary_failures_are_retried(
     send: Send, network: Network, fake_host: FakeHost, given: HttpResponse | Exception, retry: bool, words: str
 ) -> None:
     network.answers = [given]
@@ -101,9 +101,7 @@ def test_what_an_answer_means(
 
 
 @pytest.mark.parametrize(("asked", "after"), [("7", 7.0), ("Wed, 21 Oct 2026", None), ("-1", None), ("\u0663", None)])
-def test_the_pause_that_a_server_asks_for_is_passed_on(
-    send: Send, network: Network, asked: str, after: float | None
-) -> None:
+def test_retry_after_is_passed_to_the_host(send: Send, network: Network, asked: str, after: float | None) -> None:
     network.answers = [answer(429, retry_after=asked)]
     error = send()
     assert error is not None
@@ -114,13 +112,13 @@ def test_the_pause_that_a_server_asks_for_is_passed_on(
     "url",
     ["ftp://hooks.example.org/sesame", "sesame", "https:///sesame", "http://h:99999/sesame", "http://h/a b sesame"],
 )
-def test_an_address_that_is_none_is_refused_without_being_quoted(send: Send, network: Network, url: str) -> None:
+def test_an_invalid_url_is_refused_without_being_quoted(send: Send, network: Network, url: str) -> None:
     error = send(url={"value": url})
     assert str(error) == "the address is not a URL that begins with http:// or https://"
     assert network.requests == []
 
 
-def test_a_header_value_from_a_secret_cannot_begin_another_header(send: Send, network: Network) -> None:
+def test_a_secret_cannot_inject_a_header(send: Send, network: Network) -> None:
     error = send(headers={"X-Token": {"value": "sesame\r\nX-Evil: 1"}})
     assert error is not None
     assert "X-Token" in str(error)
@@ -128,7 +126,7 @@ def test_a_header_value_from_a_secret_cannot_begin_another_header(send: Send, ne
     assert network.requests == []
 
 
-def test_a_template_that_fails_sends_the_usual_body_and_is_logged_by_key(
+def test_a_failing_template_is_logged_and_the_default_body_is_sent(
     send: Send, network: Network, fake_host: FakeHost
 ) -> None:
     for body in ('{"a": {{ name }} }', "{{ 1 // 0 }}"):
@@ -139,13 +137,13 @@ def test_a_template_that_fails_sends_the_usual_body_and_is_logged_by_key(
     assert len(fake_host.logged("node node-a: the template `body` of webhook failed")) == 2
 
 
-def test_one_try_may_take_its_timeout_and_what_reading_secrets_takes(fake_host: FakeHost) -> None:
+def test_the_send_timeout_includes_time_for_reading_secrets(fake_host: FakeHost) -> None:
     settings = parse({"url": {"value": "https://x"}, "contentType": "text/plain", "timeout": 100})
     assert make(settings, fake_host).longest_send > 100  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize("url", [None, {}, {"value": None}])
-def test_without_an_address_nobody_is_told(url: Any) -> None:
+def test_a_section_without_a_url_is_inactive(url: Any) -> None:
     assert parse({"url": url, "contentType": "application/json"}) is None
 
 
@@ -161,7 +159,7 @@ def test_without_an_address_nobody_is_told(url: Any) -> None:
         ({"signature": {"secret": {"value": "k"}, "header": "a b"}}, ("signature", "header")),
     ],
 )
-def test_a_mistake_is_a_finding_with_its_path(section: Any, path: tuple[str, ...]) -> None:
+def test_invalid_settings_are_reported_with_their_path(section: Any, path: tuple[str, ...]) -> None:
     with pytest.raises(InvalidSettings) as raised:
         parse({"url": {"value": "https://x"}, "contentType": "application/json", **section})
     assert [problem.path for problem in raised.value.problems] == [path]

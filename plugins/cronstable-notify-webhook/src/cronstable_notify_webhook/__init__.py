@@ -1,4 +1,4 @@
-"""The reporter ``webhook``: the hook. What sends and renders is imported when the first message is sent."""
+"""The hook of the ``webhook`` reporter. The sending code is imported for the first message."""
 
 from __future__ import annotations
 
@@ -13,12 +13,6 @@ from cronstable_notify_webhook.settings import parse
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """The key ``webhook`` of a ``report`` block."""
-    yield NotifierBackend(
-        name="webhook", factory="cronstable_notify_webhook.notifier:make", schema=_schema(), parse=parse
-    )
-
-
-def _schema() -> JsonSchema:
-    text = resources.files("cronstable_notify_webhook").joinpath("schema.json").read_text(encoding="utf-8")
-    return cast("JsonSchema", json.loads(text))
+    """Register the ``webhook`` reporter."""
+    schema = json.loads(resources.files(__name__).joinpath("schema.json").read_bytes())
+    yield NotifierBackend(name="webhook", factory="cronstable_notify_webhook.notifier:make", schema=schema, parse=parse)

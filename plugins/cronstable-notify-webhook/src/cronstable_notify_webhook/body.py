@@ -1,4 +1,4 @@
-"""The body of a request: a sandboxed template whose values cannot break out of the JSON around them."""
+"""Renders request bodies from sandboxed templates, escaping values for JSON."""
 
 from __future__ import annotations
 
@@ -11,70 +11,69 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Json
 
-_LONGEST_CAUSE: Final = 200
+_MAX_ERROR_LENGTH: Final = 200
 
 
 class BodyError(Exception):
-    """The template gave nothing that can be sent. The text says why and quotes no value."""
+    """A template failed to render a valid body. The message contains no variable's value."""
 
 
 class Body:
-    """A compiled template. A variable that there is not becomes nothing.
+    """A compiled body template. Undefined variables render as empty strings.
 
-    ``as_json``: what ``{{ ... }}`` gives is escaped for the inside of a JSON string, unless it is JSON by itself
-    (``tojson``, a number), and the whole has to be one JSON document.
+    With ``as_json``, the result must be valid JSON. Strings are escaped, except for the output of ``tojson``.
     """
 
     def __init__(self, text: str, *, as_json: bool) -> None:
         self._as_json = as_json
-        self._template: Template = _environment(as_json=as_json).from_string(text)
+        self._template: Template = _build_environment(as_json=as_json).from_string(text)
 
     def render(self, variables: Mapping[str, Json]) -> str:
-        """The body. Raises ``BodyError``."""
+        """Return the rendered body, or raise ``BodyError``."""
         try:
             text = self._template.render(variables)
         except Exception as error:  # noqa: BLE001 - a template can raise whatever its expressions raise
             cause = f"{type(error).__name__}: {error}" if isinstance(error, TemplateError) else type(error).__name__
-            raise BodyError(cause[:_LONGEST_CAUSE]) from None
+            raise BodyError(cause[:_MAX_ERROR_LENGTH]) from None
         if self._as_json and text.strip():
             try:
                 json.loads(text)
             except ValueError as error:
-                raise BodyError(f"it does not give JSON: {error}") from None
+                raise BodyError(f"the result is not valid JSON: {error}") from None
         return text
 
 
-def syntax_problem(text: str) -> str | None:
-    """What is wrong with a template, None when it can be compiled."""
+def find_syntax_error(text: str) -> str | None:
+    """Describe the template's syntax error, or return None if it compiles."""
     try:
-        _environment(as_json=False).from_string(text)
+        _build_environment(as_json=False).from_string(text)
     except TemplateSyntaxError as error:
         where = f" in line {error.lineno} of it" if "\n" in text.strip() else ""
         return f"the template is not valid{where}: {error.message}"
     return None
 
 
-def usual(variables: Mapping[str, Json], *, as_json: bool) -> str:
-    """What is sent without a template, and in the place of one that failed."""
+def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:
+    """Return the body to send when there is no template or the template fails."""
     text = f"{variables['subject']}\n\n{variables['message']}".rstrip()
     return json.dumps({"text": text}) if as_json else text
 
 
-def _environment(*, as_json: bool) -> ImmutableSandboxedEnvironment:
+def _build_environment(*, as_json: bool) -> ImmutableSandboxedEnvironment:
     return ImmutableSandboxedEnvironment(
-        undefined=ChainableUndefined, finalize=_inside_json if as_json else _plain, keep_trailing_newline=True
+        undefined=ChainableUndefined, finalize=_escape_json if as_json else _blank_none, keep_trailing_newline=True
     )
 
 
-def _plain(value: object) -> object:
+def _blank_none(value: object) -> object:
     return "" if value is None else value
 
 
-def _inside_json(value: object) -> object:
+def _escape_json(value: object) -> object:
     if value is None or isinstance(value, Undefined):
         return ""
     if hasattr(value, "__html__"):
-        # Marked as finished: what ``tojson`` gives is JSON already.
+        # ``tojson`` marks its output as safe, and it is already JSON.
         return value
     if isinstance(value, str):
         return json.dumps(value)[1:-1]

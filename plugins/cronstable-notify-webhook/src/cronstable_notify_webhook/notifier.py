@@ -1,8 +1,7 @@
-"""One message, one request. The host bounds the time, tries again where that can help, and keeps the order."""
+"""Sends each message as one HTTP request. The host handles retries, ordering and the overall timeout."""
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import os
 import re
@@ -18,25 +17,24 @@ from cronstable.api import (
     NotDelivered,
     Notifier,
     Seconds,
-    SecretSource,
     template_variables,
 )
-from cronstable_notify_webhook.body import Body, BodyError, usual
-from cronstable_notify_webhook.settings import BODYLESS, WebhookSettings
+from cronstable_notify_webhook.body import Body, BodyError, render_default
+from cronstable_notify_webhook.settings import BODYLESS_METHODS, WebhookSettings
 
-_PASSING: Final = frozenset({408, 425, 429})
-"""Refusals that another try can turn, besides those of a server in trouble (5xx)."""
-_FOR_SECRETS: Final[Seconds] = 20.0
+_RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
+"""HTTP statuses that are retried, in addition to 5xx."""
+_SECRETS_TIMEOUT: Final[Seconds] = 20.0
 
 
 def make(settings: object, host: Host) -> Notifier:
-    """The factory that the hook names."""
+    """Create the notifier from its parsed settings."""
     assert isinstance(settings, WebhookSettings)
     return Webhook(settings, host)
 
 
 class Webhook:
-    """A ``Notifier``, and ``Bounded``. No error and no log line of it names more of the address than its host."""
+    """The webhook notifier. The URL is a secret, so errors and logs show only its host name."""
 
     def __init__(self, settings: WebhookSettings, host: Host) -> None:
         self._settings = settings
@@ -45,31 +43,31 @@ class Webhook:
 
     @property
     def longest_send(self) -> Seconds:
-        """One request, and reading the secrets for it."""
-        return self._settings.timeout + _FOR_SECRETS
+        """The time limit for reading the secrets and sending one request."""
+        return self._settings.timeout + _SECRETS_TIMEOUT
 
     async def send(self, message: Message) -> None:
         """Send one request. Raises ``NotDelivered`` unless the answer is 2xx."""
-        content = self._content(template_variables(message, os.environ))
+        content = self._render_body(template_variables(message, os.environ))
         url = await self._settings.url.reveal(self._host)
-        server = _server(url)
-        headers = await self._headers(content)
+        server = _parse_hostname(url)
+        headers = await self._build_headers(content)
         try:
-            answer = await self._host.http.request(
+            response = await self._host.http.request(
                 self._settings.method, url, headers=headers, content=content, timeout=self._settings.timeout
             )
         except TimeoutError:
             raise NotDelivered(f"{server}: no answer within {self._settings.timeout:g} s", retry=True) from None
         except OSError as error:
-            # Its text may quote the address.
+            # The error's message may contain the URL.
             cause = type(error.__cause__ or error).__name__
             raise NotDelivered(f"{server} cannot be reached ({cause})", retry=True) from None
-        _judge(server, answer)
+        _check_status(server, response)
 
-    def _content(self, variables: Mapping[str, Json]) -> bytes:
+    def _render_body(self, variables: Mapping[str, Json]) -> bytes:
         as_json = self._settings.is_json
         if self._body is None:
-            text = "" if self._settings.method in BODYLESS else usual(variables, as_json=as_json)
+            text = "" if self._settings.method in BODYLESS_METHODS else render_default(variables, as_json=as_json)
         else:
             try:
                 text = self._body.render(variables)
@@ -80,35 +78,26 @@ class Webhook:
                     variables["name"],
                     error,
                 )
-                text = usual(variables, as_json=as_json)
+                text = render_default(variables, as_json=as_json)
         return text.encode("utf-8", "replace")
 
-    async def _headers(self, content: bytes) -> dict[str, str]:
+    async def _build_headers(self, content: bytes) -> dict[str, str]:
         settings = self._settings
         headers = {"User-Agent": "cronstable"}
-        if content or settings.method not in BODYLESS:
+        if content or settings.method not in BODYLESS_METHODS:
             headers["Content-Type"] = settings.content_type
         for name, source in settings.headers:
-            headers[name] = await self._header_value(name, source)
+            headers[name] = (await source.reveal(self._host)).strip()
+            if not re.fullmatch(r"[\t\x20-\x7e]*", headers[name]):
+                raise NotDelivered(f"the value of the header {name} must be printable ASCII")
         if settings.signature is not None:
             key = await settings.signature.secret.reveal(self._host)
-            headers[settings.signature.header] = sign(key, content)
+            headers[settings.signature.header] = f"sha256={hmac.digest(key.encode(), content, 'sha256').hex()}"
         return headers
 
-    async def _header_value(self, name: str, source: SecretSource) -> str:
-        value = (await source.reveal(self._host)).strip()
-        if not re.fullmatch(r"[\t\x20-\x7e]*", value):
-            raise NotDelivered(f"the value of the header {name} has characters in it that no header can have")
-        return value
 
-
-def sign(key: str, content: bytes) -> str:
-    """The signature of a body: ``sha256=`` and 64 hex digits."""
-    return f"sha256={hmac.new(key.encode(), content, hashlib.sha256).hexdigest()}"
-
-
-def _server(url: str) -> str:
-    """The host of an address, which is all that is ever said of it. Raises ``NotDelivered``."""
+def _parse_hostname(url: str) -> str:
+    """Return the host name of an HTTP(S) URL. Raise ``NotDelivered`` if the URL is invalid."""
     try:
         parts = urlsplit(url)
         usable = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
@@ -119,15 +108,15 @@ def _server(url: str) -> str:
     return str(parts.hostname)
 
 
-def _judge(server: str, answer: HttpResponse) -> None:
-    status = answer.status
+def _check_status(server: str, response: HttpResponse) -> None:
+    status = response.status
     if 200 <= status < 300:
         return
     if 300 <= status < 400:
         raise NotDelivered(f"{server} answers {status}; redirects are not followed")
-    asked = answer.headers.get("retry-after", "").strip()
+    delay = response.headers.get("retry-after", "").strip()
     raise NotDelivered(
         f"{server} answers {status}",
-        retry=status >= 500 or status in _PASSING,
-        after=float(asked) if asked.isascii() and asked.isdigit() and len(asked) < 6 else None,
+        retry=status >= 500 or status in _RETRYABLE_STATUSES,
+        after=float(delay) if delay.isascii() and delay.isdigit() and len(delay) < 6 else None,
     )

@@ -1,4 +1,4 @@
-"""The section ``webhook`` as values. Secrets stay where they are until a message is sent."""
+"""Parses the ``webhook`` section. Secrets are not read until a message is sent."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from typing import Final
 from cronstable.api import InvalidSettings, Json, Problem, Seconds, SecretSource, Section
 
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-_OURS: Final = frozenset({"content-type", "content-length", "host", "transfer-encoding"})
-_JSON: Final = re.compile(r"application/(?:[a-z0-9.-]+\+)?json", re.IGNORECASE)
-BODYLESS: Final = frozenset({"GET", "DELETE"})
+_RESERVED_HEADERS: Final = frozenset({"content-type", "content-length", "host", "transfer-encoding"})
+_JSON_TYPE: Final = re.compile(r"application/(?:[a-z0-9.-]+\+)?json", re.IGNORECASE)
+BODYLESS_METHODS: Final = frozenset({"GET", "DELETE"})
 """Methods that send nothing unless a ``body`` is given."""
 
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """The key, and the name of the header that carries what it makes of the body."""
+    """The HMAC key, and the name of the header that carries the signature."""
 
     secret: SecretSource
     header: str
@@ -25,7 +25,7 @@ class Signature:
 
 @dataclass(frozen=True, slots=True)
 class WebhookSettings:
-    """A section with an address. ``body``: a template, None for the usual text. ``timeout`` in seconds, for one try."""
+    """A parsed ``webhook`` section. ``body`` is a template, or None for the default. ``timeout`` is per request."""
 
     url: SecretSource
     method: str
@@ -37,28 +37,28 @@ class WebhookSettings:
 
     @property
     def is_json(self) -> bool:
-        """The body is declared to be JSON."""
-        return _JSON.fullmatch(self.content_type.split(";")[0].strip()) is not None
+        """Whether the content type is JSON."""
+        return _JSON_TYPE.fullmatch(self.content_type.split(";")[0].strip()) is not None
 
 
 def parse(section: Section) -> WebhookSettings | None:
-    """Settings from the validated section; None without an address. Raises ``InvalidSettings``."""
+    """Parse a validated section. Return None if it has no URL, and raise ``InvalidSettings`` for mistakes."""
     url = SecretSource.of(section.get("url"))
     if url is None:
         return None
     problems: list[Problem] = []
-    headers = _headers(section.get("headers"), problems)
-    signature = _signature(section.get("signature"), problems)
+    headers = _parse_headers(section.get("headers"), problems)
+    signature = _parse_signature(section.get("signature"), problems)
     content_type = section.get("contentType")
     if not isinstance(content_type, str) or not re.fullmatch(r"[\x21-\x7e][\x20-\x7e]*", content_type):
         problems.append(Problem(("contentType",), "is not a media type", hint="for example application/json"))
     body, timeout = section.get("body"), section.get("timeout")
     if isinstance(body, str):
-        from cronstable_notify_webhook.body import syntax_problem
+        from cronstable_notify_webhook.body import find_syntax_error
 
-        wrong = syntax_problem(body)
-        if wrong is not None:
-            problems.append(Problem(("body",), wrong))
+        error = find_syntax_error(body)
+        if error is not None:
+            problems.append(Problem(("body",), error))
     if problems:
         raise InvalidSettings(problems)
     return WebhookSettings(
@@ -72,13 +72,13 @@ def parse(section: Section) -> WebhookSettings | None:
     )
 
 
-def _headers(section: Json, problems: list[Problem]) -> tuple[tuple[str, SecretSource], ...]:
+def _parse_headers(section: Json, problems: list[Problem]) -> tuple[tuple[str, SecretSource], ...]:
     headers: list[tuple[str, SecretSource]] = []
     for name, value in section.items() if isinstance(section, dict) else ():
         source = SecretSource.of(value)
         if _HEADER_NAME.fullmatch(name) is None:
-            problems.append(Problem(("headers", name), "is not the name of a header"))
-        elif name.lower() in _OURS:
+            problems.append(Problem(("headers", name), "is not a valid header name"))
+        elif name.lower() in _RESERVED_HEADERS:
             hint = "set `contentType`" if name.lower() == "content-type" else "leave it out"
             problems.append(Problem(("headers", name), "this header is set by cronstable", hint=hint))
         elif source is None:
@@ -88,12 +88,12 @@ def _headers(section: Json, problems: list[Problem]) -> tuple[tuple[str, SecretS
     return tuple(headers)
 
 
-def _signature(section: Json, problems: list[Problem]) -> Signature | None:
+def _parse_signature(section: Json, problems: list[Problem]) -> Signature | None:
     if not isinstance(section, dict):
         return None
     secret, header = SecretSource.of(section.get("secret")), str(section.get("header") or "X-Cronstable-Signature")
     if _HEADER_NAME.fullmatch(header) is None:
-        problems.append(Problem(("signature", "header"), "is not the name of a header"))
+        problems.append(Problem(("signature", "header"), "is not a valid header name"))
     if secret is None:
         problems.append(Problem(("signature", "secret"), "the secret has no source"))
         return None
