@@ -1,10 +1,10 @@
-"""How late runs start while the state store is well, hangs, refuses or is frozen: by the stamps of the jobs themselves.
+"""Measures how late jobs start, by their own timestamps, while the state store is healthy or failing.
 
 Run: python benchmarks/lateness.py [SECONDS [ROUNDS]]
 
-Each of ROUNDS times one daemon after another runs 20 jobs each second for SECONDS. Its store is taken away once it
-works and stays away until the end, so that the moment of the failure is part of it. The hanging directory is a FUSE
-mount that nobody serves, over the directory of the store: needs root. etcd: Debian's etcd-server.
+Each round tests each scenario with a daemon that runs 20 jobs per second for SECONDS. The measurement includes the
+moment when the store fails, and the store stays down until the end. The hanging directory is a FUSE mount without a
+server, which needs root. The etcd scenarios need Debian's etcd-server.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import contextlib
 import ctypes
 import http.client
 import os
-import re
 import shutil
 import signal
 import socket
@@ -26,18 +25,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
-from typing import Protocol
+
+from support import read_rss_mib, start_etcd
 
 JOBS = 20
-PATIENCE = 60.0
-JOB = """\
+PROCESS_TIMEOUT = 60.0
+JOB_TEMPLATE = """\
   - name: job-{number}
     command: 'echo "$CRONSTABLE_SCHEDULED_AT $EPOCHREALTIME" >> {stamps}'
     shell: /bin/bash
     schedule: '* * * * * * *'
     captureStdout: true
 """
-EXTRAS = (
+JOB_OPTIONS = (
     "",
     "    onMissed: run-once\n",
     "    onlyIfLastSucceeded: true\n",
@@ -45,117 +45,106 @@ EXTRAS = (
 )
 
 
-class Store(Protocol):
-    """A ``state`` section, and how to take the store away and give it back."""
-
-    section: str
-
-    def take_away(self) -> None: ...
-    def give_back(self) -> None: ...
-
-
-class Well:
-    """Nothing happens to it."""
+class Store:
+    """A healthy store with its ``state`` section. Subclasses inject a failure."""
 
     def __init__(self, section: str) -> None:
         self.section = section
 
-    def take_away(self) -> None:
-        """It stays."""
+    def inject_failure(self) -> None:
+        """Begin the failure."""
 
-    def give_back(self) -> None:
-        """It was never away."""
+    def clean_up(self) -> None:
+        """Clean up after the failure."""
 
 
-class Hanging:
-    """A directory below which every access waits for an answer that does not come."""
+class HangingDirectory(Store):
+    """A directory in which every access hangs."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._fd = -1
         self.section = f"state:\n  path: {directory}\n"
 
-    def take_away(self) -> None:
-        """Mount a FUSE file system of which nobody reads the requests."""
+    def inject_failure(self) -> None:
+        """Mount a FUSE file system that never answers."""
         self._fd = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={self._fd},rootmode=40000,user_id=0,group_id=0".encode()
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.mount(b"nobody", bytes(self._directory), b"fuse", 0, options):
             raise OSError(ctypes.get_errno(), "mount", str(self._directory))
 
-    def give_back(self) -> None:
-        """What waits gets an error."""
+    def clean_up(self) -> None:
+        """Unmount, which fails the pending accesses."""
         os.close(self._fd)
         ctypes.CDLL(None).umount2(bytes(self._directory), 2)
 
 
-class Full:
+class FailingDirectory(Store):
     """A directory in which everything fails at once."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.section = f"state:\n  path: {directory}\n"
 
-    def take_away(self) -> None:
-        """A file stands where the directory was."""
+    def inject_failure(self) -> None:
+        """Replace the directory with a file."""
         self._directory.rename(self._directory.with_name("away"))
         self._directory.write_text("")
 
-    def give_back(self) -> None:
-        """The directory again."""
+    def clean_up(self) -> None:
+        """Restore the directory."""
         self._directory.unlink()
         self._directory.with_name("away").rename(self._directory)
 
 
-class Etcd:
-    """One member. ``how``: the signal that takes it away."""
+class Etcd(Store):
+    """A single etcd member that fails by receiving ``failure_signal``."""
 
-    def __init__(self, directory: Path, how: signal.Signals | None) -> None:
-        self._how = how
-        client, peer = (f"http://127.0.0.1:{port}" for port in _ports(2))
+    def __init__(self, directory: Path, failure_signal: signal.Signals | None) -> None:
+        self._failure_signal = failure_signal
+        self._process, client = start_etcd(directory / "etcd")
         self.section = f"state:\n  backend: etcd\n  etcd:\n    endpoints: [{client}]\n    prefix: benchmark\n"
-        command = ["etcd", "--name", "m", "--data-dir", str(directory / "etcd"), "--log-level", "error"]
-        command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer]
-        command += ["--initial-advertise-peer-urls", peer, "--initial-cluster", f"m={peer}"]
-        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=-3)
 
-    def take_away(self) -> None:
-        """Stopped it accepts connections and says nothing; killed it refuses them."""
-        if self._how is not None:
-            self._process.send_signal(self._how)
+    def inject_failure(self) -> None:
+        """Signal etcd. After SIGSTOP it accepts connections but never answers; after SIGKILL it refuses them."""
+        if self._failure_signal is not None:
+            self._process.send_signal(self._failure_signal)
 
-    def give_back(self) -> None:
-        """For good."""
+    def clean_up(self) -> None:
+        """Kill etcd."""
         self._process.kill()
-        self._process.wait(PATIENCE)
+        self._process.wait(PROCESS_TIMEOUT)
 
 
 @dataclass
 class Figures:
-    """``late``: seconds by which runs started late. ``grown``: MiB of the daemon over the failure, by round."""
+    """The results of one scenario: start delays in seconds, and the daemon's memory growth in each round."""
 
-    late: list[float] = field(default_factory=list)
+    delays: list[float] = field(default_factory=list)
     missing: int = 0
-    grown: list[float] = field(default_factory=list)
+    growth_mib: list[float] = field(default_factory=list)
     noticed: bool = False
 
-    def row(self, name: str) -> str:
-        """As it is printed."""
-        rank = statistics.quantiles(self.late, n=1000)
-        grown = max(self.grown)
+    def format_row(self, name: str) -> str:
+        """Format the results as a table row."""
+        rank = statistics.quantiles(self.delays, n=1000)
+        growth_mib = max(self.growth_mib)
         return (
-            f"{name:<28}{len(self.late):>7}{self.missing:>9}{1000 * rank[499]:>9.1f}{1000 * rank[989]:>9.1f}"
-            f"{1000 * max(self.late):>9.1f}{grown:>10.1f}   {'failure noticed' if self.noticed else ''}"
+            f"{name:<28}{len(self.delays):>7}{self.missing:>9}{1000 * rank[499]:>9.1f}{1000 * rank[989]:>9.1f}"
+            f"{1000 * max(self.delays):>9.1f}{growth_mib:>10.1f}   {'failure noticed' if self.noticed else ''}"
         )
 
 
-HEAD = f"{'store':<28}{'starts':>7}{'missing':>9}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'grown MiB':>10}"
+TABLE_HEADER = f"{'store':<28}{'starts':>7}{'missing':>9}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'growth_mib MiB':>10}"
 
 
 @contextlib.contextmanager
-def daemon(directory: Path, section: str, stamps: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """A daemon that answers."""
-    jobs = "".join(JOB.format(number=n, stamps=stamps) + EXTRAS[n % len(EXTRAS)] for n in range(JOBS))
+def run_daemon(directory: Path, section: str, stamps: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Start a daemon, and yield it once it is ready."""
+    jobs = "".join(
+        JOB_TEMPLATE.format(number=n, stamps=stamps) + JOB_OPTIONS[n % len(JOB_OPTIONS)] for n in range(JOBS)
+    )
     web = directory / "web.sock"
     config = directory / "cronstable.yaml"
     config.write_text(f"web:\n  listen: ['unix://{web}']\n{section}jobs:\n{jobs}")
@@ -168,58 +157,58 @@ def daemon(directory: Path, section: str, stamps: Path) -> Iterator[subprocess.P
             cwd=directory,
         )
     try:
-        end = time.monotonic() + PATIENCE
-        while not _ready(web):
+        end = time.monotonic() + PROCESS_TIMEOUT
+        while not _is_ready(web):
             if time.monotonic() > end or process.poll() is not None:
                 raise SystemExit((directory / "log").read_text())
             time.sleep(0.05)
         yield process
     finally:
         process.kill()
-        process.wait(PATIENCE)
+        process.wait(PROCESS_TIMEOUT)
 
 
-def measure(kind: str, seconds: float, figures: Figures) -> None:
-    """One daemon, one failure."""
+def measure(scenario: str, seconds: float, figures: Figures) -> None:
+    """Run one scenario once and add its results to ``figures``."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        stamps, store = directory / "stamps", _store(kind, directory)
+        stamps, store = directory / "stamps", _create_store(scenario, directory)
         taken = False
         try:
-            with daemon(directory, store.section, stamps) as process:
+            with run_daemon(directory, store.section, stamps) as process:
                 time.sleep(5)
-                begun, size = time.time(), _resident(process.pid)
-                store.take_away()
+                begun, size = time.time(), read_rss_mib(process.pid)
+                store.inject_failure()
                 taken = True
                 time.sleep(seconds)
-                figures.grown.append(_resident(process.pid) - size)
+                figures.growth_mib.append(read_rss_mib(process.pid) - size)
                 ended = time.time() - 1
                 time.sleep(1)
         finally:
             if taken:
-                store.give_back()
+                store.clean_up()
         figures.noticed |= "state: the store failed" in (directory / "log").read_text()
         rows = [line.split() for line in stamps.read_text().splitlines()]
     pairs = [(datetime.fromisoformat(at).timestamp(), float(stamp)) for at, stamp in rows]
     found = [(at, stamp) for at, stamp in pairs if begun < at <= ended]
-    figures.late += [stamp - at for at, stamp in found]
+    figures.delays += [stamp - at for at, stamp in found]
     due = int(ended) - int(begun)
     figures.missing += JOBS * due - len(found)
 
 
-def _store(kind: str, directory: Path) -> Store:
+def _create_store(scenario: str, directory: Path) -> Store:
     path = directory / "state"
     path.mkdir()
-    match kind:
+    match scenario:
         case "none":
-            return Well("")
-        case "directory, well":
-            return Well(f"state:\n  path: {path}\n")
+            return Store("")
+        case "directory, healthy":
+            return Store(f"state:\n  path: {path}\n")
         case "directory, failing":
-            return Full(path)
+            return FailingDirectory(path)
         case "directory, hung":
-            return Hanging(path)
-        case "etcd, well":
+            return HangingDirectory(path)
+        case "etcd, healthy":
             return Etcd(directory, None)
         case "etcd, stopped":
             return Etcd(directory, signal.SIGSTOP)
@@ -227,21 +216,21 @@ def _store(kind: str, directory: Path) -> Store:
             return Etcd(directory, signal.SIGKILL)
 
 
-def kinds() -> list[str]:
-    """What can be measured here."""
-    found = ["none", "directory, well", "directory, failing"]
+def list_scenarios() -> list[str]:
+    """Return the scenarios that this machine supports."""
+    found = ["none", "directory, healthy", "directory, failing"]
     if os.geteuid() == 0 and os.path.exists("/dev/fuse"):
         found.append("directory, hung")
     else:
         print("a directory that hangs is left out: it takes root and /dev/fuse")
     if shutil.which("etcd"):
-        found += ["etcd, well", "etcd, stopped", "etcd, refusing"]
+        found += ["etcd, healthy", "etcd, stopped", "etcd, refusing"]
     else:
         print("etcd is left out: it is not installed")
     return found
 
 
-def _ready(web: Path) -> bool:
+def _is_ready(web: Path) -> bool:
     connection = http.client.HTTPConnection("localhost", timeout=5)
     connection.sock = socket.socket(socket.AF_UNIX)
     try:
@@ -254,34 +243,17 @@ def _ready(web: Path) -> bool:
         connection.close()
 
 
-def _resident(pid: int) -> float:
-    """MiB."""
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(found[1]) / 1024 if found is not None else 0.0
-
-
-def _ports(count: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
-
-
 def main() -> None:
-    """Measure them in turn, so that a busy minute of the machine meets them all."""
+    """Interleave the scenarios, so that machine load affects them equally, and print the results."""
     seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 30.0
     rounds = int(sys.argv[2]) if len(sys.argv) > 2 else 3
-    figures = {kind: Figures() for kind in kinds()}
+    figures = {scenario: Figures() for scenario in list_scenarios()}
     for _ in range(rounds):
-        for kind, found in figures.items():
-            measure(kind, seconds, found)
-    print(HEAD)
-    for kind, found in figures.items():
-        print(found.row(kind))
+        for scenario, found in figures.items():
+            measure(scenario, seconds, found)
+    print(TABLE_HEADER)
+    for scenario, found in figures.items():
+        print(found.format_row(scenario))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""What a run costs: CPU per spawn, and lines through the capture. ``python benchmarks/spawn.py [--json]``."""
+"""Measures the CPU time per spawn and the throughput of output capture.
+
+Run: python benchmarks/spawn.py [--json]
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ import os
 import resource
 import sys
 import threading
+import time
 from zoneinfo import ZoneInfo
 
 import anyio
@@ -27,8 +31,8 @@ LINES = 2_000_000
 Figures = dict[str, float | int]
 
 
-class Counter:
-    """Counts lines and forgets them."""
+class LineCounter:
+    """An output sink that only counts lines."""
 
     def __init__(self) -> None:
         self.lines = 0
@@ -40,47 +44,43 @@ class Counter:
         return None
 
 
-def _tools(sink: Counter) -> RunTools:
+def _build_tools(sink: LineCounter) -> RunTools:
     log = logging.getLogger("benchmark")
     return RunTools(PosixSpawner(), SystemClock(), ThreadLanes(), sink, log, dict(os.environ))
 
 
-def _request(command: str | tuple[str, ...], **options: bool) -> RunRequest:
+def _build_request(command: str | tuple[str, ...], **options: bool) -> RunRequest:
     job = Job("job", command, Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))  # type: ignore[arg-type]
     return RunRequest(RunKey("run", "job", 60), job)
 
 
-def _own_cpu() -> float:
+def _read_cpu_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return usage.ru_utime + usage.ru_stime
 
 
-def _now() -> float:
-    return SystemClock().now().boot
-
-
-def _peak_mib() -> float:
+def _read_peak_mib() -> float:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
-async def spawns(at_once: int) -> Figures:
-    """``SPAWNS`` runs of /bin/true, ``at_once`` of them living together."""
-    tools = _tools(Counter())
+async def measure_spawns(at_once: int) -> Figures:
+    """Measure ``SPAWNS`` runs of /bin/true, with ``at_once`` running concurrently."""
+    tools = _build_tools(LineCounter())
     gate = anyio.Semaphore(at_once)
     outcomes: list[Outcome] = []
     threads = 0
 
-    async def one() -> None:
+    async def run_once() -> None:
         nonlocal threads
         async with gate:
-            outcomes.append((await run_job(_request(("/bin/true",)), tools)).outcome)
+            outcomes.append((await run_job(_build_request(("/bin/true",)), tools)).outcome)
             threads = max(threads, threading.active_count())
 
-    cpu, wall = _own_cpu(), _now()
+    cpu, wall = _read_cpu_seconds(), time.monotonic()
     async with anyio.create_task_group() as tasks:
         for _ in range(SPAWNS):
-            tasks.start_soon(one)
-    cpu, wall = _own_cpu() - cpu, _now() - wall
+            tasks.start_soon(run_once)
+    cpu, wall = _read_cpu_seconds() - cpu, time.monotonic() - wall
     return {
         "runs": outcomes.count(Outcome.SUCCESS),
         "at_once": at_once,
@@ -90,37 +90,42 @@ async def spawns(at_once: int) -> Figures:
     }
 
 
-async def flood() -> Figures:
-    """``LINES`` short lines of one job, and how long others had to wait meanwhile."""
-    sink = Counter()
-    before, worst, wall = _peak_mib(), 0.0, _now()
+async def measure_capture() -> Figures:
+    """Measure capturing ``LINES`` short lines from one job, and the longest delay of the event loop."""
+    sink = LineCounter()
+    before, worst, wall = _read_peak_mib(), 0.0, time.monotonic()
     done = anyio.Event()
 
-    async def bystander() -> None:
+    async def watch_loop_delay() -> None:
         nonlocal worst
         while not done.is_set():
-            start = _now()
+            start = time.monotonic()
             await anyio.sleep(0.001)
-            worst = max(worst, _now() - start - 0.001)
+            worst = max(worst, time.monotonic() - start - 0.001)
 
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(bystander)
-        record = await run_job(_request(f"yes line | head -n {LINES}", capture_stdout=True), _tools(sink))
-        wall = _now() - wall
+        tasks.start_soon(watch_loop_delay)
+        record = await run_job(_build_request(f"yes line | head -n {LINES}", capture_stdout=True), _build_tools(sink))
+        wall = time.monotonic() - wall
         done.set()
     return {
         "lines": sink.lines,
         "kept": len((record.stdout or "").splitlines()),
         "seconds": round(wall, 3),
         "mb_per_second": round(5 * LINES / wall / 1e6, 1),
-        "memory_growth_mib": round(_peak_mib() - before, 1),
+        "memory_growth_mib": round(_read_peak_mib() - before, 1),
         "worst_wait_of_others_ms": round(1000 * worst, 2),
     }
 
 
 async def main() -> dict[str, Figures]:
-    """All figures by name."""
-    return {"warm_up": await spawns(16), "gated": await spawns(16), "all": await spawns(SPAWNS), "flood": await flood()}
+    """Run all measurements and return the results by name."""
+    return {
+        "warm_up": await measure_spawns(16),
+        "gated": await measure_spawns(16),
+        "all": await measure_spawns(SPAWNS),
+        "flood": await measure_capture(),
+    }
 
 
 if __name__ == "__main__":

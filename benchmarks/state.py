@@ -1,9 +1,9 @@
-"""What durable state costs: the history of a large job set at the start, and the records of a run.
+"""Measures the cost of durable state: loading the history of many jobs at startup, and recording runs.
 
 Run: python benchmarks/state.py [JOBS [ROWS [WHERE]]]
 
-WHERE: a directory that is kept, and filled only when nothing is in it; ``etcd`` for a member of its own (Debian's
-etcd-server); left out, a directory that is removed afterwards.
+WHERE is a directory, which is filled if it is empty and kept afterwards. ``etcd`` starts a temporary etcd instead
+(Debian's etcd-server). The default is a temporary directory.
 """
 
 from __future__ import annotations
@@ -11,9 +11,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import re
-import socket
-import subprocess
 import sys
 import tempfile
 import time
@@ -33,6 +30,7 @@ from cronstable_etcd.gateway import Gateway
 from cronstable_etcd.layout import Layout, name_of
 from cronstable_etcd.tls import Tls
 from cronstable_fs.state_layout import StateLayout
+from support import read_rss_mib, start_etcd
 
 from cronstable.config.model import StateConfig
 from cronstable.cron.expression import Schedule
@@ -62,21 +60,21 @@ from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import NoHttp, NoProcesses
 
 RUNS = 1000
-ORIGINALS = 20
-"""Jobs whose records are written one by one."""
+WRITTEN_JOBS = 20
+"""Number of jobs whose records are really written. The other jobs get hard links to them."""
 RUN = Decision(Verdict.RUN, Reason.NO_ELECTION)
 LOG = logging.getLogger("benchmark")
 
 
-class Careless(SystemFiles):
-    """Fills the store: what is only read afterwards need not be on the disk."""
+class UnsyncedFiles(SystemFiles):
+    """File access without fsync, to fill the store quickly."""
 
     def fsync(self, fd: int) -> None:
-        """Not."""
+        """Skip the sync."""
 
 
-def host_with(files: SystemFiles, http: Http) -> DaemonHost:
-    """A host on the real machine."""
+def build_host(files: SystemFiles, http: Http) -> DaemonHost:
+    """Build a host with the real clock and threads, but without a daemon."""
     seams = Seams(SystemClock(), SystemRng(), SystemIds(), files, http, ThreadLanes(), NoProcesses())
     host = DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=RecentOutput())
 
@@ -95,7 +93,7 @@ async def _no_runs(job: str, limit: int) -> Sequence[RunRecord]:
     return ()
 
 
-class Where(Protocol):
+class StoreUnderTest(Protocol):
     """A store that can be filled."""
 
     name: str
@@ -103,27 +101,27 @@ class Where(Protocol):
     settings: object
     section: Mapping[str, Json]
 
-    def http(self) -> Http: ...
+    def create_http(self) -> Http: ...
     def is_empty(self) -> bool: ...
     async def fill(self, names: Sequence[str], rows: int) -> None:
-        """Rows of runs that were."""
+        """Write ``rows`` finished runs for each job."""
         ...
 
 
 class Node:
-    """What a daemon has of it."""
+    """The parts of a daemon that use the state store."""
 
-    def __init__(self, where: Where, jobs: dict[str, Job]) -> None:
-        self.host = host_with(SystemFiles(), where.http())
-        self.keeper = StateClient(
-            make=lambda policy, host: where.make(policy.settings, host),
+    def __init__(self, target: StoreUnderTest, jobs: dict[str, Job]) -> None:
+        self.host = build_host(SystemFiles(), target.create_http())
+        self.client = StateClient(
+            make=lambda policy, host: target.make(policy.settings, host),
             host=self.host,
             clock=self.host.clock,
             rng=self.host.rng,
             log=LOG,
         )
-        backend = StateStoreBackend(name=where.name, factory="x:y")
-        self.keeper.configure(StateConfig(backend, where.settings, where.section))
+        backend = StateStoreBackend(name=target.name, factory="x:y")
+        self.client.configure(StateConfig(backend, target.settings, target.section))
         self.launcher = Launcher(
             execute=self._execute,
             clock=self.host.clock,
@@ -135,9 +133,9 @@ class Node:
             decisions=DecisionRing(),
         )
         clock = self.host.clock
-        self.history = RunHistory(keeper=self.keeper, launcher=self.launcher, clock=clock, jobs=lambda: jobs, log=LOG)
+        self.history = RunHistory(keeper=self.client, launcher=self.launcher, clock=clock, jobs=lambda: jobs, log=LOG)
         self.inflight = InFlight(
-            keeper=self.keeper,
+            keeper=self.client,
             launcher=self.launcher,
             history=self.history,
             table=ProcTable(),
@@ -159,14 +157,14 @@ class Node:
         return RunRecord(request.key, Outcome.SUCCESS, 0, now, now + 0.01, 0.01)
 
 
-def row_of(name: str, number: int) -> bytes:
-    """What a run of a minute ago, or of many, left."""
+def encode_run(name: str, number: int) -> bytes:
+    """Encode the record of a successful run in minute ``number``."""
     key = RunKey(f"{name}-{number}", name, number * 60)
     return encode(run_row(RunRecord(key, Outcome.SUCCESS, 0, number * 60.0, number * 60.0 + 1, 1.0), "node"))
 
 
 class Directory:
-    """A store of its own on a local disk."""
+    """A filesystem store on a local disk."""
 
     name = "filesystem"
     make = staticmethod(cronstable_fs.state.make)
@@ -176,34 +174,32 @@ class Directory:
         self.settings = cronstable_fs.state_settings.parse_state(self.section)
         self._layout = StateLayout.of(path, "default")
 
-    def http(self) -> Http:
-        """None is needed."""
+    def create_http(self) -> Http:
         return NoHttp()
 
     def is_empty(self) -> bool:
-        """Nothing was put there by an earlier run."""
         return not os.path.exists(self._layout.records)
 
     async def fill(self, names: Sequence[str], rows: int) -> None:
-        """Most jobs get links to the records of others: ten million files would take 40 GB."""
-        await self._write(names[:ORIGINALS], rows)
-        originals = [self._layout.stream(stream("runs", name)) for name in names[:ORIGINALS]]
+        """Write the records of a few jobs and hard-link the rest. Ten million separate files would take 40 GB."""
+        await self._write(names[:WRITTEN_JOBS], rows)
+        originals = [self._layout.stream(stream("runs", name)) for name in names[:WRITTEN_JOBS]]
         listed = [os.listdir(original) for original in originals]
-        for number, name in enumerate(names[ORIGINALS:]):
-            copy, original = self._layout.stream(stream("runs", name)), originals[number % ORIGINALS]
+        for number, name in enumerate(names[WRITTEN_JOBS:]):
+            copy, original = self._layout.stream(stream("runs", name)), originals[number % WRITTEN_JOBS]
             os.mkdir(copy, 0o700)
-            for record in listed[number % ORIGINALS]:
+            for record in listed[number % WRITTEN_JOBS]:
                 os.link(os.path.join(original, record), os.path.join(copy, record))
 
     async def _write(self, names: Sequence[str], rows: int) -> None:
-        store = self.make(self.settings, host_with(Careless(), NoHttp()))
+        store = self.make(self.settings, build_host(UnsyncedFiles(), NoHttp()))
         await store.open()
         waiting = iter(names)
 
         async def write_all() -> None:
             for name in waiting:
                 for number in range(rows):
-                    await store.append(stream("runs", name), row_of(name, number))
+                    await store.append(stream("runs", name), encode_run(name, number))
 
         async with anyio.create_task_group() as tasks:
             for _ in range(8):
@@ -212,33 +208,26 @@ class Directory:
 
 
 class Etcd:
-    """A member with the quota that etcd's makers advise as the largest."""
+    """A single etcd member with the largest recommended quota."""
 
     name = "etcd"
     make = staticmethod(cronstable_etcd.state.make)
 
     def __init__(self, path: str) -> None:
-        client, peer = (f"http://127.0.0.1:{port}" for port in _ports(2))
+        self._process, client = start_etcd(Path(path), "--quota-backend-bytes", "8000000000")
         self.section: dict[str, Json] = {"endpoints": [client], "prefix": "benchmark"}
         self.settings = cronstable_etcd.settings.parse_state(self.section)
-        command = ["etcd", "--name", "m", "--data-dir", path, "--log-level", "error"]
-        command += ["--quota-backend-bytes", "8000000000"]
-        command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer]
-        command += ["--initial-advertise-peer-urls", peer, "--initial-cluster", f"m={peer}"]
         self._database = Path(path) / "member" / "snap" / "db"
-        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=-3)
 
-    def http(self) -> Http:
-        """The real one."""
+    def create_http(self) -> Http:
         return HttpxClient()
 
     def is_empty(self) -> bool:
-        """It was just made."""
         return True
 
     async def fill(self, names: Sequence[str], rows: int) -> None:
-        """As the store would leave it, a hundred records in a transaction."""
-        host = host_with(SystemFiles(), self.http())
+        """Write records directly in the store's format, 100 per transaction."""
+        host = build_host(SystemFiles(), self.create_http())
         tls = Tls(self.settings.tls, host, "benchmark")
         client = Client(host, Gateway(host, self.settings.endpoints, post_timeout=30, tls=tls))
         store = self.make(self.settings, host)
@@ -254,7 +243,9 @@ class Etcd:
                 runs = stream("runs", name)
                 for first in range(0, rows, 100):
                     numbers = range(first, min(rows, first + 100))
-                    found = [(layout.record(runs, name_of(n + 1)), b"benchmarking " + row_of(name, n)) for n in numbers]
+                    found = [
+                        (layout.record(runs, name_of(n + 1)), b"benchmarking " + encode_run(name, n)) for n in numbers
+                    ]
                     await client.transact((), [wire.put(key, value) for key, value in found])
                 await client.transact((), (wire.put(layout.end_of(runs), b"%d" % rows),))
 
@@ -262,24 +253,22 @@ class Etcd:
             for _ in range(4):
                 tasks.start_soon(write_all)
         size = self._database.stat().st_size
-        print(f"etcd: {size / 2**20:.0f} MiB, {size / len(names) / rows:.0f} bytes a record; {self._memory():.0f} MiB")
-
-    def _memory(self) -> float:
-        return resident(self._process.pid)
+        memory = read_rss_mib(self._process.pid)
+        print(f"etcd: {size / 2**20:.0f} MiB, {size / len(names) / rows:.0f} bytes a record; {memory:.0f} MiB")
 
     def stop(self) -> None:
-        """For good."""
+        """Kill etcd."""
         self._process.kill()
         self._process.wait()
 
 
-async def start(where: Where, jobs: dict[str, Job], rows: int) -> None:
-    """How long the first decisions wait, and how long it takes until the history is complete."""
-    node, worst, size = Node(where, jobs), 0.0, resident(os.getpid())
+async def measure_startup(target: StoreUnderTest, jobs: dict[str, Job], rows: int) -> None:
+    """Print the time until the first decision is possible and until the history is loaded."""
+    node, worst, size = Node(target, jobs), 0.0, read_rss_mib(os.getpid())
     begun, cpu = time.monotonic(), time.process_time()
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(node.keeper.run)
-        await node.keeper.settled(30)
+        tasks.start_soon(node.client.run)
+        await node.client.settled(30)
         opened = time.monotonic()
         node.inflight.bind(tasks)
         await node.inflight.settled(30)
@@ -290,11 +279,11 @@ async def start(where: Where, jobs: dict[str, Job], rows: int) -> None:
             await anyio.sleep(0.05)
             worst = max(worst, time.monotonic() - before - 0.05)
         whole, spent = time.monotonic(), time.process_time() - cpu
-        grown = resident(os.getpid()) - size
+        grown = read_rss_mib(os.getpid()) - size
         names = list(jobs)
-        listing = await timed(node.keeper.streams)
-        page = await timed(lambda: node.history.runs(names[0], 20))
-        all_of_one = await timed(lambda: node.history.runs(names[0], rows))
+        listing = await time_call(node.client.streams)
+        page = await time_call(lambda: node.history.runs(names[0], 20))
+        all_of_one = await time_call(lambda: node.history.runs(names[0], rows))
         tasks.cancel_scope.cancel()
     print(
         f"start with {len(jobs)} jobs of {rows} rows: open {opened - begun:.3f} s, in flight {ready - opened:.3f} s; "
@@ -304,8 +293,8 @@ async def start(where: Where, jobs: dict[str, Job], rows: int) -> None:
     )
 
 
-async def timed(call: Callable[[], Awaitable[object]]) -> float:
-    """Milliseconds, the shortest of five."""
+async def time_call(call: Callable[[], Awaitable[object]]) -> float:
+    """Return the duration of the fastest of five calls, in milliseconds."""
     found = []
     for _ in range(5):
         begun = time.monotonic()
@@ -314,58 +303,41 @@ async def timed(call: Callable[[], Awaitable[object]]) -> float:
     return min(found)
 
 
-async def runs(where: Where, jobs: dict[str, Job]) -> None:
-    """The records of runs until they are durable: the first of each job in this process, and those that follow."""
-    node = Node(where, jobs)
+async def measure_runs(target: StoreUnderTest, jobs: dict[str, Job]) -> None:
+    """Print the cost of recording runs durably, for each job's first run and for later runs."""
+    node = Node(target, jobs)
     async with anyio.create_task_group() as tasks:
         node.launcher.bind(tasks)
-        tasks.start_soon(node.keeper.run)
-        await node.keeper.settled(30)
+        tasks.start_soon(node.client.run)
+        await node.client.settled(30)
         names = list(jobs)[:RUNS]
         for title in ("first", "next", "next"):
-            written = _appends(node)
+            written = _count_appends(node)
             begun, cpu = time.monotonic(), time.process_time()
             for number in range(RUNS):
                 job = jobs[names[number % len(names)]]
                 node.launcher.start(job, RUN, scheduled_at=number, trigger=Trigger.SCHEDULE, recheck=lambda: RUN)
             await node.launcher.idle()
             launched = time.monotonic()
-            await node.keeper.flush(600)
+            await node.client.flush(600)
             ended, used = time.monotonic(), time.process_time() - cpu
             print(
-                f"{title} {RUNS} runs: {(_appends(node) - written) / RUNS:.1f} records a run, "
+                f"{title} {RUNS} runs: {(_count_appends(node) - written) / RUNS:.1f} records a run, "
                 f"{1000 * (ended - begun) / RUNS:.2f} ms and {1000 * used / RUNS:.2f} ms CPU a run until they are "
                 f"durable; the launches themselves took {launched - begun:.2f} s"
             )
         tasks.cancel_scope.cancel()
 
 
-def _appends(node: Node) -> int:
-    status = node.keeper.status()
+def _count_appends(node: Node) -> int:
+    status = node.client.status()
     counted = status.operations.get("append") if status is not None else None
     return counted.count if counted is not None else 0
 
 
-def resident(pid: int) -> float:
-    """MiB."""
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(found[1]) / 1024 if found is not None else 0.0
-
-
-def _ports(count: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
-
-
 @contextlib.contextmanager
-def place(argument: str | None) -> Iterator[Where]:
-    """The store that was asked for."""
+def open_target(argument: str | None) -> Iterator[StoreUnderTest]:
+    """Yield the store that the WHERE argument selects."""
     if argument not in (None, "etcd"):
         yield Directory(argument)
         return
@@ -387,13 +359,13 @@ def main() -> None:
     daily = Schedule.parse("@daily", job_name="job", zone=UTC)
     options = JobOptions()
     jobs = {name: Job(name, "true", daily, options) for name in (f"job-{number}" for number in range(count))}
-    with place(sys.argv[3] if len(sys.argv) > 3 else None) as where:
-        if where.is_empty():
+    with open_target(sys.argv[3] if len(sys.argv) > 3 else None) as target:
+        if target.is_empty():
             begun = time.monotonic()
-            anyio.run(where.fill, list(jobs), rows)
+            anyio.run(target.fill, list(jobs), rows)
             print(f"filled in {time.monotonic() - begun:.0f} s")
-        anyio.run(start, where, jobs, rows)
-        anyio.run(runs, where, jobs)
+        anyio.run(measure_startup, target, jobs, rows)
+        anyio.run(measure_runs, target, jobs)
 
 
 if __name__ == "__main__":
