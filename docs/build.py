@@ -48,7 +48,9 @@ def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
         key = REPORT.sub("report", key)
         if key not in seen and not key.startswith("defaults") and key != "jobs":
             seen.add(key)
-            yield Row(key, _format_type(part), _format_default(key, part), " ".join(str(part.get("description", "")).split()))
+            yield Row(
+                key, _format_type(part), _format_default(key, part), " ".join(str(part.get("description", "")).split())
+            )
 
 
 def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:

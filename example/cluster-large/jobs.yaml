@@ -1,4 +1,4 @@
-# Forty jobs with nothing in common: under `spread` each has the node that its name and those of the nodes make the best.
+# Forty independent jobs. With `spread`, a hash of the job and node names picks the owner of each.
 defaults:
   captureStdout: true
 jobs:

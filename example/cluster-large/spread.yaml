@@ -1,4 +1,4 @@
-# One file for all ten nodes; DISTRIBUTION says whether it is this one.
+# One file for all ten nodes. The variable DISTRIBUTION selects the file.
 include:
   - jobs.yaml
 

@@ -1,4 +1,4 @@
-# Host and plugin from this checkout; the build context is its root. openssl makes the try-out certificates.
+# Installs the daemon and plugin. Build from the root of the checkout. openssl creates the test certificates.
 FROM python:3.13-slim
 RUN apt-get update && apt-get install -y --no-install-recommends openssl && rm -rf /var/lib/apt/lists/*
 COPY . /usr/src/cronstable

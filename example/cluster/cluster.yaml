@@ -13,7 +13,7 @@ cluster:
     - host: cronstable-a:8443
     - host: cronstable-b:8443
     - host: cronstable-c:8443
-  interval: 2                        # seconds; 30 by default, this is for watching
+  interval: 2                        # seconds; shorter than the default of 30, for the demo
   electLeader: true
   observability: {shareNodeStats: true}
 

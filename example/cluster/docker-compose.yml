@@ -1,4 +1,4 @@
-# Three nodes that have only each other: docker compose -f example/cluster/docker-compose.yml up --build
+# Three gossip nodes: docker compose -f example/cluster/docker-compose.yml up --build
 services:
   certs:
     build: &build

@@ -1,8 +1,8 @@
-"""Some cronstable daemons elect a leader; you take the leader away and watch another one take over.
+"""Starts a local cronstable cluster, so that you can kill the leader and watch another node take over.
 
-Run it with ``make demo``, ``make demo-etcd``, ``make demo-kubernetes`` or ``make demo-gossip``. On a terminal single
-keys act; without one ``DEMO_SCRIPT`` says what to do, for example
-``DEMO_SCRIPT="wait 5; kill; wait 10; quit"``. ``DEMO_PORT`` is the first of three ports (8080), 0 for any.
+Run it with ``make demo``, ``make demo-etcd``, ``make demo-kubernetes`` or ``make demo-gossip``. On a terminal, control
+it with single keys. Otherwise set a script, such as ``DEMO_SCRIPT="wait 5; kill; wait 10; quit"``. ``DEMO_PORT`` is the
+first node's port (8080 by default, 0 for any free ports).
 """
 
 from __future__ import annotations
@@ -21,67 +21,67 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from fleet import BACKENDS, FIRST_PORT, JOBS, LEADER_JOB, MOST_NODES, OTHER_JOBS, Fleet, Node
+from fleet import BACKENDS, FIRST_PORT, JOBS, LEADER_JOB, MAX_NODES, OTHER_JOBS, Fleet, Node
 from stores import TTL, DemoError, Peers
 
-LAST_FIRST_PORT = 65536 - MOST_NODES
-"""So that all fit behind it."""
-TURN = 0.2
-"""Seconds between two looks at the nodes."""
-CONDITION_DEADLINE = 60.0
-"""Seconds that ``wait leader`` and its like wait before the demo fails."""
-LOOK_AT_SKIPS = 1.0
-"""Seconds between two looks at what the nodes did not run."""
-TELL_SKIPS = 10.0
-"""Seconds between two lines with the followers' skips."""
-NEWEST = 60
-"""Decisions that are looked at: a node that was stopped or busy for this many seconds has not lost any to us."""
-FOLLOWING = ("not-leader", "not-owner")
-"""What every follower decides all the time: counted, not shown."""
-TOUR = "wait run; wait 5; kill; wait moved; wait run; wait 3; restart; wait 5; term; wait moved; wait run; wait 3; quit"
-"""What happens without a terminal and without DEMO_SCRIPT."""
+MAX_FIRST_PORT = 65536 - MAX_NODES
+"""The highest DEMO_PORT that leaves a port for every node."""
+POLL_INTERVAL = 0.2
+"""Seconds between polls of the nodes."""
+WAIT_TIMEOUT = 60.0
+"""Seconds until a command such as ``wait leader`` fails."""
+SKIP_POLL_SECONDS = 1.0
+SKIP_REPORT_SECONDS = 10.0
+DECISION_LIMIT = 60
+"""Number of decisions fetched per poll. It covers a node that was frozen or busy for as many seconds."""
+FOLLOWER_SKIPS = ("not-leader", "not-owner")
+"""The routine skip reasons of followers, which are counted instead of printed."""
+DEFAULT_SCRIPT = (
+    "wait run; wait 5; kill; wait moved; wait run; wait 3; restart; wait 5; term; wait moved; wait run; wait 3; quit"
+)
+"""The default script when there is no terminal."""
 
-TOUR_OF_THREE_PEERS = (
+GOSSIP_SCRIPT = (
     "wait agreed; wait run; drift; wait drifted; wait 3; mend; wait agreed; clash; wait conflict; wait 3; mend; "
     "wait agreed; kill; wait moved; kill; wait nobody; wait 3; restart; wait agreed; grow; wait agreed; wait run; quit"
 )
-"""The same for three nodes that have only each other."""
-GROWN = 5
+"""The default script for three gossip nodes."""
+GROWN_SIZE = 5
 """Nodes after ``grow``."""
-SURE = 5
-"""Looks at nodes none of which leads, until it is said: no moment of doubt lasts that long."""
+LEADERLESS_POLLS = 5
+"""Consecutive polls without a leader before the demo reports it. A normal election is shorter."""
 
 KEYS = {"k": "kill", "t": "term", "s": "stop", "c": "cont", "r": "restart", "q": "quit", "?": "help"}
-KEYS_OF_STORES = {"a": "away", "b": "back"}
-KEYS_OF_PEERS = {"d": "drift", "n": "clash", "m": "mend", "g": "grow"}
-HELP_WITH_A_STORE = """\
-  k  kill -9 the leader        another one takes over: within a second over a directory, since the kernel proves
-                               that it has ended; over a server once the ttl of its lease has passed
-  t  SIGTERM the leader        it lets go of the lease, so another one takes over at once
-  s  SIGSTOP the leader        a frozen machine: it is no dead one, so its ttl has to pass; it wakes up as a follower
-  c  SIGCONT what was stopped
-  r  restart what is dead
-  a  take the store away       nobody leads without it (a server only: make demo-etcd, demo-kubernetes)
-  b  bring it back             what was due meanwhile is made up for
-  q  quit: end the daemons, remove the directory"""
-HELP_OF_PEERS = """\
-  k  kill -9 the leader        it hangs up and its port is closed, so another one takes over at once; a second one of
-                               three, and the last has no majority: nobody leads
-  t  SIGTERM the leader        the same, in order
-  s  SIGSTOP the leader        a frozen machine: it is given interval + connectTimeout (3 s) to notice by itself; it
-                               claims nothing when it wakes up before it has asked everybody
-  c  SIGCONT what was stopped
-  r  restart what is dead
-  d  edit one node's jobs      another job set: the others see it syncing, and after three rounds drifted
-  n  give it another's name    two nodes of one name are a conflict: Leader jobs run nowhere
-  m  mend both                 the jobs and names of before
-  g  grow to five nodes        new certificates, new peers on all: sizes differ for a moment, so nobody leads
-  q  quit: end the daemons, remove the directory"""
+LEASE_KEYS = {"a": "away", "b": "back"}
+GOSSIP_KEYS = {"d": "drift", "n": "clash", "m": "mend", "g": "grow"}
+LEASE_HELP = """\
+  k  kill -9 the leader        another node takes over: within a second with a local directory, or after the
+                               lease's TTL with a server
+  t  SIGTERM the leader        it releases the lease, so another node takes over at once
+  s  SIGSTOP the leader        like a frozen machine: it is replaced after the TTL and wakes up as a follower
+  c  SIGCONT frozen nodes
+  r  restart dead nodes
+  a  take the store away       no node leads without it (only in make demo-etcd and demo-kubernetes)
+  b  bring the store back      missed runs are caught up
+  q  quit: stop the daemons and remove the directory"""
+GOSSIP_HELP = """\
+  k  kill -9 the leader        its port closes, so another node takes over at once; kill two of three, and the
+                               last has no majority
+  t  SIGTERM the leader        the same, with a clean shutdown
+  s  SIGSTOP the leader        like a frozen machine: the others wait interval + connectTimeout (3 s); on waking,
+                               it polls its peers before it runs a Leader job
+  c  SIGCONT frozen nodes
+  r  restart dead nodes
+  d  edit one node's jobs      the others see it as syncing, and after three rounds as drifted
+  n  duplicate a node's name   this is a conflict, so Leader jobs stop
+  m  undo d and n
+  g  grow to five nodes        no node leads until all agree on the new size
+  q  quit: stop the daemons and remove the directory"""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One line of the file that every job appends to: its own account of what it was started for."""
+    """A run, as the job itself recorded it in the shared log file."""
 
     run_id: str
     scheduled_at: str
@@ -90,22 +90,22 @@ class Run:
 
 
 class Screen:
-    """What is printed. Colour only on a terminal, and never when NO_COLOR is set."""
+    """The demo's output. It uses colour on a terminal unless NO_COLOR is set."""
 
     def __init__(self) -> None:
         self._colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
 
-    def say(self, text: str, code: str = "") -> None:
+    def show(self, text: str, code: str = "") -> None:
         """Print at once; ``code`` is an ANSI colour."""
         print(f"\x1b[{code}m{text}\x1b[0m" if code and self._colour else text, flush=True)
 
-    def event(self, text: str) -> None:
-        """Something that a reader should not miss."""
-        self.say(f"{datetime.now(UTC):%H:%M:%S}  *** {text}", "1;33")
+    def announce(self, text: str) -> None:
+        """Print a highlighted line with a timestamp."""
+        self.show(f"{datetime.now(UTC):%H:%M:%S}  *** {text}", "1;33")
 
 
 class Demo:
-    """The live view, and what can be done to the nodes."""
+    """Prints the cluster's activity and executes the user's commands."""
 
     def __init__(self, fleet: Fleet, screen: Screen) -> None:
         self._fleet = fleet
@@ -113,114 +113,112 @@ class Demo:
         self._runs = fleet.runs.open(encoding="utf-8")
         self._line = ""
         self._leader: str | None = None
-        self._struck: tuple[str, float, str] | None = None
+        self._last_signal: tuple[str, float, str] | None = None
         self._last_leader_run: Run | None = None
         self._runs_seen: list[Run] = []
         self._decided: dict[tuple[str, str], datetime] = {}
-        self._following: Counter[str] = Counter()
-        self._invited = False
+        self._skip_counts: Counter[str] = Counter()
+        self._dashboards_shown = False
         self._skips_due = 0.0
-        self._following_due = time.monotonic() + TELL_SKIPS
+        self._report_due = time.monotonic() + SKIP_REPORT_SECONDS
         self._moved = False
         self._views: dict[str, dict[str, Any]] = {}
         self._seen: dict[str, str] = {}
         self._leaderless = 0
-        self.over = False
+        self.finished = False
 
     @property
     def keys(self) -> dict[str, str]:
-        """What can be done here, by key."""
-        return KEYS | (KEYS_OF_STORES if self._fleet.leases else KEYS_OF_PEERS)
+        """The command for each key that this backend supports."""
+        return KEYS | (LEASE_KEYS if self._fleet.uses_lease else GOSSIP_KEYS)
 
     @property
     def _help(self) -> str:
-        return HELP_WITH_A_STORE if self._fleet.leases else HELP_OF_PEERS
+        return LEASE_HELP if self._fleet.uses_lease else GOSSIP_HELP
 
-    # -- looking ------------------------------------------------------------------------------------------------------
-
-    def introduce(self) -> None:
-        """Say where everything is."""
-        say = self._screen.say
-        say(f"{len(self._fleet.nodes)} daemons, {self._fleet.store.title}", "1")
+    def show_intro(self) -> None:
+        """Print the nodes' addresses and files, and the help."""
+        show = self._screen.show
+        show(f"{len(self._fleet.nodes)} daemons, {self._fleet.store.title}", "1")
         for node in self._fleet.nodes:
-            self._introduce(node)
-        say(f"  the jobs are in {self._fleet.directory}/jobs.yaml, {self._fleet.store.where}")
-        say("  one line a run: when it was due (UTC), where it ran and why: what that node says at /jobs/JOB/decisions")
-        if self._fleet.leases:
-            say(f"  the lease ttl is {TTL} s")
-        say(self._help)
+            self._show_node(node)
+        show(f"  the jobs are in {self._fleet.directory}/jobs.yaml, {self._fleet.store.hint}")
+        show("  each run shows its scheduled time (UTC), its node, and the reason from /jobs/JOB/decisions")
+        if self._fleet.uses_lease:
+            show(f"  the lease ttl is {TTL} s")
+        show(self._help)
 
-    def _introduce(self, node: Node) -> None:
-        self._screen.say(f"  {node.name}  {node.url}/  {node.url}/cluster  {node.url}/jobs")
-        self._screen.say(f"          config {node.config}   log {node.log}")
+    def _show_node(self, node: Node) -> None:
+        self._screen.show(f"  {node.name}  {node.url}/  {node.url}/cluster  {node.url}/jobs")
+        self._screen.show(f"          config {node.config}   log {node.log}")
 
-    def look(self) -> None:
-        """Print what is new."""
-        self._look_at_leader()
+    def poll(self) -> None:
+        """Poll the nodes and print the changes."""
+        self._poll_leader()
         if isinstance(self._fleet.store, Peers):
-            self._look_at_peers(self._fleet.store)
-        self._look_at_runs()
+            self._poll_peers(self._fleet.store)
+        self._poll_runs()
         if time.monotonic() >= self._skips_due:
-            self._skips_due = time.monotonic() + LOOK_AT_SKIPS
-            self._look_at_skips()
-        if time.monotonic() >= self._following_due:
-            self._following_due = time.monotonic() + TELL_SKIPS
-            self._tell_following()
+            self._skips_due = time.monotonic() + SKIP_POLL_SECONDS
+            self._poll_skips()
+        if time.monotonic() >= self._report_due:
+            self._report_due = time.monotonic() + SKIP_REPORT_SECONDS
+            self._report_skip_counts()
 
-    def _look_at_leader(self) -> None:
+    def _poll_leader(self) -> None:
         leader, term = None, ""
         self._views.clear()
         for node in self._fleet.nodes:
             view = node.get("/cluster")
             if view is None or "error" in view:
-                # Away, or between the election of before and the one of an edited section.
+                # The node is down, or is restarting its election after a reload.
                 continue
             self._views[node.name] = view
-            if not view.get("conflict") and (view.get("is_leader") or self._owns(node, view)):
-                leader, term = node, _term(view)
+            if not view.get("conflict") and (view.get("is_leader") or self._is_owner(node, view)):
+                leader, term = node, _describe_term(view)
         if leader is None or leader.name == self._leader:
             return
-        if self._struck is not None and self._struck[0] != leader.name:
-            name, at, how = self._struck
+        if self._last_signal is not None and self._last_signal[0] != leader.name:
+            name, at, how = self._last_signal
             took = time.monotonic() - at
-            self._screen.event(f"LEADERSHIP MOVED {name} -> {leader.name}, {took:.1f} s after {how} ({term})")
-            self._struck, self._moved = None, True
+            self._screen.announce(f"LEADERSHIP MOVED {name} -> {leader.name}, {took:.1f} s after {how} ({term})")
+            self._last_signal, self._moved = None, True
         else:
-            self._screen.event(f"LEADER is {leader.name} ({term})")
+            self._screen.announce(f"LEADER is {leader.name} ({term})")
         self._leader = leader.name
-        if not self._invited:
-            self._invite(leader)
+        if not self._dashboards_shown:
+            self._show_dashboards(leader)
 
-    def _look_at_peers(self, peers: Peers) -> None:
-        """Whom each node agrees with, when that changes; and that nobody leads, when that is no moment of doubt."""
+    def _poll_peers(self, peers: Peers) -> None:
+        """Print changes in peer status, and report a lasting lack of a leader."""
         for name, view in self._views.items():
-            text = _agreement(view, peers.peers_of(name))
+            text = _describe_peers(view, peers.list_peers(name))
             if self._seen.get(name) != text:
                 self._seen[name] = text
-                self._screen.say(f"{datetime.now(UTC):%H:%M:%S}  {name}  sees  {text}")
+                self._screen.show(f"{datetime.now(UTC):%H:%M:%S}  {name}  sees  {text}")
         conflict = any(view["conflict"] for view in self._views.values())
         leads = any(view["quorate"] and not view["conflict"] for view in self._views.values())
         self._leaderless = 0 if leads or not self._views else self._leaderless + 1
-        if self._leaderless == SURE:
-            self._screen.event(f"NOBODY LEADS: {'a conflict' if conflict else 'no quorum'}")
+        if self._leaderless == LEADERLESS_POLLS:
+            self._screen.announce(f"NOBODY LEADS: {'a conflict' if conflict else 'no quorum'}")
             self._leader = None
             self._runs_seen.clear()
 
-    def _owns(self, node: Node, view: dict[str, Any]) -> bool:
-        """Without one leader for all jobs, the leader of the demo is the node that owns its Leader job."""
+    def _is_owner(self, node: Node, view: dict[str, Any]) -> bool:
+        """Return True if the node owns the Leader job under ``spread``. The demo treats that node as the leader."""
         if view.get("distribution") != "spread" or not view.get("quorate"):
             return False
         entry = node.get(f"/jobs/{LEADER_JOB}")
         return entry is not None and entry.get("clusterOwner") == node.name
 
-    def _invite(self, leader: Node) -> None:
-        """Where the dashboard is: once, on the node that leads, and on one that stays when you take the leader away."""
-        self._invited = True
+    def _show_dashboards(self, leader: Node) -> None:
+        """Print the dashboard URLs of the leader and of a follower, which stays up when the leader is killed."""
+        self._dashboards_shown = True
         other = next(node for node in self._fleet.nodes if node is not leader)
-        self._screen.say(f"  dashboard: {leader.url}/ is the leader's", "1")
-        self._screen.say(f"             {other.url}/#/cluster stays: watch leadership move there")
+        self._screen.show(f"  dashboard: {leader.url}/ is the leader's", "1")
+        self._screen.show(f"             {other.url}/#/cluster stays: watch leadership move there")
 
-    def _look_at_runs(self) -> None:
+    def _poll_runs(self) -> None:
         for text in iter(self._runs.readline, ""):
             self._line += text
             if not self._line.endswith("\n"):
@@ -234,131 +232,130 @@ class Demo:
         if run.job == LEADER_JOB:
             self._note_gap(run)
             self._last_leader_run = run
-        decision = self._decision(run)
-        # A node that was killed meanwhile tells nothing; then the run's own account is all there is.
+        decision = self._fetch_decision(run)
+        # If the node has been killed since, only the job's own log line is available.
         due, reason = (decision["scheduled_at"], decision["reason"]) if decision else (run.scheduled_at, "?")
-        self._screen.say(f"{due[11:19]}  {run.node}  run   {reason:<11} {run.job}")
+        self._screen.show(f"{due[11:19]}  {run.node}  run   {reason:<11} {run.job}")
 
     def _note_gap(self, run: Run) -> None:
         before = self._last_leader_run
         if before is None or before.node == run.node:
             return
-        gap = int((instant(run) - instant(before)).total_seconds()) - 1
-        self._screen.event(
+        gap = int((_parse_scheduled_at(run) - _parse_scheduled_at(before)).total_seconds()) - 1
+        self._screen.announce(
             f"{LEADER_JOB}: {before.node} -> {run.node}, {max(gap, 0)} scheduled times in between: "
             "started late now, or skipped with a reason"
         )
 
-    def _decision(self, run: Run) -> dict[str, Any] | None:
-        """Why the node that ran it did: its own record of the decision."""
+    def _fetch_decision(self, run: Run) -> dict[str, Any] | None:
+        """Fetch the decision behind a run from the node that started it."""
         for node in self._fleet.nodes:
             if node.name == run.node:
-                return next((row for row in decisions(node, run.job) if row["run_id"] == run.run_id), None)
+                return next((row for row in fetch_decisions(node, run.job) if row["run_id"] == run.run_id), None)
         return None
 
-    def _look_at_skips(self) -> None:
-        """What nodes did not run: a line for each, such as the slots that a frozen node slept through, but a count of
-        what a follower leaves to the leader."""
+    def _poll_skips(self) -> None:
+        """Print each new skip, but only count the routine skips of followers."""
         for node in self._fleet.nodes:
             for job in JOBS:
-                rows = decisions(node, job)
+                rows = fetch_decisions(node, job)
                 seen = self._decided.get((node.name, job))
                 for row in reversed(rows):
-                    if row["verdict"] == "skip" and (seen is None or decided_at(row) > seen):
+                    if row["verdict"] == "skip" and (seen is None or _parse_decided_at(row) > seen):
                         self._note_skip(node, job, row)
                 if rows:
-                    self._decided[node.name, job] = max(map(decided_at, rows))
+                    self._decided[node.name, job] = max(map(_parse_decided_at, rows))
 
     def _note_skip(self, node: Node, job: str, row: dict[str, Any]) -> None:
-        if row["reason"] in FOLLOWING:
-            self._following[node.name] += 1
+        if row["reason"] in FOLLOWER_SKIPS:
+            self._skip_counts[node.name] += 1
             return
         due = row["scheduled_at"] or row["decided_at"]
-        self._screen.say(f"{due[11:19]}  {node.name}  skip  {row['reason']:<11} {job}")
+        self._screen.show(f"{due[11:19]}  {node.name}  skip  {row['reason']:<11} {job}")
 
-    def _tell_following(self) -> None:
-        """How often each node left an occurrence to another one since the last time that this was said."""
-        if self._following:
-            counts = ", ".join(f"{name} {count}" for name, count in sorted(self._following.items()))
-            self._screen.say(f"{datetime.now(UTC):%H:%M:%S}  skips of followers ({' or '.join(FOLLOWING)}): {counts}")
-            self._following.clear()
+    def _report_skip_counts(self) -> None:
+        """Print and reset each node's count of routine skips."""
+        if self._skip_counts:
+            counts = ", ".join(f"{name} {count}" for name, count in sorted(self._skip_counts.items()))
+            self._screen.show(
+                f"{datetime.now(UTC):%H:%M:%S}  skips of followers ({' or '.join(FOLLOWER_SKIPS)}): {counts}"
+            )
+            self._skip_counts.clear()
 
-    # -- doing --------------------------------------------------------------------------------------------------------
-
-    def command(self, words: str) -> Iterator[None]:
-        """Carry out one command; yields while it waits."""
+    def execute(self, words: str) -> Iterator[None]:
+        """Execute one command, yielding while it waits."""
         verb, _, rest = words.partition(" ")
         if verb == "wait":
             yield from self._wait(rest.strip())
             return
-        strikes = {"kill": signal.SIGKILL, "term": signal.SIGTERM, "stop": signal.SIGSTOP}
-        if verb in strikes:
-            self._strike(strikes[verb])
+        signals = {"kill": signal.SIGKILL, "term": signal.SIGTERM, "stop": signal.SIGSTOP}
+        if verb in signals:
+            self._signal_leader(signals[verb])
         elif verb == "cont":
             self._continue()
         elif verb == "restart":
             yield from self._restart()
         elif verb in ("drift", "clash"):
-            self._spoil(verb)
+            self._misconfigure(verb)
         elif verb == "mend":
-            self._mend()
+            self._restore_configs()
         elif verb == "grow":
             self._grow()
         elif verb in ("away", "back"):
-            self._screen.event("the store goes away" if verb == "away" else "the store comes back")
-            self._move_store(verb == "away")
+            self._screen.announce("the store goes away" if verb == "away" else "the store comes back")
+            self._toggle_store(verb == "away")
         elif verb == "quit":
-            self._look_at_skips()
-            self._tell_following()
-            self.over = True
+            self._poll_skips()
+            self._report_skip_counts()
+            self.finished = True
         elif verb == "help":
-            self._screen.say(self._help)
+            self._screen.show(self._help)
         else:
             raise DemoError(f"there is no command {words!r}; known: wait, {', '.join(self.keys.values())}")
 
-    def _spoil(self, verb: str) -> None:
-        """Another job set, or the name of another node, for one that does not lead."""
-        if self._fleet.leases:
-            raise DemoError(f"{verb} shows what nodes see of each other, and here they see a store: --backend gossip")
+    def _misconfigure(self, verb: str) -> None:
+        """Give a follower different jobs (``drift``) or another node's name (``clash``)."""
+        if self._fleet.uses_lease:
+            raise DemoError(f"{verb} needs --backend gossip")
         living = [node for node in self._fleet.nodes if node.alive and not node.stopped]
         others = [node for node in living if node.name != self._leader]
         if len(living) < 2:
-            self._screen.event("no two living nodes: restart (r) first")
+            self._screen.announce("this needs two running nodes: restart (r) first")
             return
         node, first = others[-1], living[0]
         if verb == "drift":
-            self._screen.event(f"{node.name} has other jobs from now on")
+            self._screen.announce(f"{node.name} has other jobs from now on")
             self._fleet.write(node, jobs=OTHER_JOBS)
         else:
-            self._screen.event(f"{node.name} goes by the name of {first.name} from now on")
-            self._fleet.write(node, called=first.name)
+            self._screen.announce(f"{node.name} goes by the name of {first.name} from now on")
+            self._fleet.write(node, node_name=first.name)
         self._fleet.signal(node, signal.SIGHUP)
 
-    def _mend(self) -> None:
+    def _restore_configs(self) -> None:
         for node in self._fleet.nodes:
             if self._fleet.write(node):
-                self._screen.event(f"{node.name} has its jobs and its name again")
+                self._screen.announce(f"{node.name} has its jobs and its name again")
                 self._fleet.signal(node, signal.SIGHUP)
 
     def _grow(self) -> None:
-        if len(self._fleet.nodes) >= GROWN:
-            self._screen.event(f"there are {len(self._fleet.nodes)} nodes already")
+        if len(self._fleet.nodes) >= GROWN_SIZE:
+            self._screen.announce(f"there are {len(self._fleet.nodes)} nodes already")
             return
-        new = self._fleet.grow(GROWN)
-        self._screen.event(
+        new = self._fleet.grow(GROWN_SIZE)
+        self._screen.announce(
             f"{len(self._fleet.nodes)} nodes from now on, {', '.join(node.name for node in new)} are new"
         )
         for node in new:
-            self._introduce(node)
+            self._show_node(node)
 
-    def _strike(self, number: signal.Signals) -> None:
+    def _signal_leader(self, number: signal.Signals) -> None:
         leader = next((node for node in self._fleet.nodes if node.name == self._leader), None)
         if leader is None or not leader.alive or leader.stopped:
-            self._screen.event("no living leader to take away: wait for one, or restart (r), or continue (c)")
+            self._screen.announce("no leader is running: wait for one, or restart (r), or continue (c)")
             return
         how = "kill -9" if number is signal.SIGKILL else number.name
-        self._screen.event(f"{how} {leader.name} (the leader)")
-        self._struck, self._moved = (leader.name, time.monotonic(), how), False
+        self._screen.announce(f"{how} {leader.name} (the leader)")
+        self._last_signal, self._moved = (leader.name, time.monotonic(), how), False
         self._runs_seen.clear()
         self._fleet.signal(leader, number)
 
@@ -366,10 +363,10 @@ class Demo:
         for node in self._fleet.nodes:
             if node.stopped:
                 self._runs_seen.clear()
-                self._screen.event(f"SIGCONT {node.name}")
+                self._screen.announce(f"SIGCONT {node.name}")
                 self._fleet.signal(node, signal.SIGCONT)
 
-    def _move_store(self, away: bool) -> None:
+    def _toggle_store(self, away: bool) -> None:
         if away:
             self._fleet.store.stop()
             self._leader = None
@@ -380,50 +377,50 @@ class Demo:
     def _restart(self) -> Iterator[None]:
         for node in self._fleet.nodes:
             if not node.alive:
-                self._screen.event(f"starting {node.name} again")
+                self._screen.announce(f"starting {node.name} again")
                 self._fleet.start(node)
-                yield from self._until(f"{node.name} to be ready", partial(_ready, node))
+                yield from self._wait_until(f"{node.name} to be ready", partial(_is_ready, node))
 
     def _wait(self, what: str) -> Iterator[None]:
-        """``wait 5``: seconds. ``wait leader``, ``wait moved`` and so on: until it is so, or the demo fails."""
+        """Wait for a number of seconds or for a named condition, such as ``leader``."""
         conditions: dict[str, Callable[[], bool]] = {
             "leader": lambda: self._leader is not None,
             "moved": lambda: self._moved,
             "run": lambda: any(run.job == LEADER_JOB and run.node == self._leader for run in self._runs_seen),
-            "nobody": lambda: self._leaderless >= SURE,
-            "drifted": lambda: "drifted" in self._statuses(),
+            "nobody": lambda: self._leaderless >= LEADERLESS_POLLS,
+            "drifted": lambda: "drifted" in self._list_statuses(),
             "conflict": lambda: any(view.get("conflict") for view in self._views.values()),
             "agreed": self._all_agree,
         }
         if what in conditions:
-            yield from self._until(what, conditions[what])
+            yield from self._wait_until(what, conditions[what])
             return
         try:
             end = time.monotonic() + float(what)
         except ValueError:
             known = ", ".join(conditions)
-            raise DemoError(f"wait for what? {what!r} is neither seconds nor one of: {known}") from None
+            raise DemoError(f"cannot wait for {what!r}; give seconds or one of: {known}") from None
         while time.monotonic() < end:
             yield
 
-    def _statuses(self) -> list[str]:
+    def _list_statuses(self) -> list[str]:
         return [peer["status"] for view in self._views.values() for peer in view["peers"]]
 
     def _all_agree(self) -> bool:
         count = len(self._fleet.nodes)
         whole = len(self._views) == count and all(not view["conflict"] for view in self._views.values())
-        return whole and self._leader is not None and self._statuses() == ["agreed"] * (count * (count - 1))
+        return whole and self._leader is not None and self._list_statuses() == ["agreed"] * (count * (count - 1))
 
-    def _until(self, what: str, condition: Callable[[], bool]) -> Iterator[None]:
-        deadline = time.monotonic() + CONDITION_DEADLINE
+    def _wait_until(self, what: str, condition: Callable[[], bool]) -> Iterator[None]:
+        deadline = time.monotonic() + WAIT_TIMEOUT
         while not condition():
             if time.monotonic() > deadline:
-                raise DemoError(f"waited {CONDITION_DEADLINE:g} s in vain for: {what}")
+                raise DemoError(f"timed out after {WAIT_TIMEOUT:g} s waiting for: {what}")
             yield
 
 
-def _term(view: dict[str, Any]) -> str:
-    """What tells one term from another: the fence, with etcd its lease; peers only know who agrees."""
+def _describe_term(view: dict[str, Any]) -> str:
+    """Describe the current term by its fence or lease, or for gossip by the number of agreeing nodes."""
     lease = view.get("lease")
     if lease is None:
         agreed = 1 + sum(peer["status"] == "agreed" for peer in view["peers"])
@@ -433,8 +430,8 @@ def _term(view: dict[str, Any]) -> str:
     return f"fence {lease['fence']}" if lease.get("fence") else f"Lease {lease['namespace']}/{lease['name']}"
 
 
-def _agreement(view: dict[str, Any], names: dict[str, str]) -> str:
-    """What a node sees of the others, and what follows from it."""
+def _describe_peers(view: dict[str, Any], names: dict[str, str]) -> str:
+    """Describe the status of a node's peers, and any conflict or lack of quorum."""
     seen = ", ".join(f"{names.get(peer['host'], peer['host'])} {peer['status']}" for peer in view["peers"])
     conflicts = [*view["conflict_names"], *map(str, view["conflicting_sizes"]), *view["conflicting_policies"]]
     if conflicts:
@@ -442,23 +439,21 @@ def _agreement(view: dict[str, Any], names: dict[str, str]) -> str:
     return seen if view["quorate"] else f"{seen}: no quorum"
 
 
-def decisions(node: Node, job: str) -> list[dict[str, Any]]:
-    """The newest decisions of a node on a job, newest first; none when it does not answer."""
-    answer = node.get(f"/jobs/{job}/decisions?limit={NEWEST}")
+def fetch_decisions(node: Node, job: str) -> list[dict[str, Any]]:
+    """Fetch a node's decisions for a job, newest first. The list is empty if the node does not answer."""
+    answer = node.get(f"/jobs/{job}/decisions?limit={DECISION_LIMIT}")
     return answer["decisions"] if answer else []
 
 
-def decided_at(row: dict[str, Any]) -> datetime:
-    """When a decision was made."""
+def _parse_decided_at(row: dict[str, Any]) -> datetime:
     return datetime.fromisoformat(row["decided_at"])
 
 
-def instant(run: Run) -> datetime:
-    """When the run was due."""
+def _parse_scheduled_at(run: Run) -> datetime:
     return datetime.fromisoformat(run.scheduled_at)
 
 
-def _ready(node: Node) -> bool:
+def _is_ready(node: Node) -> bool:
     if not node.alive:
         raise DemoError(f"{node.name} ended at once; its log is {node.log}")
     return node.get("/readyz") is not None
@@ -468,35 +463,35 @@ def _ready(node: Node) -> bool:
 
 
 def play(demo: Demo, script: str) -> None:
-    """Carry out a script: commands between semicolons."""
+    """Execute commands that are separated by semicolons."""
     for words in filter(None, (part.strip() for part in script.split(";"))):
-        for _ in demo.command(words):
-            demo.look()
-            time.sleep(TURN)
-        demo.look()
-        if demo.over:
+        for _ in demo.execute(words):
+            demo.poll()
+            time.sleep(POLL_INTERVAL)
+        demo.poll()
+        if demo.finished:
             return
 
 
 def follow_keys(demo: Demo) -> None:
     """Act on single keys until ``q``."""
-    with single_keys():
-        while not demo.over:
-            demo.look()
-            ready, _, _ = select.select([sys.stdin], [], [], TURN)
+    with read_single_keys():
+        while not demo.finished:
+            demo.poll()
+            ready, _, _ = select.select([sys.stdin], [], [], POLL_INTERVAL)
             if not ready:
                 continue
             key = os.read(sys.stdin.fileno(), 1).decode("ascii", "replace")
             if not key:
                 return
-            for _ in demo.command(demo.keys.get(key.lower(), "help")):
-                demo.look()
-                time.sleep(TURN)
+            for _ in demo.execute(demo.keys.get(key.lower(), "help")):
+                demo.poll()
+                time.sleep(POLL_INTERVAL)
 
 
 @contextlib.contextmanager
-def single_keys() -> Iterator[None]:
-    """Keys come at once and unseen, instead of line by line; the terminal is put back afterwards."""
+def read_single_keys() -> Iterator[None]:
+    """Read keys without line buffering or echo, and restore the terminal afterwards."""
     import termios
     import tty
 
@@ -508,27 +503,22 @@ def single_keys() -> Iterator[None]:
         termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
 
 
-def interrupt(number: int, frame: object) -> None:
-    """SIGTERM and SIGHUP end the demo the way Ctrl-C does: with nothing left behind."""
-    raise KeyboardInterrupt
-
-
 def main() -> int:
-    """Run the demo; the exit code: 0 quit, 1 something did not work, 130 interrupted."""
+    """Run the demo. Return 0 after ``quit``, 1 after an error, or 130 after an interrupt."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keep", action="store_true", help="leave the directory with configs and logs behind")
-    parser.add_argument("--backend", choices=BACKENDS, default=BACKENDS[0], help="what the daemons elect over")
-    parser.add_argument("--nodes", type=int, choices=range(3, MOST_NODES + 1), default=3, help="how many daemons")
-    parser.add_argument("--spread", action="store_true", help="with gossip: a node of its own for each Leader job")
+    parser.add_argument("--backend", choices=BACKENDS, default=BACKENDS[0], help="the election backend")
+    parser.add_argument("--nodes", type=int, choices=range(3, MAX_NODES + 1), default=3, help="how many daemons")
+    parser.add_argument("--spread", action="store_true", help="with gossip: spread Leader jobs across the nodes")
     options = parser.parse_args()
     if options.spread and options.backend != "gossip":
-        parser.error("--spread goes with --backend gossip")
-    signal.signal(signal.SIGTERM, interrupt)
-    signal.signal(signal.SIGHUP, interrupt)
+        parser.error("--spread needs --backend gossip")
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)  # clean up as after Ctrl-C
     screen = Screen()
     port = os.environ.get("DEMO_PORT", str(FIRST_PORT))
-    if not port.isascii() or not port.isdigit() or int(port) > LAST_FIRST_PORT:
-        print(f"demo: DEMO_PORT={port!r} is not a port from 0 to {LAST_FIRST_PORT}", file=sys.stderr)
+    if not port.isascii() or not port.isdigit() or int(port) > MAX_FIRST_PORT:
+        print(f"demo: DEMO_PORT={port!r} is not a port from 0 to {MAX_FIRST_PORT}", file=sys.stderr)
         return 1
     try:
         command = [sys.executable, "-m", "cronstable"]
@@ -537,27 +527,27 @@ def main() -> int:
         print(f"demo: {error}", file=sys.stderr)
         return 1
     try:
-        screen.say(f"starting {options.nodes} daemons ...")
+        screen.show(f"starting {options.nodes} daemons ...")
         fleet.start_all()
         demo = Demo(fleet, screen)
-        demo.introduce()
+        demo.show_intro()
         script = os.environ.get("DEMO_SCRIPT")
         if script is None and sys.stdin.isatty():
             follow_keys(demo)
         else:
-            play(demo, script or (TOUR_OF_THREE_PEERS if not fleet.leases and options.nodes == 3 else TOUR))
+            play(demo, script or (GOSSIP_SCRIPT if not fleet.uses_lease and options.nodes == 3 else DEFAULT_SCRIPT))
     except DemoError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        screen.say("interrupted")
+        screen.show("interrupted")
         return 130
     finally:
-        # Closing has a deadline of its own; an impatient second Ctrl-C must not leave daemons behind.
+        # A second Ctrl-C must not leave daemons behind. The cleanup has its own timeout.
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
         fleet.close(keep=options.keep)
-        screen.say(f"all daemons ended{'' if options.keep else ', directory removed'}: {fleet.directory}")
+        screen.show(f"all daemons ended{'' if options.keep else ', directory removed'}: {fleet.directory}")
     return 0
 
 

@@ -1,4 +1,4 @@
-"""What the daemons of the demo elect over: a directory, an etcd that the demo starts for itself, or each other."""
+"""The demo's election backends: a directory, etcd, gossip and a fake Kubernetes API server."""
 
 from __future__ import annotations
 
@@ -13,36 +13,38 @@ from pathlib import Path
 from typing import Protocol
 
 TTL = 5
-STAND_IN = Path(__file__).parents[2] / "plugins" / "cronstable-k8s" / "tests" / "apiserver.py"
-"""A kube-apiserver as far as Leases go: a real one is no thing to start beside a demo."""
-ETCD_DEADLINE = 30.0
+FAKE_SERVER = Path(__file__).parents[2] / "plugins" / "cronstable-k8s" / "tests" / "apiserver.py"
+"""A fake API server that supports only Leases. A real one is too heavy for a demo."""
+START_TIMEOUT = 30.0
 
 
 class DemoError(Exception):
-    """The demo cannot go on; the message says why."""
+    """An error that ends the demo, with a message for the user."""
+
+
+def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+    """Start a process that appends to ``log``. It gets its own session, so that Ctrl-C reaches only the demo."""
+    with log.open("ab") as file:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True)
 
 
 class Store(Protocol):
-    """``title``: in a few words; ``where``: the lease, for whoever wants to look."""
+    """An election backend. ``title`` names it, and ``hint`` shows the user how to inspect the lease."""
 
     title: str
-    where: str
+    hint: str
 
-    def section(self, name: str) -> str:
-        """Backend and section of the node ``name``, as YAML below ``cluster``."""
-        ...
+    def render_section(self, name: str) -> str:
+        """Return the backend's YAML keys for the ``cluster`` section of the node ``name``."""
 
     def start(self) -> None:
-        """Be there; also again after ``stop``."""
-        ...
+        """Start or resume the store, and wait until it is available."""
 
     def stop(self) -> None:
-        """Be away. Raises ``DemoError`` where that cannot be shown."""
-        ...
+        """Make the store unavailable. Raise ``DemoError`` if this backend cannot do that."""
 
     def close(self) -> None:
-        """End what was started."""
-        ...
+        """End the store's process, if it has one."""
 
 
 class Directory:
@@ -52,18 +54,15 @@ class Directory:
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "shared"
-        self.where = f"the lease is below {self._path}"
+        self.hint = f"the lease is below {self._path}"
 
-    def section(self, name: str) -> str:
-        """See ``Store``."""
+    def render_section(self, name: str) -> str:
         return f'  backend: filesystem\n  filesystem:\n    path: "{self._path}"\n    ttl: {TTL}\n'
 
     def start(self) -> None:
-        """See ``Store``."""
         self._path.mkdir(exist_ok=True)
 
     def stop(self) -> None:
-        """See ``Store``."""
         raise DemoError("only a store that is a server can be taken away: make demo-etcd or demo-kubernetes")
 
     def close(self) -> None:
@@ -71,7 +70,7 @@ class Directory:
 
 
 class Etcd:
-    """One member with data below ``directory``, as the one of example/etcd/docker-compose.yml."""
+    """A single etcd member that keeps its data under ``directory``."""
 
     title = "one etcd"
 
@@ -87,38 +86,31 @@ class Etcd:
         self._command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
         self._command += ["--initial-cluster", f"demo={peer}"]
         self._process: subprocess.Popen[bytes] | None = None
-        self.where = f"who leads: etcdctl --endpoints {self._url} get --prefix cronstable/leader   log {self._log}"
+        self.hint = f"who leads: etcdctl --endpoints {self._url} get --prefix cronstable/leader   log {self._log}"
 
-    def section(self, name: str) -> str:
-        """See ``Store``."""
+    def render_section(self, name: str) -> str:
         return f"  backend: etcd\n  etcd:\n    endpoints:\n      - {self._url}\n    ttl: {TTL}\n"
 
     def start(self) -> None:
-        """See ``Store``; returns once it answers."""
         if self._process is not None:
             return
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, start_new_session=True
-            )
-        deadline = time.monotonic() + ETCD_DEADLINE
-        while not self._answers():
+        self._process = spawn(self._command, self._log)
+        deadline = time.monotonic() + START_TIMEOUT
+        while not self._is_healthy():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 raise DemoError(f"etcd does not answer; its log is {self._log}")
             time.sleep(0.1)
 
     def stop(self) -> None:
-        """See ``Store``."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
             process.wait()
 
     def close(self) -> None:
-        """See ``Store``."""
         self.stop()
 
-    def _answers(self) -> bool:
+    def _is_healthy(self) -> bool:
         connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=1)
         try:
             connection.request("GET", "/health")
@@ -130,22 +122,22 @@ class Etcd:
 
 
 class Peers:
-    """No store: the nodes ask each other, over mutual TLS with certificates for trying out."""
+    """A gossip cluster with throwaway certificates. It has no store."""
 
-    where = "who agrees with whom: /cluster of each"
+    hint = "who agrees with whom: /cluster of each"
 
     def __init__(self, directory: Path, ports: Mapping[str, int], command: list[str], *, spread: bool) -> None:
-        self.title = "each other" + (", a node for each job" if spread else "")
+        self.title = "gossip" + (", jobs spread across the nodes" if spread else "")
         self._ports: dict[str, int] = {}
-        self._papers = directory / "certs"
+        self._certs = directory / "certs"
         self._command = command
         self._spread = spread
         self.add(ports)
 
     def add(self, ports: Mapping[str, int]) -> None:
-        """So many more members, by name; the sections of all others are different ones now."""
+        """Add members and create their certificates. All configurations must then be rewritten."""
         done = subprocess.run(
-            [*self._command, "certs", str(self._papers), *ports],
+            [*self._command, "certs", str(self._certs), *ports],
             capture_output=True,
             text=True,
             timeout=120,
@@ -155,14 +147,13 @@ class Peers:
             raise DemoError(f"no certificates: {done.stderr.strip()}")
         self._ports |= ports
 
-    def peers_of(self, name: str) -> dict[str, str]:
-        """The other members' names, by the address that ``name`` asks them at."""
+    def list_peers(self, name: str) -> dict[str, str]:
+        """Return the names of the other members by address."""
         return {f"127.0.0.1:{port}": peer for peer, port in self._ports.items() if peer != name}
 
-    def section(self, name: str) -> str:
-        """See ``Store``."""
-        others = [f"    - host: {address}\n" for address in self.peers_of(name)]
-        tls = f"{{ca: {self._papers}/ca.pem, cert: {self._papers}/{name}.pem, key: {self._papers}/{name}.key}}"
+    def render_section(self, name: str) -> str:
+        others = [f"    - host: {address}\n" for address in self.list_peers(name)]
+        tls = f"{{ca: {self._certs}/ca.pem, cert: {self._certs}/{name}.pem, key: {self._certs}/{name}.key}}"
         return (
             f"  listen: 127.0.0.1:{self._ports[name]}\n  tls: {tls}\n  peers:\n{''.join(others)}"
             f"  interval: 1\n  connectTimeout: 2\n  electLeader: true\n  observability: {{}}\n"
@@ -173,7 +164,6 @@ class Peers:
         """There is nothing to start."""
 
     def stop(self) -> None:
-        """See ``Store``."""
         raise DemoError("there is no store to take away; kill (k) or freeze (s) a majority instead")
 
     def close(self) -> None:
@@ -181,13 +171,13 @@ class Peers:
 
 
 class Apiserver:
-    """The stand-in for an apiserver, asked as through ``kubectl proxy``. It keeps its Lease in memory."""
+    """A fake API server on plain HTTP, like ``kubectl proxy``. It keeps the Lease in memory."""
 
     title = "one apiserver (a stand-in)"
 
     def __init__(self, directory: Path, port: int) -> None:
-        if not STAND_IN.is_file():
-            raise DemoError(f"there is no {STAND_IN}: the demo over an apiserver needs a whole checkout")
+        if not FAKE_SERVER.is_file():
+            raise DemoError(f"there is no {FAKE_SERVER}: the demo over an apiserver needs a whole checkout")
         self._port = port
         self._log = directory / "apiserver.log"
         self._kubeconfig = directory / "kubeconfig"
@@ -199,10 +189,9 @@ class Apiserver:
         )
         self._process: subprocess.Popen[bytes] | None = None
         lease = f"http://127.0.0.1:{port}/apis/coordination.k8s.io/v1/namespaces/default/leases/cronstable-leader"
-        self.where = f"who leads: curl -s {lease}   log {self._log}"
+        self.hint = f"who leads: curl -s {lease}   log {self._log}"
 
-    def section(self, name: str) -> str:
-        """See ``Store``."""
+    def render_section(self, name: str) -> str:
         return (
             f'  backend: kubernetes\n  kubernetes:\n    kubeconfig: "{self._kubeconfig}"\n'
             f"    leaseDurationSeconds: {TTL}\n    renewDeadlineSeconds: 3.5\n    retryPeriodSeconds: 1\n"
@@ -210,28 +199,23 @@ class Apiserver:
         )
 
     def start(self) -> None:
-        """See ``Store``; returns once it answers."""
         if self._process is not None:
             self._process.send_signal(signal.SIGCONT)
             return
-        command = [sys.executable, str(STAND_IN), "--port", str(self._port), "--verbs", "get,update,create,watch"]
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, start_new_session=True
-            )
-        deadline = time.monotonic() + ETCD_DEADLINE
+        command = [sys.executable, str(FAKE_SERVER), "--port", str(self._port), "--verbs", "get,update,create,watch"]
+        self._process = spawn(command, self._log)
+        deadline = time.monotonic() + START_TIMEOUT
         while b"ready" not in self._log.read_bytes():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 raise DemoError(f"the apiserver does not answer; its log is {self._log}")
             time.sleep(0.1)
 
     def stop(self) -> None:
-        """See ``Store``: silent, since what it knows would go with its process."""
+        """Freeze the server, because killing it would lose the Lease."""
         if self._process is not None:
             self._process.send_signal(signal.SIGSTOP)
 
     def close(self) -> None:
-        """See ``Store``."""
         process, self._process = self._process, None
         if process is not None:
             process.send_signal(signal.SIGCONT)

@@ -23,7 +23,7 @@ services:
       - 127.0.0.1:8080:8080
     depends_on: &dependencies
       - etcd
-    stop_grace_period: 30s           # a stopping node lets go of the lease at once, then waits for its runs
+    stop_grace_period: 30s           # a stopping node releases the lease at once, then waits for its runs
 
   cronstable-b:
     build:

@@ -4,9 +4,9 @@ include:
 
 cluster:
   backend: etcd
-  nodeName: node-a                   # another name on each node
+  nodeName: node-a                   # unique per node
   etcd:
-    endpoints:                       # every member; another one is asked when one fails
+    endpoints:                       # every member; the next is tried when one fails
       - ${CRONSTABLE_ETCD:-http://127.0.0.1:2379}
     electionName: cronstable/leader  # its value is the leader's nodeName
     ttl: 15                          # a dead leader is replaced within about ttl + 2 s

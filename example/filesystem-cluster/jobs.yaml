@@ -9,7 +9,7 @@ jobs:
   - name: refresh-cache
     command: /usr/local/bin/refresh
     schedule: "*/5 * * * *"
-    clusterPolicy: PreferLeader      # never skipped; may run twice while the mount is away
+    clusterPolicy: PreferLeader      # never skipped; may run twice while the mount is down
 
   - name: rotate-local-logs
     command: /usr/local/bin/rotate

@@ -4,7 +4,7 @@ include:
 
 cluster:
   backend: filesystem
-  nodeName: node-b                   # another name on each node
+  nodeName: node-b                   # unique per node
   filesystem:
     path: ${CRONSTABLE_SHARED:-/mnt/shared/cronstable}   # one directory that every node mounts
     ttl: 15                          # a dead leader is replaced within about ttl + 6 s

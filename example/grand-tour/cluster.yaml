@@ -1,4 +1,4 @@
-# One file for all five nodes; every Leader job has an owner of its own.
+# One file for all five nodes; Leader jobs are spread across them.
 include:
   - jobs.yaml
 

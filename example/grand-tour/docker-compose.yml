@@ -1,4 +1,4 @@
-# Five nodes, a node of its own for each job: docker compose -f example/grand-tour/docker-compose.yml up --build
+# Five nodes that share the jobs: docker compose -f example/grand-tour/docker-compose.yml up --build
 services:
   certs:
     build: &build

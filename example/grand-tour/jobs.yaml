@@ -1,4 +1,4 @@
-# Every policy, a failing job, a slow one, and output to read along with.
+# Every policy, a failing job, a slow one, and one with live output.
 defaults:
   captureStdout: true
 jobs:

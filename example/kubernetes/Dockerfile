@@ -1,4 +1,4 @@
-# Host and plugin from this checkout; the build context is its root. Put the commands of your jobs in, too.
+# Installs the daemon and plugin. Build from the root of the checkout. Add the programs that your jobs run.
 FROM python:3.13-slim
 COPY . /usr/src/cronstable
 RUN pip install --no-cache-dir /usr/src/cronstable /usr/src/cronstable/plugins/cronstable-k8s

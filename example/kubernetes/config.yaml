@@ -1,4 +1,4 @@
-# The configuration, one for all pods. A changed ConfigMap is noticed in place; no pod has to restart.
+# The configuration, one for all pods. A changed ConfigMap is reloaded without a restart.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -22,13 +22,13 @@ data:
       - name: charge-cards
         command: /usr/local/bin/charge
         schedule: "0 * * * *"
-        clusterPolicy: Leader         # claimed in the Lease, then started: at most once, and made up for after a handover
+        clusterPolicy: Leader         # claimed in the Lease, then started: at most once, and caught up after a handover
         concurrencyPolicy: Forbid
 
       - name: refresh-cache
         command: /usr/local/bin/refresh
         schedule: "*/5 * * * *"
-        clusterPolicy: PreferLeader   # never skipped; may run twice while the apiserver is away
+        clusterPolicy: PreferLeader   # never skipped; may run twice while the apiserver is down
 
       - name: rotate-local-logs
         command: /usr/local/bin/rotate

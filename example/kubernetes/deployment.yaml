@@ -1,4 +1,4 @@
-# Three replicas whose names change. One leads; the others wait to.
+# Three replicas with generated names: one leader and two followers.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,7 +18,7 @@ spec:
         app.kubernetes.io/name: cronstable
     spec:
       serviceAccountName: cronstable
-      terminationGracePeriodSeconds: 120  # runs get --shutdown-grace of it; the lease is let go of at once
+      terminationGracePeriodSeconds: 120  # must exceed --shutdown-grace; the lease is released at once
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -35,7 +35,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: cronstable
-          image: cronstable:2.0.0         # built from the Dockerfile here, your commands in it
+          image: cronstable:2.0.0         # built from the Dockerfile here, plus your programs
           args: ["-c", "/etc/cronstable/cronstable.yaml", "--shutdown-grace", "110"]
           env:
             - name: POD_NAME

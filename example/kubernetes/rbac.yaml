@@ -1,4 +1,4 @@
-# Who the pods are, and all that they may do: read, renew and watch one Lease.
+# The service account and its only permissions: create, read, renew and watch one Lease.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

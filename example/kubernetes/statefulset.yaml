@@ -1,4 +1,4 @@
-# The same with names that stay: cronstable-0, -1 and -2 in `kubectl get lease` and in every record of a run.
+# Three replicas with stable names: cronstable-0, -1 and -2 in `kubectl get lease` and in every record of a run.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ metadata:
 spec:
   serviceName: cronstable
   replicas: 3
-  podManagementPolicy: Parallel         # the Lease keeps them apart, not the order of their starts
+  podManagementPolicy: Parallel         # the Lease coordinates the pods, so start order does not matter
   selector:
     matchLabels:
       app.kubernetes.io/name: cronstable
@@ -30,7 +30,7 @@ spec:
         app.kubernetes.io/name: cronstable
     spec:
       serviceAccountName: cronstable
-      terminationGracePeriodSeconds: 120  # runs get --shutdown-grace of it; the lease is let go of at once
+      terminationGracePeriodSeconds: 120  # must exceed --shutdown-grace; the lease is released at once
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -47,7 +47,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: cronstable
-          image: cronstable:2.0.0         # built from the Dockerfile here, your commands in it
+          image: cronstable:2.0.0         # built from the Dockerfile here, plus your programs
           args: ["-c", "/etc/cronstable/cronstable.yaml", "--shutdown-grace", "110"]
           env:
             - name: POD_NAME

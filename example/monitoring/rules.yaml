@@ -8,19 +8,19 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: The daemon is gone or cannot be reached. Its jobs run elsewhere if it is one of a cluster.
+          description: The daemon is down or unreachable. In a cluster, other nodes take over its jobs.
       - alert: CronstableJobFailed
         expr: sum by (job_name) (increase(cronstable_job_permanent_failures_total[15m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job_name }} failed for good"
-          description: A run failed and nothing is tried again. `cronstable logs` or GET /jobs/NAME/runs has its output.
+          summary: "{{ $labels.job_name }} failed permanently"
+          description: A run failed and will not be retried. `cronstable logs` or GET /jobs/NAME/runs has its output.
       - alert: CronstableJobCannotStart
         expr: sum by (job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} could not be started"
-          description: The command, its user or its directory is not there.
+          description: The command, its user or its directory does not exist.
       - alert: CronstableJobLate
         expr: max by (job_name, check) (cronstable_job_late) > 0
         for: 1m
@@ -33,22 +33,22 @@ groups:
           time() - max by (job_name) (cronstable_job_next_run_timestamp_seconds) > 300
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job_name }} is due for five minutes and was not looked at"
-          description: The scheduler stands still, or its clock does.
+          summary: "{{ $labels.job_name }} is five minutes overdue"
+          description: The scheduler or its clock has stalled.
       - alert: CronstableRunsSkipped
         expr: |
           sum by (reason) (increase(cronstable_decisions_total{verdict="skip", final="true", reason!~"paused|disabled"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "occurrences are skipped: {{ $labels.reason }}"
-          description: "`cronstable why JOB` says which and why."
+          description: "`cronstable why JOB` shows the details."
       - alert: CronstableConfigurationBroken
         expr: cronstable_config_last_reload_successful == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot use its configuration"
-          description: The old one stays in force. The log names file, line and key.
+          description: The previous configuration stays active. The log names file, line and key.
       - alert: CronstableConfigurationsDiffer
         expr: count(count by (job_set_id) (cronstable_job_set_info)) > 1
         for: 15m
@@ -65,15 +65,15 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: nobody leads
+          summary: the cluster has no leader
           description: Leader jobs do not run. Look at GET /cluster of each node.
       - alert: CronstableTwoLeaders
         expr: sum(cronstable_cluster_is_leader) > 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: more than one node says that it leads
-          description: A handover between two scrapes looks like this for a moment; a minute of it does not.
+          summary: the cluster has several leaders
+          description: A handover between two scrapes can cause this briefly, but not for a minute.
       - alert: CronstableNoQuorum
         expr: cronstable_cluster_quorate == 0 and cronstable_cluster_leader_transitions_total
         for: 2m
@@ -90,22 +90,22 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} agrees with {{ $value }} others, and one fewer is no majority"
-          description: The next node that is lost stops Leader jobs. `GET /cluster` says who is missing and why.
+          summary: "{{ $labels.instance }} agrees with {{ $value }} peers, the minimum for a majority"
+          description: The next node that is lost stops Leader jobs. `GET /cluster` shows which peers are missing and why.
       - alert: CronstablePeerUntrusted
         expr: cronstable_cluster_peers{status="untrusted"} > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} does not trust {{ $value }} of its peers"
-          description: A certificate has ended, or its CA or its name does not hold. `last_error` in GET /cluster says which.
+          description: A certificate has expired, or has the wrong CA or name. See `last_error` in GET /cluster.
       - alert: CronstableClusterConflict
         expr: max by (instance, kind) (cronstable_cluster_conflict) > 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} sees a conflict ({{ $labels.kind }})"
-          description: Nodes disagree about who they are, how many they are, or how jobs are shared; none of them leads.
+          description: Nodes share a name, or disagree on the cluster size or policy. None of them leads.
       - alert: CronstableLeadershipFlaps
         expr: sum(increase(cronstable_cluster_leader_transitions_total[15m])) > 6
         labels: {severity: ticket}
@@ -117,30 +117,30 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} lost records of kind {{ $labels.kind }}"
-          description: The state store is too slow or gone. Jobs run on; history and retries have holes.
+          description: The state store is too slow or down. Jobs keep running, but history and retries have gaps.
       - alert: CronstableClaimsSlow
         expr: |
           histogram_quantile(0.99, sum by (le) (rate(cronstable_claim_append_seconds_bucket[15m]))) > 5
         labels: {severity: ticket}
         annotations:
           summary: writes to the claim log take more than five seconds
-          description: Jobs start late by as much.
+          description: Jobs are delayed by the same time.
       - alert: CronstableEventLoopLags
         expr: cronstable_event_loop_lag_max_seconds > 1
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} is overloaded"
-          description: The daemon does not get the processor for more than a second at a time.
+          description: The daemon stalls for more than a second at a time.
       - alert: CronstableNotTold
         expr: sum by (notifier) (increase(cronstable_notifier_messages_total{result!="sent"}[1h])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "messages by {{ $labels.notifier }} did not arrive"
-          description: The log says why.
+          description: See the log for the cause.
       - alert: CronstableCertificateEnds
         expr: cronstable_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.file }} ends within two weeks"
-          description: A renewed file is taken over within a minute, without a restart.
+          summary: "{{ $labels.file }} expires within two weeks"
+          description: A renewed file is loaded within a minute, without a restart.

@@ -1,4 +1,4 @@
-"""``make demo`` on the real thing: three daemons, one directory, and the leader taken away."""
+"""Runs the demo with real daemons on each backend."""
 
 from __future__ import annotations
 
@@ -24,41 +24,41 @@ pytestmark = pytest.mark.integration
 
 REPO = Path(__file__).parents[2]
 DEMO = [sys.executable, str(REPO / "example" / "demo" / "demo.py")]
-DEADLINE = 120.0
+TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
 MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+) \(fence (\d+)\)")
 FIRST = re.compile(r"LEADER is (node-[abc]) \(fence (\d+)\)")
 RUN = re.compile(r"(node-[abc])  run   leader +leader-every-second")
 REASON = re.compile(r"node-[abc]  run   (\S+) +(\S+)")
-FOLLOWING = re.compile(r"skips of followers \(not-leader or not-owner\): (.*)")
+FOLLOWER_SKIPS = re.compile(r"skips of followers \(not-leader or not-owner\): (.*)")
 
 
-def environ(**more: str) -> dict[str, str]:
-    """Ours without what would change the demo, and any free ports: tests may run side by side."""
+def build_env(**more: str) -> dict[str, str]:
+    """Return the environment without demo settings, and with free ports so that tests can run in parallel."""
     kept = {key: value for key, value in os.environ.items() if key not in ("DEMO_SCRIPT", "NO_COLOR")}
     return {**kept, "DEMO_PORT": "0", **more}
 
 
-def scripted(script: str, *options: str) -> subprocess.CompletedProcess[str]:
+def run_script(script: str, *options: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [*DEMO, *options],
-        env=environ(DEMO_SCRIPT=script),
+        env=build_env(DEMO_SCRIPT=script),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=DEADLINE,
+        timeout=TIMEOUT,
         check=False,
     )
 
 
-def ports(output: str) -> list[int]:
+def parse_ports(output: str) -> list[int]:
     return [int(port) for port in re.findall(r"http://127\.0\.0\.1:(\d+)/cluster", output)]
 
 
 def assert_nothing_is_left(output: str, count: int = 3) -> None:
-    """No daemon listens, no directory is there."""
-    found = ports(output)
+    """Assert that the daemons' ports are closed and their directory is removed."""
+    found = parse_ports(output)
     assert len(found) == count
     for port in found:
         with socket.socket() as sock:
@@ -71,7 +71,7 @@ def assert_nothing_is_left(output: str, count: int = 3) -> None:
 @pytest.fixture(scope="module")
 def frozen() -> subprocess.CompletedProcess[str]:
     """A demo whose leader was frozen and woke up."""
-    done = scripted("wait run; stop; wait moved; wait run; cont; wait run; quit")
+    done = run_script("wait run; stop; wait moved; wait run; cont; wait run; quit")
     assert done.returncode == 0, done.stderr
     return done
 
@@ -79,12 +79,12 @@ def frozen() -> subprocess.CompletedProcess[str]:
 @pytest.fixture(scope="module")
 def killed() -> subprocess.CompletedProcess[str]:
     """A demo whose leader was killed."""
-    done = scripted("wait run; kill; wait moved; wait run; quit")
+    done = run_script("wait run; kill; wait moved; wait run; quit")
     assert done.returncode == 0, done.stderr
     return done
 
 
-def test_another_node_leads_after_the_leader_was_killed_and_jobs_go_on(
+def test_jobs_continue_on_a_new_leader_after_a_kill(
     killed: subprocess.CompletedProcess[str],
 ) -> None:
     done = killed
@@ -101,39 +101,38 @@ def test_another_node_leads_after_the_leader_was_killed_and_jobs_go_on(
     assert_nothing_is_left(done.stdout)
 
 
-def test_leadership_moves_because_the_killed_one_is_proven_dead_and_not_because_its_ttl_is_over() -> None:
-    done = scripted("wait run; kill; wait moved; quit", "--keep")
+def test_a_killed_leader_is_detected_before_its_ttl_expires() -> None:
+    done = run_script("wait run; kill; wait moved; quit", "--keep")
     assert done.returncode == 0, done.stderr
     first, kept = FIRST.search(done.stdout), re.search(r"config (\S+)/node-a\.yaml", done.stdout)
     assert first is not None
     assert kept is not None
     logs = "".join(path.read_text() for path in Path(kept[1]).glob("node-*.log"))
     shutil.rmtree(kept[1])
-    said = f"the holder's process has ended: its lease is let go ({first[1]}, fence {first[2]})"
-    assert logs.count(said) == 1
+    message = f"the holder's process has ended: its lease is let go ({first[1]}, fence {first[2]})"
+    assert logs.count(message) == 1
 
 
-def test_each_run_has_the_reason_of_the_node_that_ran_it_and_skips_of_followers_are_counted(
+def test_runs_show_their_reason_and_follower_skips_are_counted(
     frozen: subprocess.CompletedProcess[str],
 ) -> None:
     done = frozen
     reasons = {
-        # "catch-up": due while nobody led, started late by the next leader. "?": what a node began right before it was
-        # killed, of which nobody can tell the reason any more.
+        # "catch-up" marks a run that was due during the handover. "?" marks one whose node no longer answers.
         "leader-every-second": {"leader", "catch-up", "?"},
         "prefer-every-5-seconds": {"leader", "available", "catch-up", "?"},
         "all-every-10-seconds": {"every-node", "?"},
     }
-    told = [(job, reason) for reason, job in REASON.findall(done.stdout)]
-    assert ("leader-every-second", "leader") in told
-    assert ("leader-every-second", "catch-up") in told
-    assert [(job, reason) for job, reason in told if reason not in reasons[job]] == []
-    counted = " ".join(FOLLOWING.findall(done.stdout))
+    runs = [(job, reason) for reason, job in REASON.findall(done.stdout)]
+    assert ("leader-every-second", "leader") in runs
+    assert ("leader-every-second", "catch-up") in runs
+    assert [(job, reason) for job, reason in runs if reason not in reasons[job]] == []
+    counted = " ".join(FOLLOWER_SKIPS.findall(done.stdout))
     assert len(set(re.findall(r"(node-[abc]) [1-9]", counted))) >= 2
 
 
-def test_a_killed_node_comes_back_and_an_ordered_stop_hands_over() -> None:
-    done = scripted("wait run; kill; wait moved; restart; term; wait moved; wait run; quit")
+def test_a_killed_node_restarts_and_sigterm_hands_over() -> None:
+    done = run_script("wait run; kill; wait moved; restart; term; wait moved; wait run; quit")
     assert done.returncode == 0, done.stderr
     (_, second, _, _, _), (left, third, _, how, _) = MOVED.findall(done.stdout)
     assert (left, how) == (second, "SIGTERM")
@@ -152,9 +151,9 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
 
 
 @pytest.mark.skipif(ETCD is None, reason="no etcd on this machine: Debian's etcd-server makes this test run")
-def test_the_demo_over_etcd_moves_leadership_and_makes_up_for_a_store_that_was_away() -> None:
+def test_etcd_demo_survives_a_kill_and_a_store_outage() -> None:
     script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
-    done = scripted(script, "--backend", "etcd")
+    done = run_script(script, "--backend", "etcd")
     assert done.returncode == 0, done.stderr
     moved = re.search(
         r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), [0-9.]+ s after kill -9 \(lease \d+\)", done.stdout
@@ -175,9 +174,9 @@ def test_the_demo_over_etcd_moves_leadership_and_makes_up_for_a_store_that_was_a
     [(3, ()), (5, ("--spread",)), (10, ("--spread",))],
     ids=["demo-gossip", "demo-grand-tour", "demo-cluster-large"],
 )
-def test_the_demo_peer_to_peer_moves_leadership_without_a_store(count: int, options: tuple[str, ...]) -> None:
+def test_gossip_demo_survives_a_kill(count: int, options: tuple[str, ...]) -> None:
     script = "wait run; kill; wait moved; quit"
-    done = scripted(script, "--backend", "gossip", "--nodes", str(count), *options)
+    done = run_script(script, "--backend", "gossip", "--nodes", str(count), *options)
     assert done.returncode == 0, done.stderr
     moved = re.search(r"LEADERSHIP MOVED (node-[a-j]) -> (node-[a-j]), [0-9.]+ s after kill -9", done.stdout)
     assert moved is not None
@@ -190,66 +189,66 @@ needs_openssl = pytest.mark.skipif(
 )
 
 
-def of_peers(script: str) -> str:
-    """What the demo of three nodes that have only each other shows."""
-    done = scripted(script, "--backend", "gossip")
+def run_gossip_script(script: str) -> str:
+    """Run a script on three gossip nodes and return the output."""
+    done = run_script(script, "--backend", "gossip")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
 @needs_openssl
-def test_a_node_with_other_jobs_is_seen_as_drifted_until_it_has_them_again() -> None:
-    shown = of_peers("wait agreed; drift; wait drifted; mend; wait agreed; quit")
-    found = re.search(r"(node-[bc]) has other jobs", shown)
+def test_a_node_with_other_jobs_is_drifted_until_restored() -> None:
+    output = run_gossip_script("wait agreed; drift; wait drifted; mend; wait agreed; quit")
+    found = re.search(r"(node-[bc]) has other jobs", output)
     assert found is not None
-    name, spoilt, mended = found[1], found.start(), shown.index(f"{found[1]} has its jobs and its name again")
-    assert "node-a  sees  node-b agreed, node-c agreed\n" in shown[:spoilt]
-    assert re.search(rf"node-[abc]  sees  .*{name} drifted", shown[spoilt:mended])
-    assert re.search(rf"{name}  sees  .*: no quorum\n", shown[spoilt:mended])
-    assert "node-a  sees  node-b agreed, node-c agreed\n" in shown[mended:]
-    assert "NOBODY LEADS" not in shown, "two of three go on"
-    assert_nothing_is_left(shown)
+    name, broken_at, restored_at = found[1], found.start(), output.index(f"{found[1]} has its jobs and its name again")
+    assert "node-a  sees  node-b agreed, node-c agreed\n" in output[:broken_at]
+    assert re.search(rf"node-[abc]  sees  .*{name} drifted", output[broken_at:restored_at])
+    assert re.search(rf"{name}  sees  .*: no quorum\n", output[broken_at:restored_at])
+    assert "node-a  sees  node-b agreed, node-c agreed\n" in output[restored_at:]
+    assert "NOBODY LEADS" not in output, "two of three go on"
+    assert_nothing_is_left(output)
 
 
 @needs_openssl
-def test_a_node_with_the_name_of_another_is_a_conflict_in_which_nobody_leads_until_it_has_its_own_again() -> None:
-    shown = of_peers("wait agreed; clash; wait conflict; wait nobody; mend; wait agreed; wait leader; quit")
-    spoilt, mended = shown.index("goes by the name of node-a"), shown.index("has its jobs and its name again")
-    assert re.search(r"node-a  sees  .*node-[bc] conflict.*: conflict \(node-a\)\n", shown[spoilt:mended])
-    assert "NOBODY LEADS: a conflict" in shown[spoilt:mended]
-    assert "LEADER is node-" in shown[mended:]
-    assert_nothing_is_left(shown)
+def test_a_duplicate_name_blocks_leadership_until_restored() -> None:
+    output = run_gossip_script("wait agreed; clash; wait conflict; wait nobody; mend; wait agreed; wait leader; quit")
+    broken_at, restored_at = output.index("goes by the name of node-a"), output.index("has its jobs and its name again")
+    assert re.search(r"node-a  sees  .*node-[bc] conflict.*: conflict \(node-a\)\n", output[broken_at:restored_at])
+    assert "NOBODY LEADS: a conflict" in output[broken_at:restored_at]
+    assert "LEADER is node-" in output[restored_at:]
+    assert_nothing_is_left(output)
 
 
 @needs_openssl
-def test_the_last_of_three_nodes_leads_nothing_until_another_one_is_back() -> None:
-    shown = of_peers("wait agreed; kill; wait moved; kill; wait nobody; restart; wait agreed; quit")
-    lost = shown.index("NOBODY LEADS: no quorum")
-    assert re.search(r"node-[abc]  sees  node-[ab] unreachable, node-[bc] unreachable: no quorum\n", shown[:lost])
-    assert "LEADER" in shown[lost + len("NOBODY LEADS") :]
-    assert_nothing_is_left(shown)
+def test_one_of_three_nodes_has_no_quorum_until_the_others_restart() -> None:
+    output = run_gossip_script("wait agreed; kill; wait moved; kill; wait nobody; restart; wait agreed; quit")
+    lost = output.index("NOBODY LEADS: no quorum")
+    assert re.search(r"node-[abc]  sees  node-[ab] unreachable, node-[bc] unreachable: no quorum\n", output[:lost])
+    assert "LEADER" in output[lost + len("NOBODY LEADS") :]
+    assert_nothing_is_left(output)
 
 
 @needs_openssl
 def test_three_nodes_grow_to_five_that_all_agree() -> None:
-    shown = of_peers("wait agreed; grow; wait agreed; grow; wait run; quit")
-    assert "*** 5 nodes from now on, node-d, node-e are new" in shown
-    assert "node-e  sees  node-a agreed, node-b agreed, node-c agreed, node-d agreed\n" in shown
-    assert "*** there are 5 nodes already" in shown
-    assert_nothing_is_left(shown, 5)
+    output = run_gossip_script("wait agreed; grow; wait agreed; grow; wait run; quit")
+    assert "*** 5 nodes from now on, node-d, node-e are new" in output
+    assert "node-e  sees  node-a agreed, node-b agreed, node-c agreed, node-d agreed\n" in output
+    assert "*** there are 5 nodes already" in output
+    assert_nothing_is_left(output, 5)
 
 
-def test_what_shows_peers_needs_some_and_each_way_to_elect_has_its_own_help() -> None:
-    done = scripted("drift")
+def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
+    done = run_script("drift")
     assert done.returncode == 1
-    assert "drift shows what nodes see of each other, and here they see a store: --backend gossip" in done.stderr
-    assert "the ttl of its lease" in done.stdout
+    assert "drift needs --backend gossip" in done.stderr
+    assert "lease's TTL" in done.stdout
     assert "edit one node's jobs" not in done.stdout
 
 
-def test_the_demo_over_an_apiserver_moves_leadership_and_makes_up_for_a_store_that_was_away() -> None:
+def test_kubernetes_demo_survives_a_kill_and_a_store_outage() -> None:
     script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
-    done = scripted(script, "--backend", "kubernetes")
+    done = run_script(script, "--backend", "kubernetes")
     assert done.returncode == 0, done.stderr
     moved = re.search(
         r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), [0-9.]+ s after kill -9 "
@@ -262,44 +261,48 @@ def test_the_demo_over_an_apiserver_moves_leadership_and_makes_up_for_a_store_th
     assert_nothing_is_left(done.stdout)
 
 
-def test_a_directory_cannot_be_taken_away_and_the_demo_says_so() -> None:
-    done = scripted("away")
+def test_the_away_command_is_refused_for_a_directory() -> None:
+    done = run_script("away")
     assert done.returncode == 1
     assert "only a store that is a server can be taken away" in done.stderr
     assert_nothing_is_left(done.stdout)
 
 
-def test_a_script_with_an_unknown_word_says_what_is_known() -> None:
-    done = scripted("dance")
+def test_an_unknown_command_is_refused() -> None:
+    done = run_script("dance")
     assert done.returncode == 1
     assert "there is no command 'dance'" in done.stderr
     assert_nothing_is_left(done.stdout)
 
 
-def test_a_first_port_that_is_none_is_refused() -> None:
-    done = subprocess.run(DEMO, env=environ(DEMO_PORT="http"), capture_output=True, text=True, timeout=60, check=False)
+def test_an_invalid_port_is_refused() -> None:
+    done = subprocess.run(
+        DEMO, env=build_env(DEMO_PORT="http"), capture_output=True, text=True, timeout=60, check=False
+    )
     assert done.returncode == 1
     assert done.stderr == "demo: DEMO_PORT='http' is not a port from 0 to 65526\n"
 
 
 @contextmanager
-def on_a_terminal(**variables: str) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
-    """The demo on a pseudo terminal."""
-    ours, theirs = pty.openpty()
-    process = subprocess.Popen(DEMO, env=environ(**variables), stdin=theirs, stdout=theirs, stderr=subprocess.STDOUT)
-    os.close(theirs)
+def run_on_terminal(**variables: str) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
+    """Run the demo on a pseudo terminal."""
+    terminal, child_end = pty.openpty()
+    process = subprocess.Popen(
+        DEMO, env=build_env(**variables), stdin=child_end, stdout=child_end, stderr=subprocess.STDOUT
+    )
+    os.close(child_end)
     try:
-        yield process, ours
+        yield process, terminal
     finally:
         if process.poll() is None:
             process.send_signal(signal.SIGTERM)
-            process.wait(timeout=DEADLINE)
-        os.close(ours)
+            process.wait(timeout=TIMEOUT)
+        os.close(terminal)
 
 
 def read_until(fd: int, pattern: re.Pattern[str], seen: str = "") -> str:
-    """What the terminal shows, up to where ``pattern`` is found after ``seen``."""
-    deadline = time.monotonic() + DEADLINE
+    """Append terminal output to ``seen`` until the new part matches ``pattern``, and return all of it."""
+    deadline = time.monotonic() + TIMEOUT
     text = seen
     while not pattern.search(text, len(seen)):
         left = deadline - time.monotonic()
@@ -315,14 +318,14 @@ def read_until(fd: int, pattern: re.Pattern[str], seen: str = "") -> str:
     return text
 
 
-def test_the_dashboard_of_the_leader_is_named_and_its_page_and_events_answer() -> None:
-    with on_a_terminal(NO_COLOR="1") as (process, terminal):
+def test_the_printed_dashboard_url_serves_the_leader_page_and_events() -> None:
+    with run_on_terminal(NO_COLOR="1") as (process, terminal):
         text = read_until(terminal, re.compile(r"dashboard: http://127\.0\.0\.1:(\d+)/ is the leader's"))
         port = re.search(r"dashboard: http://127\.0\.0\.1:(\d+)/", text)
         first = FIRST.search(text)
         assert port is not None
         assert first is not None
-        connection = http.client.HTTPConnection("127.0.0.1", int(port[1]), timeout=DEADLINE)
+        connection = http.client.HTTPConnection("127.0.0.1", int(port[1]), timeout=TIMEOUT)
         connection.request("GET", "/")
         page = connection.getresponse()
         assert (page.status, page.headers.get_content_type()) == (200, "text/html")
@@ -338,26 +341,26 @@ def test_the_dashboard_of_the_leader_is_named_and_its_page_and_events_answer() -
         )
         connection.close()
         os.write(terminal, b"q")
-        assert process.wait(timeout=DEADLINE) == 0
+        assert process.wait(timeout=TIMEOUT) == 0
 
 
 def test_single_keys_act_on_a_terminal_and_colour_is_used() -> None:
-    with on_a_terminal() as (process, terminal):
+    with run_on_terminal() as (process, terminal):
         text = read_until(terminal, RUN)
         assert "\x1b[1;33m" in text
         os.write(terminal, b"t")
         text = read_until(terminal, MOVED, text)
         os.write(terminal, b"q")
         text = read_until(terminal, re.compile("directory removed"), text)
-        assert process.wait(timeout=DEADLINE) == 0
+        assert process.wait(timeout=TIMEOUT) == 0
     assert_nothing_is_left(text)
 
 
 def test_an_interrupt_ends_all_daemons_and_no_color_is_respected() -> None:
-    with on_a_terminal(NO_COLOR="1") as (process, terminal):
+    with run_on_terminal(NO_COLOR="1") as (process, terminal):
         text = read_until(terminal, RUN)
         process.send_signal(signal.SIGINT)
         text = read_until(terminal, re.compile("directory removed"), text)
-        assert process.wait(timeout=DEADLINE) == 130
+        assert process.wait(timeout=TIMEOUT) == 130
     assert "\x1b[" not in text
     assert_nothing_is_left(text)

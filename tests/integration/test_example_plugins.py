@@ -1,4 +1,4 @@
-"""The worked examples of the plugin author guide: built, installed beside the host, and used by it."""
+"""Builds, installs and runs the example plugins of the plugin author guide."""
 
 from __future__ import annotations
 
@@ -96,9 +96,7 @@ def test_the_keys_of_both_examples_are_accepted(environ: Mapping[str, str], tmp_
     assert "cronstable-extras" in done.stderr
 
 
-def test_a_ttl_that_the_examples_schema_forbids_is_refused_with_its_place(
-    environ: Mapping[str, str], tmp_path: Path
-) -> None:
+def test_an_invalid_ttl_is_refused_with_its_location(environ: Mapping[str, str], tmp_path: Path) -> None:
     config = tmp_path / "cronstable.yaml"
     config.write_text("cluster:\n  backend: sqlite\n  sqlite:\n    path: lease.db\n    ttl: 1\n", encoding="utf-8")
     done = cronstable(environ, "--validate-config", "-c", str(config))
@@ -116,17 +114,17 @@ def test_the_example_command_runs(environ: Mapping[str, str], tmp_path: Path) ->
 
 
 @contextmanager
-def running(environ: Mapping[str, str], config: Path, log: Path) -> Iterator[Callable[[], None]]:
-    """A daemon, ended in order at the end; what it yields fails when it is not alive."""
+def run_daemon(environ: Mapping[str, str], config: Path, log: Path) -> Iterator[Callable[[], None]]:
+    """Run a daemon and stop it cleanly afterwards. Yield a function that asserts that it is alive."""
     with log.open("wb") as output:
         command = [sys.executable, "-m", "cronstable", "-c", str(config)]
         daemon = subprocess.Popen(command, env=environ, stdout=output, stderr=output)
 
-    def alive() -> None:
+    def assert_alive() -> None:
         assert daemon.poll() is None, log.read_text(encoding="utf-8")
 
     try:
-        yield alive
+        yield assert_alive
     finally:
         daemon.terminate()
         assert daemon.wait(timeout=DEADLINE) == 0
@@ -135,10 +133,10 @@ def running(environ: Mapping[str, str], config: Path, log: Path) -> Iterator[Cal
 def test_the_example_service_runs_in_a_daemon(environ: Mapping[str, str], tmp_path: Path) -> None:
     mark, config, log = tmp_path / "alive", tmp_path / "cronstable.yaml", tmp_path / "log"
     config.write_text(f"heartbeat: {{file: {mark}, interval: 0.1}}\n", encoding="utf-8")
-    with running(environ, config, log) as alive:
+    with run_daemon(environ, config, log) as assert_alive:
         deadline = time.monotonic() + DEADLINE
         while not mark.exists():
-            alive()
+            assert_alive()
             assert time.monotonic() < deadline, log.read_text(encoding="utf-8")
             select.select([], [], [], 0.05)
 
@@ -171,7 +169,7 @@ run_virtual(lambda: notifier.send(LeaderChange("node-a", True, "node-a", 0.0)))
     }
 
 
-def test_a_daemon_tells_the_example_notifier(environ: Mapping[str, str], tmp_path: Path) -> None:
+def test_a_daemon_reports_to_the_example_notifier(environ: Mapping[str, str], tmp_path: Path) -> None:
     journal, config = tmp_path / "journal", tmp_path / "cronstable.yaml"
     report = f"{{report: {{journal: {{file: {journal}}}}}}}"
     config.write_text(
@@ -179,10 +177,10 @@ def test_a_daemon_tells_the_example_notifier(environ: Mapping[str, str], tmp_pat
         f"    onFailure: {report}\n    onPermanentFailure: {report}\n",
         encoding="utf-8",
     )
-    with running(environ, config, tmp_path / "log") as alive:
+    with run_daemon(environ, config, tmp_path / "log") as assert_alive:
         deadline = time.monotonic() + DEADLINE
         while not (journal.exists() and len(journal.read_text(encoding="utf-8").splitlines()) == 2):
-            alive()
+            assert_alive()
             assert time.monotonic() < deadline, (tmp_path / "log").read_text(encoding="utf-8")
             select.select([], [], [], 0.05)
     lines = [json.loads(line) for line in journal.read_text(encoding="utf-8").splitlines()]

@@ -1,4 +1,4 @@
-"""Wheels of the host and of every plugin, and an environment that has nothing but them."""
+"""Builds wheels of the host and all plugins, and installs them into a fresh virtual environment."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Run = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
 def clean_environment() -> dict[str, str]:
-    """Ours, without what would lead python back to the checkout or change what plugins are used."""
+    """Return the environment without variables that point to the checkout or select plugins."""
     return {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "CRONSTABLE", "VIRTUAL_"))}
 
 
@@ -33,7 +33,7 @@ def succeed(command: list[str | Path], cwd: Path) -> None:
 
 @pytest.fixture(scope="session")
 def projects(repo: Path) -> Mapping[str, Path]:
-    """Distribution name to the directory of its pyproject.toml."""
+    """The project directory of each distribution, by name."""
     plugins = sorted(path.parent for path in repo.glob("plugins/*/pyproject.toml"))
     return {"cronstable": repo, **{path.name: path for path in plugins}}
 
@@ -41,7 +41,7 @@ def projects(repo: Path) -> Mapping[str, Path]:
 @pytest.fixture(scope="session")
 def wheels(projects: Mapping[str, Path], tmp_path_factory: pytest.TempPathFactory) -> Wheels:
     """One wheel of each distribution, built from the checkout as it is."""
-    # Without hatchling here pip fetches it, in an environment of its own.
+    # If hatchling is not installed, pip fetches it into an isolated build environment.
     isolation = ["--no-build-isolation"] if importlib.util.find_spec("hatchling") else []
     built = {}
     for name, project in projects.items():
@@ -65,7 +65,7 @@ def metadata(wheels: Wheels) -> Mapping[str, Message]:
 
 @pytest.fixture(scope="session")
 def environment(wheels: Wheels, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An empty venv into which host and plugins were installed, in one command as the documentation says."""
+    """A fresh venv with the host and plugins, installed in one command as documented."""
     place = tmp_path_factory.mktemp("empty")
     venv = place / "venv"
     succeed([sys.executable, "-m", "venv", venv], cwd=place)
@@ -76,7 +76,7 @@ def environment(wheels: Wheels, tmp_path_factory: pytest.TempPathFactory) -> Pat
 
 @pytest.fixture
 def run(environment: Path, tmp_path: Path) -> Run:
-    """``run("python", "-c", ...)``: a program of the venv, in an empty directory far from the checkout."""
+    """A function that runs a program of the venv outside the checkout: ``run("python", "-c", ...)``."""
 
     def command(program: str, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(

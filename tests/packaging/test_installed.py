@@ -27,7 +27,7 @@ def write(path: Path, text: str) -> str:
     return str(path)
 
 
-def test_the_installed_cronstable_is_ours(run: Run, environment: Path, repo: Path) -> None:
+def test_the_installed_package_is_this_project(run: Run, environment: Path, repo: Path) -> None:
     code = "import cronstable, cronstable.api as a; print(cronstable.__file__, cronstable.__version__, a.__file__)"
     done = run("python", "-c", code)
     file, version, api = done.stdout.split()
@@ -38,7 +38,7 @@ def test_the_installed_cronstable_is_ours(run: Run, environment: Path, repo: Pat
     assert hashlib.sha256(Path(api).read_bytes()).digest() == ours
 
 
-def test_what_was_installed_fits_together(run: Run) -> None:
+def test_installed_dependencies_are_consistent(run: Run) -> None:
     done = run("python", "-m", "pip", "check", "--disable-pip-version-check")
     assert done.returncode == 0, done.stdout
 
@@ -55,14 +55,14 @@ def test_the_version_is_printed_without_a_plugin_or_a_framework(
     assert not loaded & (frameworks | plugins)
 
 
-def hooks_in(package: Path) -> list[str]:
-    """Names of the hooks that a plugin's module defines."""
+def find_hooks(package: Path) -> list[str]:
+    """Return the names of the hooks that a plugin defines."""
     tree = ast.parse((package / "__init__.py").read_text(encoding="utf-8"))
     return sorted(n.name for n in tree.body if isinstance(n, ast.FunctionDef) and n.name.startswith("cronstable_"))
 
 
-def expected_listing(project: Path) -> dict[str, Any]:
-    """What ``cronstable plugins`` must say of a plugin, going by its sources."""
+def build_expected_listing(project: Path) -> dict[str, Any]:
+    """Derive a plugin's expected ``cronstable plugins`` entry from its sources."""
     about = tomllib.loads((project / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     ((name, module),) = about["entry-points"]["cronstable.plugins"].items()
     return {
@@ -74,7 +74,7 @@ def expected_listing(project: Path) -> dict[str, Any]:
         "ok": True,
         "disabled": False,
         "error": None,
-        "hooks": hooks_in(project / "src" / module),
+        "hooks": find_hooks(project / "src" / module),
     }
 
 
@@ -89,11 +89,11 @@ def test_the_plugins_are_listed_with_their_distributions(run: Run, projects: Map
         chain(*provided.values())
     )
     found = sorted((p for p in listed if not p["builtin"]), key=lambda p: str(p["name"]))
-    expected = [expected_listing(project) for name, project in projects.items() if name != "cronstable"]
+    expected = [build_expected_listing(project) for name, project in projects.items() if name != "cronstable"]
     assert [{**p, "hooks": sorted(p["hooks"])} for p in found] == sorted(expected, key=lambda p: str(p["name"]))
 
 
-def test_the_listing_is_a_table_for_people(run: Run) -> None:
+def test_the_default_listing_is_a_table(run: Run) -> None:
     done = run("cronstable", "plugins", COLUMNS="200")
     assert done.returncode == 0, done.stderr
     assert "cronstable-fs 2.0.0" in done.stdout
@@ -128,7 +128,7 @@ def test_a_good_file_is_valid(run: Run, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_a_bad_file_is_refused_with_its_place_and_no_traceback(run: Run, tmp_path: Path) -> None:
+def test_an_invalid_file_is_refused_with_its_location_and_no_traceback(run: Run, tmp_path: Path) -> None:
     path = write(tmp_path / "bad.yaml", JOB.replace("command", "comand"))
     done = run("cronstable", "--validate-config", "-c", path)
     assert done.returncode == 1

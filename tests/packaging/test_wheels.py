@@ -1,4 +1,4 @@
-"""What is in the wheels, and what they say about themselves."""
+"""The contents and metadata of the wheels."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 Wheels = Mapping[str, Path]
 
 
-def members(wheel: Path) -> set[str]:
+def list_members(wheel: Path) -> set[str]:
     with zipfile.ZipFile(wheel) as archive:
         return set(archive.namelist())
 
@@ -43,8 +43,8 @@ def test_no_distribution_asks_for_a_pre_release(metadata: Mapping[str, Message])
         assert not [text for text in data.get_all("Requires-Dist", []) if "dev" in text or "rc" in text.split(";")[0]]
 
 
-def test_the_host_tells_type_checkers_that_it_is_typed(wheels: Wheels) -> None:
-    assert "cronstable/py.typed" in members(wheels["cronstable"])
+def test_the_host_ships_py_typed(wheels: Wheels) -> None:
+    assert "cronstable/py.typed" in list_members(wheels["cronstable"])
 
 
 def test_a_wheel_has_every_file_of_its_package_and_nothing_else(wheels: Wheels, projects: Mapping[str, Path]) -> None:
@@ -53,7 +53,7 @@ def test_a_wheel_has_every_file_of_its_package_and_nothing_else(wheels: Wheels, 
         package = source / name.replace("-", "_")
         files = {path.relative_to(source).as_posix() for path in package.rglob("*") if path.is_file()}
         expected = {path for path in files if "__pycache__" not in path}
-        inside = {path for path in members(wheel) if ".dist-info/" not in path}
+        inside = {path for path in list_members(wheel) if ".dist-info/" not in path}
         assert inside == expected
 
 

@@ -8,7 +8,7 @@ import re
 import runpy
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import cast, get_args
+from typing import get_args
 
 import pytest
 

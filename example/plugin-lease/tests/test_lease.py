@@ -1,4 +1,4 @@
-"""The SQLite lease keeps the contract of a lease store, and elects under the host's driver in virtual time."""
+"""Runs the contract kit against the SQLite lease store."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from cronstable.api import Holder, LeaseRecord, LeaseStore
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.election_contract import ElectionContract, LeaseWorld
 from cronstable.testing.host import FakeHost
-from cronstable.testing.lease_contract import LeaseDoor, LeaseStoreContract
+from cronstable.testing.lease_contract import LeaseHarness, LeaseStoreContract
 
 
-class SqliteDoor:
-    """The front door is the store; the back door is plain SQL on the same file."""
+class SqliteHarness:
+    """Opens the store under test, and inspects or damages its file with plain SQL."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory / "store"
@@ -29,25 +29,25 @@ class SqliteDoor:
         self._host = FakeHost(VirtualClock())
 
     def store(self) -> LeaseStore:
-        """A new handle, as another process would have."""
+        """Return a new handle, as another process would open it."""
         return SqliteLeaseStore(self._host, str(self._file), op_timeout=5.0)
 
     async def record(self) -> LeaseRecord | None:
-        """The row, if somebody holds the lease."""
-        rows = self._sql("SELECT holder, fence, nonce, ttl FROM lease WHERE holder IS NOT NULL")
+        """Return the stored lease, or None if it is free."""
+        rows = self._execute("SELECT holder, fence, nonce, ttl FROM lease WHERE holder IS NOT NULL")
         return next((LeaseRecord(Holder.parse(h), int(f), n, float(t)) for h, f, n, t in rows), None)
 
     async def delete(self) -> None:
         """Remove the row."""
-        self._sql("DELETE FROM lease")
+        self._execute("DELETE FROM lease")
 
     async def garble(self) -> None:
-        """A row that is no lease."""
-        self._sql("UPDATE lease SET fence = 'seven', ttl = 'soon'")
+        """Corrupt the row."""
+        self._execute("UPDATE lease SET fence = 'seven', ttl = 'soon'")
 
     @asynccontextmanager
     async def outage(self) -> AsyncIterator[None]:
-        """The directory is gone for a while, as if its disk were."""
+        """Hide the directory temporarily, as if its disk had failed."""
         away = self._directory.with_name("away")
         self._directory.rename(away)
         try:
@@ -55,7 +55,7 @@ class SqliteDoor:
         finally:
             away.rename(self._directory)
 
-    def _sql(self, statement: str) -> list[tuple[str, int, str, float]]:
+    def _execute(self, statement: str) -> list[tuple[str, int, str, float]]:
         if not self._file.exists():
             return []
         with contextlib.closing(sqlite3.connect(self._file, isolation_level=None)) as db:
@@ -66,12 +66,12 @@ class TestSqliteLease(LeaseStoreContract):
     """The whole contract, on a fresh file for each test."""
 
     @pytest.fixture
-    def door(self, tmp_path: Path) -> LeaseDoor:
-        return SqliteDoor(tmp_path)
+    def door(self, tmp_path: Path) -> LeaseHarness:
+        return SqliteHarness(tmp_path)
 
 
 class TestSqliteElection(ElectionContract):
-    """Nodes that die, hang and come back, with our store in the middle."""
+    """Elections through this store in virtual time, with nodes that die, hang and return."""
 
     @pytest.fixture
     def make_world(self, tmp_path: Path) -> Callable[[], LeaseWorld]:

@@ -1,4 +1,4 @@
-"""A key for jobs, a check, a service, a notifier and a command: the hooks. The rest is imported when it is used."""
+"""Hooks for a job key, a check, a service, a notifier and a command. The other modules load on demand."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from cronstable.api import (
 )
 
 ID = "https://example.org/cronstable-extras"
-FILE = {"type": "string", "minLength": 1, "description": "A file that we write."}
+FILE = {"type": "string", "minLength": 1, "description": "The file to write."}
 
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """A key ``team`` for every job, allowed under ``defaults`` too."""
-    team = {"type": "string", "description": "Who is called at night.", "examples": ["billing"]}
+    """Add the job key ``team``, which is also allowed under ``defaults``."""
+    team = {"type": "string", "description": "The team on call for this job.", "examples": ["billing"]}
     yield ConfigFragment(id=f"{ID}/team", schemas={"jobs[].team": team})
 
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """A rule that a schema cannot say: once one job of a file names its team, all do."""
+    """Warn about jobs without a team if other jobs in the file have one. A schema cannot express this."""
     jobs = config.get("jobs")
     if not isinstance(jobs, Sequence):
         return
@@ -46,7 +46,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 
 @hookimpl
 def cronstable_services() -> Iterable[ServiceProvider]:
-    """The top-level key ``heartbeat``."""
+    """Register the service behind the top-level key ``heartbeat``."""
     schema = {
         "$id": f"{ID}/heartbeat",
         "type": "object",
@@ -62,7 +62,7 @@ def cronstable_services() -> Iterable[ServiceProvider]:
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """The key ``journal`` of a ``report`` block."""
+    """Register the ``journal`` reporter."""
     schema = {
         "$id": f"{ID}/journal",
         "type": "object",
@@ -76,5 +76,5 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
 
 @hookimpl
 def cronstable_cli_commands() -> Iterable[CliCommand]:
-    """``cronstable teams``."""
+    """Register ``cronstable teams``."""
     yield CliCommand(name="teams", help="Count the jobs of each team.", target="cronstable_extras.command:teams")

@@ -1,4 +1,4 @@
-"""A subcommand: an ordinary click command. What it returns is the exit code."""
+"""A subcommand, written as an ordinary click command. Its return value is the exit code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A notifier: one line of JSON for each message, appended to a file."""
+"""A notifier that appends each message to a file as one line of JSON."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from cronstable.api import Host, Json, LeaderChange, Message, Notifier, QuorumLo
 
 
 def make(settings: object, host: Host) -> Notifier:
-    """The factory that the hook names."""
+    """Create the notifier from its validated section."""
     assert isinstance(settings, Mapping)
     return Journal(str(settings["file"]), host)
 
 
 class Journal:
-    """A ``Notifier``. The host bounds the time, logs and counts failures: simply raise."""
+    """A ``Notifier`` that lets errors propagate. The host applies a timeout, and logs and counts failures."""
 
     def __init__(self, file: str, host: Host) -> None:
         self._file, self._host = file, host

@@ -1,4 +1,4 @@
-"""A lease backend over an SQLite file: the hook. The store is imported when the YAML says ``backend: sqlite``."""
+"""The hook of the SQLite lease backend. The store is imported only for ``backend: sqlite``."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ SCHEMA = {
     "additionalProperties": False,
     "required": ["path"],
     "properties": {
-        "path": {"type": "string", "minLength": 1, "description": "The SQLite file; made when it is not there."},
-        "ttl": {"type": "number", "minimum": 3, "default": 15, "description": "Seconds that a lease lives."},
+        "path": {"type": "string", "minLength": 1, "description": "The SQLite file. It is created if missing."},
+        "ttl": {"type": "number", "minimum": 3, "default": 15, "description": "The lease duration in seconds."},
     },
     "examples": [{"path": "/var/lib/cronstable/lease.db"}],
 }
@@ -22,7 +22,7 @@ SCHEMA = {
 
 @hookimpl
 def cronstable_election_backends() -> Iterable[ElectionBackend]:
-    """The value ``sqlite`` of ``cluster.backend``."""
+    """Register ``sqlite`` as a value of ``cluster.backend``."""
     yield ElectionBackend(
         name="sqlite", factory="cronstable_sqlite.store:make", schema=SCHEMA, capabilities=CAPABILITIES
     )
