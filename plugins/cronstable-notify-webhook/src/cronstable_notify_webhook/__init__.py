@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from importlib import resources
-from typing import cast
 
-from cronstable.api import JsonSchema, NotifierBackend, hookimpl
+from cronstable.api import NotifierBackend, hookimpl
 from cronstable_notify_webhook.settings import parse
 
 
