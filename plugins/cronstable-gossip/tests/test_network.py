@@ -1,9 +1,8 @@
-"""The exchange over real TLS on the loopback: who is let in, what is refused, and what a hostile side can cost."""
+"""The transport over real TLS on the loopback interface: authentication, limits, connection reuse and rotation."""
 
 from __future__ import annotations
 
 import asyncio
-import errno
 import gzip
 import json
 import logging
@@ -21,11 +20,10 @@ import anyio
 import anyio.lowlevel
 import pytest
 import trustme
-from cronstable_gossip import connections as lines
+from cronstable_gossip import client as peer_client
 from cronstable_gossip import listener
 from cronstable_gossip.backend import GossipElection
 from cronstable_gossip.certificates import expiries, load
-from cronstable_gossip.connections import HungUp
 from cronstable_gossip.decisions import MOST_DECISIONS
 from cronstable_gossip.listener import MOST_HANDSHAKES
 from cronstable_gossip.network import Bounds, TlsNetwork
@@ -47,7 +45,7 @@ def anyio_backend() -> str:
 
 
 class RealClock:
-    """Enough of a clock for transports, which only read it."""
+    """A clock that always shows the same time."""
 
     def now(self) -> Instant:
         return Instant(wall=1_800_000_000.0, boot=1000.0)
@@ -58,7 +56,7 @@ class RealClock:
 
 @dataclass
 class Answering:
-    """A responder that remembers."""
+    """A responder that records its calls."""
 
     reply: Reply = field(default_factory=lambda: Reply(200, '"t"', BODY, '{"cpu_count":2}'))
     callers: list[Caller] = field(default_factory=list)
@@ -83,7 +81,7 @@ class Answering:
 
 
 class Pki:
-    """Certificates in files, and ports to show them at."""
+    """A source of certificate files and free ports."""
 
     def __init__(self, directory: Path, free_ports: Callable[[int], list[int]]) -> None:
         self.directory = directory
@@ -91,7 +89,6 @@ class Pki:
         self.ca = trustme.CA()
 
     def port(self) -> int:
-        """One that nobody else has."""
         return self._free_ports(1)[0]
 
     def files(
@@ -123,7 +120,7 @@ def network(
 async def pair(
     pki: Pki, server: TlsFiles, client: TlsFiles, *, name: str = "127.0.0.1", timeout: float = TIMEOUT
 ) -> AsyncIterator[tuple[TlsNetwork, Answering, TlsNetwork]]:
-    """A node that answers, and one that asks it."""
+    """Yield a server, its responder, and a client that has the server as its peer."""
     port = pki.port()
     answering = Answering()
     answers = network(port, server, timeout=timeout)
@@ -137,7 +134,7 @@ async def pair(
         await answers.close()
 
 
-async def test_a_question_is_answered_zipped_and_repeated_with_304(pki: Pki) -> None:
+async def test_a_poll_returns_the_report_and_then_304(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
         reply = await asks.ask(0, None, TIMEOUT)
         assert reply == Reply(200, '"t"', BODY, '{"cpu_count":2}')
@@ -166,7 +163,7 @@ async def test_a_server_of_another_ca_or_another_name_is_untrusted(pki: Pki) -> 
     assert answering.callers == []
 
 
-async def test_a_client_of_another_ca_is_not_answered_and_told_what_to_look_at(pki: Pki) -> None:
+async def test_a_client_of_another_ca_is_rejected_with_a_hint(pki: Pki) -> None:
     other = trustme.CA()
     async with pair(pki, pki.files("a"), pki.files("b", ca=other)) as (_, answering, asks):
         with pytest.raises(OSError, match="trust"):
@@ -193,7 +190,7 @@ async def test_a_client_without_a_certificate_is_not_answered(pki: Pki) -> None:
     assert answering.callers == []
 
 
-async def test_nobody_listening_is_refused_and_that_is_told_apart(pki: Pki) -> None:
+async def test_a_closed_port_raises_connection_refused(pki: Pki) -> None:
     asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", pki.port()))
     await asks.open(Answering())
     try:
@@ -203,7 +200,16 @@ async def test_nobody_listening_is_refused_and_that_is_told_apart(pki: Pki) -> N
         await asks.close()
 
 
-async def test_a_listener_that_closes_answers_nobody_any_more(pki: Pki) -> None:
+async def test_a_refusal_at_a_second_address_does_not_hide_a_running_peer(pki, monkeypatch):
+    async with pair(pki, pki.files("a", ca=trustme.CA()), pki.files("b"), name="localhost") as (answers, _, asks):
+        ports = (answers._listen.port, pki.port())
+        addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port)) for port in ports]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *args, **options: addresses)
+        with pytest.raises(Untrusted):
+            await asks.ask(0, None, TIMEOUT)
+
+
+async def test_a_closed_listener_refuses_connections(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
         await asks.ask(0, None, TIMEOUT)
         await answers.close()
@@ -212,7 +218,7 @@ async def test_a_listener_that_closes_answers_nobody_any_more(pki: Pki) -> None:
 
 
 async def stranger(port: int, said: bytes) -> None:
-    """Somebody without a certificate, until it is hung up on."""
+    """Send bytes without TLS and wait until the server disconnects."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with suppress(ConnectionError):
         writer.write(said)
@@ -224,7 +230,7 @@ async def stranger(port: int, said: bytes) -> None:
 
 
 @pytest.mark.parametrize("said", [b"", b"GET / HTTP/1.1\r\n\r\n"], ids=["a probe", "no TLS"])
-async def test_handshakes_that_fail_take_no_place_from_those_that_do_not(pki: Pki, said: bytes) -> None:
+async def test_failed_handshakes_do_not_count_towards_the_limit(pki: Pki, said: bytes) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (answers, answering, asks):
         with anyio.fail_after(TIMEOUT):
             for _ in range(300):
@@ -233,8 +239,7 @@ async def test_handshakes_that_fail_take_no_place_from_those_that_do_not(pki: Pk
         assert len(answering.callers) == 1
 
 
-async def test_strangers_who_connect_and_say_nothing_keep_nobody_out(pki: Pki) -> None:
-    """They fill all places of those who have yet to prove who they are, and the one that waited longest gives way."""
+async def test_the_oldest_unfinished_handshake_is_evicted_for_a_peer(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
         with anyio.fail_after(TIMEOUT):
             silent = [await asyncio.open_connection("127.0.0.1", answers._listen.port) for _ in range(300)]
@@ -253,11 +258,10 @@ async def test_strangers_who_connect_and_say_nothing_keep_nobody_out(pki: Pki) -
 
 def _arrivals(answers: TlsNetwork) -> Collection[object]:
     assert answers._listener is not None
-    assert answers._listener._serving is not None
-    return answers._listener._serving._arrivals
+    return answers._listener._handshakes
 
 
-async def test_a_handshake_that_does_not_go_on_is_given_up(pki: Pki) -> None:
+async def test_a_stalled_handshake_times_out(pki: Pki) -> None:
     port = pki.port()
     answers = network(port, pki.files("a"), timeout=0.2)
     await answers.open(Answering())
@@ -273,9 +277,7 @@ async def test_a_handshake_that_does_not_go_on_is_given_up(pki: Pki) -> None:
         await answers.close()
 
 
-async def test_more_peers_than_there_are_places_are_hung_up_on_until_one_is_free(
-    pki: Pki, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_connections_over_the_limit_are_closed(pki: Pki, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listener, "MOST_CONNECTIONS", 2)
     question = http("GET /peer HTTP/1.1\nHost: x")
     async with pair(pki, pki.files("a"), pki.files("b")) as (answers, answering, asks):
@@ -294,16 +296,16 @@ async def test_more_peers_than_there_are_places_are_hung_up_on_until_one_is_free
             kept[0].transport.abort()
             status = 0
             while not status:
-                # The abort arrives when it arrives.
-                with suppress(HungUp):
+                # The server may not have seen the abort yet.
+                with suppress(ConnectionError):
                     status = (await asks.ask(0, None, TIMEOUT)).status
             kept[1].transport.abort()
         assert status == 200
         assert len(answering.callers) == 3
 
 
-async def test_whoever_was_shaking_hands_when_it_closed_is_refused_and_let_go(pki: Pki) -> None:
-    """It would go on asking a node that has ended, which its successor in the same process does not know of."""
+async def test_closing_the_listener_ends_unfinished_handshakes(pki: Pki) -> None:
+    """Otherwise the peer would keep polling the stopped election instead of its successor."""
     port = pki.port()
     answering = Answering()
     answers = network(port, pki.files("a"))
@@ -312,7 +314,7 @@ async def test_whoever_was_shaking_hands_when_it_closed_is_refused_and_let_go(pk
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         while not writer.get_extra_info("peername"):
             await anyio.lowlevel.checkpoint()
-        # Accepted, since the listener's task runs before what it is told next.
+        # Let the listener accept the connection.
         await anyio.wait_all_tasks_blocked()
         await answers.close()
         said = b""
@@ -340,11 +342,11 @@ async def test_a_port_that_is_taken_is_a_failed_start_that_names_the_address(pki
 )
 async def test_there_are_three_routes_and_no_other(pki: Pki, method: str, path: str, status: int) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
-        answer = await asks._exchange(method, 0, path, {}, timeout=TIMEOUT)
-        assert (answer.head.status, answer.body) == (status, b"")
+        answer = await asks._request(asks._client, method, 0, path, {}, timeout=TIMEOUT)
+        assert (answer.status, answer.body) == (status, b"")
 
 
-async def test_decisions_are_asked_for_by_job_and_come_packed(pki: Pki) -> None:
+async def test_a_decision_query_carries_the_job_name_and_a_capped_limit(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
         for job in ("backup", "a/b 50%&limit=1 é\n"):
             assert await asks.decisions(0, job, 20, TIMEOUT) == BODY
@@ -359,20 +361,20 @@ async def test_decisions_are_asked_for_by_job_and_come_packed(pki: Pki) -> None:
         f"?job={'x' * 513}&limit=1",
     ],
 )
-async def test_a_question_for_decisions_that_is_odd_is_refused(pki: Pki, query: str) -> None:
+async def test_an_invalid_decision_query_gets_400(pki: Pki, query: str) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
-        answer = await asks._exchange("GET", 0, f"/decisions{query}", {}, timeout=TIMEOUT, aside=True)
-        assert (answer.head.status, answer.body, answering.told) == (400, b"", [])
+        answer = await asks._request(asks._client, "GET", 0, f"/decisions{query}", {}, timeout=TIMEOUT)
+        assert (answer.status, answer.body, answering.told) == (400, b"", [])
 
 
-async def test_decisions_are_told_to_nobody_without_a_certificate_of_the_cluster(pki: Pki) -> None:
+async def test_a_decision_query_needs_a_cluster_certificate(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b", ca=trustme.CA())) as (_, answering, asks):
         with pytest.raises(OSError, match="certificate"):
             await asks.decisions(0, "backup", 20, TIMEOUT)
         assert answering.told == []
 
 
-async def test_what_is_asked_beside_the_exchange_does_not_keep_it_waiting(pki: Pki) -> None:
+async def test_decision_queries_do_not_delay_polls(pki: Pki) -> None:
     asked = asyncio.Event()
     over = asyncio.Event()
 
@@ -401,7 +403,7 @@ Script = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 @asynccontextmanager
 async def hostile(pki: Pki, script: Script) -> AsyncIterator[TlsNetwork]:
-    """A client of ours before a server with a good certificate and bad manners."""
+    """Yield a client whose peer has a valid certificate and runs ``script``."""
     tls = pki.files("evil")
     server = await asyncio.start_server(script, "127.0.0.1", 0, ssl=load(tls).server)
     port = server.sockets[0].getsockname()[1]
@@ -463,10 +465,13 @@ async def test_a_redirect_is_not_followed(pki: Pki) -> None:
         b"HTTP/9.9 banana\r\n\r\n",
         http("HTTP/1.1 200 OK\nContent-Length: 10", b"abc"),
         b"A" * 100_000,
+        http("HTTP/1.1 200 OK\nContent-Length: 0\nETag: " + "x" * 3000),
+        http("HTTP/1.1 200 OK\nContent-Length: 0" + "\nX: y" * 40),
+        http("HTTP/1.1 200 OK\nContent-Length: 1\nContent-Length: 2", b"{}"),
     ],
-    ids=["nothing", "bytes", "banana", "short", "long line"],
+    ids=["nothing", "bytes", "banana", "short", "long line", "long header", "many headers", "two lengths"],
 )
-async def test_what_is_not_http_is_a_failed_question(pki: Pki, answer: bytes) -> None:
+async def test_a_malformed_response_fails_the_poll(pki: Pki, answer: bytes) -> None:
     async with hostile(pki, saying(answer)) as asks:
         with pytest.raises(OSError) as failure:
             await asks.ask(0, None, TIMEOUT)
@@ -476,7 +481,9 @@ async def test_what_is_not_http_is_a_failed_question(pki: Pki, answer: bytes) ->
 @pytest.mark.parametrize(
     ("status", "error"), [("404 Not Found", NotTold), ("500 Oops", OSError), ("200 OK", BadReport)]
 )
-async def test_an_older_peer_and_one_out_of_order_are_told_apart(pki: Pki, status: str, error: type[Exception]) -> None:
+async def test_an_older_peer_and_a_faulty_peer_raise_different_errors(
+    pki: Pki, status: str, error: type[Exception]
+) -> None:
     start = http(f"HTTP/1.1 {status}\nContent-Encoding: gzip\nContent-Length: 4", b"nope")
     async with hostile(pki, saying(start)) as asks:
         with pytest.raises(error) as failure:
@@ -484,7 +491,7 @@ async def test_an_older_peer_and_one_out_of_order_are_told_apart(pki: Pki, statu
         assert type(failure.value) is error
 
 
-async def test_decisions_without_an_end_and_a_zip_bomb_are_taken_to_the_cap_only(pki: Pki) -> None:
+async def test_decision_responses_are_capped_in_size(pki: Pki) -> None:
     bomb = gzip.compress(b"\0" * 100_000_000)
     packed = http(f"HTTP/1.1 200 OK\nContent-Encoding: gzip\nContent-Length: {len(bomb)}", bomb)
     async with hostile(pki, saying(packed)) as asks:
@@ -494,7 +501,7 @@ async def test_decisions_without_an_end_and_a_zip_bomb_are_taken_to_the_cap_only
             await asks.decisions(0, "backup", 20, TIMEOUT)
 
 
-async def test_silence_costs_no_more_than_the_timeout(pki: Pki) -> None:
+async def test_requests_to_a_silent_peer_time_out(pki: Pki) -> None:
     over = asyncio.Event()
 
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -504,13 +511,13 @@ async def test_silence_costs_no_more_than_the_timeout(pki: Pki) -> None:
     async with hostile(pki, script) as asks:
         with pytest.raises(TimeoutError, match="no answer in time"):
             await asks.ask(0, None, 0.2)
+        with pytest.raises(TimeoutError, match="no answer in time"):
+            await asks.decisions(0, "backup", 20, 0.2)
         over.set()
 
 
-async def test_the_time_of_a_question_that_has_to_wait_for_another_begins_when_it_is_its_turn(
-    pki: Pki, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(lines, "CONCURRENT", 1)
+async def test_time_in_the_queue_does_not_count_towards_the_timeout(pki: Pki, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peer_client, "MAX_REQUESTS", 1)
     over = asyncio.Event()
     asked: list[asyncio.StreamWriter] = []
 
@@ -549,11 +556,11 @@ async def test_the_time_of_a_question_that_has_to_wait_for_another_begins_when_i
         silent.close()
 
 
-async def test_a_body_that_does_not_come_is_given_up(pki: Pki) -> None:
+async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
     tls = pki.files("a")
     port = pki.port()
     answering = Answering()
-    answers = network(port, tls, timeout=1.0)  # the handshake has no more either
+    answers = network(port, tls, timeout=1.0)  # also limits the handshake
     await answers.open(answering)
     try:
         with anyio.fail_after(TIMEOUT):
@@ -567,8 +574,7 @@ async def test_a_body_that_does_not_come_is_given_up(pki: Pki) -> None:
     assert answering.pushed == []
 
 
-async def test_a_listener_survives_whatever_is_written_to_it(pki: Pki, caplog: pytest.LogCaptureFixture) -> None:
-    """By somebody whose certificate is good: odd bytes, odd heads, bodies that lie about their length or are bombs."""
+async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest.LogCaptureFixture) -> None:
     draw = random.Random(6)
     bomb = gzip.compress(b"[" * 3_000_000)
     lines = [
@@ -605,7 +611,7 @@ async def test_a_listener_survives_whatever_is_written_to_it(pki: Pki, caplog: p
                 with suppress(OSError):
                     opened = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname="localhost")
                 if opened is None:
-                    continue  # on a machine so busy that the handshake took longer than that
+                    continue  # the handshake timed out on a busy machine
                 reader, writer = opened
                 head = [draw.choice(lines), *dict.fromkeys(draw.sample(heads, draw.randrange(1, 5)))]
                 with suppress(OSError), anyio.move_on_after(0.5):
@@ -623,17 +629,15 @@ async def test_a_listener_survives_whatever_is_written_to_it(pki: Pki, caplog: p
 
 
 @pytest.mark.parametrize("body", [gzip.compress(b"[" * 50_000_000), b"no gzip at all"], ids=["bomb", "junk"])
-async def test_a_push_that_is_packed_is_refused_and_not_unpacked(
-    pki: Pki, body: bytes, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_compressed_push_is_refused(pki: Pki, body: bytes, caplog: pytest.LogCaptureFixture) -> None:
     headers = {"Content-Encoding": "gzip", "Content-Type": "application/json"}
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
-        answer = await asks._exchange("POST", 0, "/reboot-ran", headers, body, timeout=TIMEOUT)
-        assert (answer.head.status, answer.body) == (400, b"")
+        answer = await asks._request(asks._client, "POST", 0, "/reboot-ran", headers, data=body, timeout=TIMEOUT)
+        assert (answer.status, answer.body) == (400, b"")
     assert [line for line in caplog.records if line.levelno > logging.INFO] == []
 
 
-async def test_a_node_whose_certificate_has_ended_is_untrusted_and_what_it_asks_is_not_answered(pki: Pki) -> None:
+async def test_an_expired_certificate_fails_in_both_directions(pki: Pki) -> None:
     tls = pki.files("old")
     leaf = pki.ca.issue_cert("localhost", "127.0.0.1", not_after=datetime(2020, 1, 1, tzinfo=UTC))
     Path(tls.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
@@ -652,7 +656,7 @@ async def test_a_node_whose_certificate_has_ended_is_untrusted_and_what_it_asks_
 
 
 async def raw(pki: Pki, port: int, *questions: bytes) -> list[bytes]:
-    """Heads of the answers to ``questions`` on one connection; the last one ends it."""
+    """Send raw requests on one connection and return the responses once the server closes it."""
     context = load(pki.files("b")).client
     reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname="localhost")
     for question in questions:
@@ -662,7 +666,7 @@ async def raw(pki: Pki, port: int, *questions: bytes) -> list[bytes]:
     return said.split(b"HTTP/1.1 ")[1:]
 
 
-async def test_a_question_on_a_connection_costs_no_other_handshake(pki: Pki) -> None:
+async def test_polls_reuse_the_connection(pki: Pki) -> None:
     accepted = []
 
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -678,8 +682,7 @@ async def test_a_question_on_a_connection_costs_no_other_handshake(pki: Pki) -> 
     assert len(accepted) == 1
 
 
-async def test_a_connection_that_was_closed_meanwhile_costs_a_poll_nothing(pki: Pki) -> None:
-    """It looks open when the question leaves. A push is not said twice: the next poll tells it as well."""
+async def test_a_poll_on_a_dropped_connection_is_retried_but_a_push_is_not(pki: Pki) -> None:
     heard: list[bytes] = []
 
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -697,20 +700,29 @@ async def test_a_connection_that_was_closed_meanwhile_costs_a_poll_nothing(pki: 
     assert heard == [b"GET", b"GET", b"GET", b"POST"]
 
 
-@pytest.mark.parametrize("more", [b"x", http("HTTP/1.1 200 OK\nContent-Length: 0")], ids=["bytes", "an answer"])
-async def test_what_nobody_asked_for_ends_the_connection(pki: Pki, more: bytes) -> None:
-    accepted = []
+@pytest.mark.parametrize("more", [b"x", http("HTTP/1.1 200 OK\nContent-Length: 0")], ids=["bytes", "a response"])
+@pytest.mark.parametrize("idle", [False, True], ids=["with the response", "while idle"])
+async def test_unrequested_data_closes_the_connection(pki, more, idle):
+    accepted, closed = [], asyncio.Queue()
 
-    async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def script(reader, writer):
         accepted.append(writer)
         with suppress(asyncio.IncompleteReadError, ConnectionError):
             while await reader.readuntil(b"\r\n\r\n"):
-                writer.write(http("HTTP/1.1 200 OK\nContent-Length: 2", b"{}") + more)
+                writer.write(http("HTTP/1.1 200 OK\nContent-Length: 2", b"{}") + (b"" if idle else more))
         writer.close()
+        closed.put_nowait(writer)
 
     async with hostile(pki, script) as asks:
         for _ in range(2):
-            assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
+            if more == b"x" and not idle:
+                with pytest.raises(OSError, match="not valid HTTP"):
+                    await asks.ask(0, None, TIMEOUT)
+            else:
+                assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
+            if idle:
+                accepted[-1].write(more)
+            await asyncio.wait_for(closed.get(), TIMEOUT)
     assert len(accepted) == 2
 
 
@@ -719,8 +731,8 @@ async def test_a_body_without_a_length_ends_with_its_connection(pki: Pki) -> Non
         assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
 
 
-async def test_whoever_gives_up_a_question_ends_its_connection(pki: Pki) -> None:
-    """Its answer may still come, and would be taken for that of the next one."""
+async def test_a_timed_out_request_closes_its_connection(pki: Pki) -> None:
+    """Otherwise its late response would be read as the response to the next request."""
     first = True
 
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -735,37 +747,23 @@ async def test_whoever_gives_up_a_question_ends_its_connection(pki: Pki) -> None
 
     async with hostile(pki, script) as asks:
         with anyio.fail_after(TIMEOUT):
-            while first:  # on a busy machine the time may be over before the question is heard
+            while first:  # on a busy machine, the timeout can expire before the request arrives
                 with pytest.raises(TimeoutError):
                     await asks.ask(0, None, 0.2)
         assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
 
 
-async def test_an_unusual_question_has_the_same_answer_as_a_usual_one(pki: Pki) -> None:
-    tls, port, answering = pki.files("a"), pki.port(), Answering()
-    answers = network(port, tls)
-    await answers.open(answering)
-    usual = "GET /peer HTTP/1.1\nHost: x\nX-Cronstable-Instance: i7\nAccept-Encoding: gzip"
-    last = http(usual + "\nConnection: close")
-    try:
-        with anyio.fail_after(TIMEOUT):
-            for tag in ("", '\nIf-None-Match: "t"'):
-                fast, slow = await raw(pki, port, http(usual + tag), http(usual + tag + "\nConnection: close"))
-                ours = {"date", "server", "connection"}
-                heads = [one.partition(b"\r\n\r\n")[0].lower().split(b"\r\n") for one in (fast, slow)]
-                kept = [{line for line in head if line.split(b":")[0].decode() not in ours} for head in heads]
-                assert kept[0] == kept[1]
-                assert fast.partition(b"\r\n\r\n")[2] == slow.partition(b"\r\n\r\n")[2]
-            # Several at once, and one that comes in pieces, are the library's to sort out.
-            assert [
-                one[:3] for one in await raw(pki, port, http(usual) * 2, http(usual)[:9], http(usual)[9:], last)
-            ] == [b"200"] * 4
-    finally:
-        await answers.close()
-    assert set(answering.callers) == {Caller(None, "i7"), Caller('"t"', "i7")}
+@pytest.mark.parametrize("path", ["/peer", "/decisions?job=a&limit=1"])
+async def test_responses_are_compressed_and_not_chunked(pki, path):
+    """Nodes of version 2.0.0 reject chunked responses."""
+    async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
+        answer = await asks._request(asks._client, "GET", 0, path, {}, timeout=TIMEOUT)
+    assert "Transfer-Encoding" not in answer.headers
+    assert int(answer.headers["Content-Length"]) == len(answer.body)
+    assert gzip.decompress(answer.body) == BODY
 
 
-async def test_a_connection_on_which_nothing_is_asked_is_ended(pki: Pki) -> None:
+async def test_the_server_closes_idle_connections(pki: Pki) -> None:
     tls, port = pki.files("a"), pki.port()
     answers = TlsNetwork(
         FakeHost(RealClock(), "n"), Address("127.0.0.1", port), (), tls, "instance1", Bounds(TIMEOUT, 0.3)
@@ -783,7 +781,7 @@ async def test_a_connection_on_which_nothing_is_asked_is_ended(pki: Pki) -> None
 # -- the end of a peer ------------------------------------------------------------------------------------------------
 
 
-async def test_a_peer_that_ends_is_noticed_while_nobody_asks_and_its_port_is_closed_by_then(pki: Pki) -> None:
+async def test_a_stopping_peer_is_reported_after_its_port_has_closed(pki: Pki) -> None:
     port, tls = pki.port(), pki.files("a")
     answers, asks, asking = network(port, tls), network(pki.port(), tls, Address("127.0.0.1", port)), Answering()
     await answers.open(Answering())
@@ -804,18 +802,12 @@ async def test_a_peer_that_ends_is_noticed_while_nobody_asks_and_its_port_is_clo
         await answers.close()
 
 
-async def test_a_connection_that_we_end_ourselves_is_no_peers_end(pki: Pki) -> None:
+async def test_closing_a_connection_locally_is_not_a_hangup(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
         await asks.ask(0, None, TIMEOUT)
         asking = asks._responder
         assert isinstance(asking, Answering)
-        lines = asks._lines
-        assert lines is not None
-        [line] = lines._idle[0]
-        lines.close()
-        with anyio.fail_after(TIMEOUT):
-            while line._transport is not None:
-                await anyio.lowlevel.checkpoint()
+        await asks.close()
         assert asking.hangups == []
         assert len(answering.callers) == 1
 
@@ -823,7 +815,7 @@ async def test_a_connection_that_we_end_ourselves_is_no_peers_end(pki: Pki) -> N
 # -- rotation ---------------------------------------------------------------------------------------------------------
 
 
-async def test_changed_files_are_used_on_both_sides_without_a_moment_of_refusal(pki: Pki) -> None:
+async def test_rotation_applies_to_server_and_client(pki: Pki) -> None:
     server, client = pki.files("a"), pki.files("b")
     async with pair(pki, server, client) as (answers, answering, asks):
         await asks.ask(0, None, TIMEOUT)
@@ -838,7 +830,7 @@ async def test_changed_files_are_used_on_both_sides_without_a_moment_of_refusal(
         assert len(answering.callers) == 2
 
 
-async def test_while_the_files_stand_still_nothing_is_made_anew(pki: Pki) -> None:
+async def test_unchanged_certificates_are_not_reloaded(pki: Pki) -> None:
     async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
         material = answers._material
         await answers.rotate()
@@ -846,7 +838,7 @@ async def test_while_the_files_stand_still_nothing_is_made_anew(pki: Pki) -> Non
         assert (await asks.ask(0, None, TIMEOUT)).status == 200
 
 
-async def test_half_written_files_are_said_once_and_tried_again(pki: Pki) -> None:
+async def test_half_written_certificates_are_logged_once_and_retried(pki: Pki) -> None:
     tls = pki.files("a")
     host = FakeHost(RealClock(), "a")
     port = pki.port()
@@ -873,35 +865,22 @@ async def test_half_written_files_are_said_once_and_tried_again(pki: Pki) -> Non
         await answers.close()
 
 
-async def test_certificates_that_no_socket_is_left_for_are_said_once_and_used_when_there_is_one(
-    pki: Pki, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    tls, host, port = pki.files("a"), FakeHost(RealClock(), "a"), pki.port()
-    answers = network(port, tls, host=host)
-    asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
-    await answers.open(Answering())
-    await asks.open(Answering())
-
-    def none_left(_: socket.socket) -> socket.socket:
-        raise OSError(errno.EMFILE, "Too many open files")
-
-    try:
-        pki.files("a")
-        with monkeypatch.context() as full:
-            full.setattr(socket.socket, "dup", none_left)
-            for _ in range(3):
-                await answers.rotate()
-        assert len(host.logged("cannot be used, the old ones stay: [Errno 24] Too many open files")) == 1
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
-        await answers.rotate()
-        assert host.logged("the certificates changed and are in use")
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
-    finally:
-        await asks.close()
-        await answers.close()
+async def test_a_handshake_that_spans_a_rotation_serves_one_request(pki):
+    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, _):
+        with anyio.fail_after(TIMEOUT):
+            reader, writer = await asyncio.open_connection("127.0.0.1", answers._listen.port)
+            await anyio.wait_all_tasks_blocked()
+            pki.files("a")
+            await answers.rotate()
+            await writer.start_tls(load(pki.files("b")).client, server_hostname="localhost")
+            writer.write(http("GET /peer HTTP/1.1\nHost: x"))
+            said = await reader.read()
+            writer.close()
+    assert said.startswith(b"HTTP/1.1 200")
+    assert b"Connection: close" in said
 
 
-async def test_a_rehearsal_of_half_written_files_names_them_and_opens_no_port(pki: Pki) -> None:
+async def test_preflight_names_bad_certificates_and_opens_no_port(pki: Pki) -> None:
     tls, port = pki.files("a"), pki.port()
     good = Path(tls.cert).read_bytes()
     Path(tls.cert).write_bytes(good[: len(good) // 2])
@@ -926,7 +905,7 @@ async def test_a_file_that_does_not_load_is_a_failed_start_that_names_it(pki: Pk
         await network(pki.port(), tls).open(Answering())
 
 
-async def test_a_certificate_that_ends_soon_is_warned_of(pki: Pki) -> None:
+async def test_an_expiring_certificate_logs_a_warning(pki: Pki) -> None:
     class Later(RealClock):
         def __init__(self, wall: float) -> None:
             self.wall = wall

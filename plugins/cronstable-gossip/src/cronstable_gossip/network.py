@@ -1,65 +1,46 @@
-"""The exchange over real sockets: a mutual-TLS listener for three routes, and a client that trusts nobody's word.
-
-Both sides keep their connections and do no more for a question than it takes, since a node of n is asked, and asks,
-n - 1 times in each interval. The client sees a body before it is decompressed and in pieces, so that a hostile peer
-costs a bounded amount; what a listener is asked that is not usual is read by aiohttp.
-"""
+"""The gossip transport over mutual TLS: both sides of its three HTTP routes, and certificate rotation."""
 
 from __future__ import annotations
 
-import asyncio
 import gzip
-import ssl
 from asyncio.sslproto import SSLProtocol
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 import anyio
-from aiohttp import StreamReader, web
+from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Host, Seconds
 from cronstable_gossip import decisions
 from cronstable_gossip.certificates import Material, digest, load
-from cronstable_gossip.connections import Answer, Lines
-from cronstable_gossip.http1 import parse_question, write, write_answer
+from cronstable_gossip.client import PeerClient, Response, read_body
 from cronstable_gossip.listener import Listener
-from cronstable_gossip.payload import GZIP_FROM, BadReport, sane_etag, unzip
+from cronstable_gossip.payload import BadReport, sane_etag, unzip
 from cronstable_gossip.settings import Address, TlsFiles
-from cronstable_gossip.wire import Caller, NotTold, Reply, Responder, Untrusted
+from cronstable_gossip.wire import Caller, NotTold, Reply, Responder
 
 IO_TIMEOUT: Final[Seconds] = 10.0
-"""For reading three certificate files."""
 EXPIRY_NOTICE: Final[Seconds] = 14 * 86_400.0
-USE: Final = "gossip"
-"""What these certificates are called where their ends are shown."""
 EXPIRY_REMINDER: Final[Seconds] = 86_400.0
-READ_SIZE: Final = 65_536
-TLS_BUFFER: Final = 16_384
-"""Bytes: what one TLS record holds at most (RFC 8446, 5.1)."""
+USE: Final = "gossip"
+TLS_RECORD_BYTES: Final = 16_384
+MIN_GZIP_BYTES: Final = 1024
 INSTANCE_HEADER: Final = "X-Cronstable-Instance"
 STATS_HEADER: Final = "X-Cronstable-Node-Stats"
-MOST_PUSHED: Final = 262_144
-"""Bytes of a ``POST /reboot-ran``."""
 LANE: Final = "gossip"
-ASIDE: Final = "gossip-decisions"
-"""The lane of what is written for people: it must not keep certificates from being read."""
+DECISIONS_LANE: Final = "gossip-decisions"
 
 
-@dataclass(frozen=True, slots=True)
-class Bounds:
-    """``timeout``: seconds for one exchange; ``keepalive``: how long a connection waits for the next one."""
+class Bounds(Struct, frozen=True):
+    """The time limit of one request and the idle time after which a connection is closed, in seconds."""
 
     timeout: Seconds
     keepalive: Seconds
 
 
 class TlsNetwork:
-    """Implements ``Transport``. The two contexts are made from the same files and replaced together.
-
-    ``section``: where its keys stand in the configuration, for messages.
-    """
+    """A ``Transport`` over real sockets. ``section`` is the configuration section that error messages name."""
 
     def __init__(
         self,
@@ -78,53 +59,47 @@ class TlsNetwork:
         self._listen = listen
         self._peers = tuple(peers)
         self._tls = tls
-        self._instance_id = instance_id
+        self._headers = {INSTANCE_HEADER: instance_id, "User-Agent": "cronstable", "Accept-Encoding": "gzip"}
         self._bounds = bounds
         self._listener: Listener | None = None
         self._responder: Responder | None = None
-        self._lines: Lines | None = None
-        self._aside: Lines | None = None
-        self._zipped: tuple[bytes, bytes] = (b"", b"")
+        self._client: PeerClient | None = None
+        self._decisions_client: PeerClient | None = None
         self._material: Material | None = None
         self._refused: bytes | None = None
         self._reminded: float = float("-inf")
 
-    # -- life ---------------------------------------------------------------------------------------------------------
-
     async def rehearse(self) -> None:
-        """Load the certificates, and nothing else. Raises ``OSError``."""
+        """Check that the certificates load. Raise ``OSError`` if they do not."""
         await self._load()
 
     async def open(self, responder: Responder) -> None:
-        """Load the certificates and listen. Raises ``OSError``."""
-        # asyncio gives each TLS connection a buffer of 256 KiB, and takes as much again for each read. A node holds two
-        # connections for each peer; the size can only be said for all connections of the process.
-        SSLProtocol.max_size = TLS_BUFFER
+        """Load the certificates and start listening. Raise ``OSError`` on failure."""
+        # asyncio allocates 256 KiB per TLS connection, or 12 MiB in a cluster of 25. The setting is process-wide.
+        SSLProtocol.max_size = TLS_RECORD_BYTES
         self._responder = responder
         self._material = await self._load()
-        bounds = self._bounds
-        listener = Listener(self._listen, self._quick, self._handle, bounds.timeout, bounds.keepalive, self._section)
-        await listener.open(self._material.server)
-        self._listener = listener
-        self._lines, self._aside = self._connect(self._material)
+        self._listener = Listener(self._handle, self._material.server, self._bounds.timeout, self._bounds.keepalive)
+        try:
+            await self._listener.open(self._listen, self._section)
+        except BaseException:
+            await self._listener.close()
+            raise
+        self._client = PeerClient(self._peers, self._bounds.keepalive, responder.hung_up)
+        # Decision queries have their own connections and limits, so that they never delay a poll.
+        self._decisions_client = PeerClient(self._peers, self._bounds.keepalive, lambda _: None)
         self._remind(self._material)
 
     async def close(self) -> None:
-        """Stop listening first, so that nobody counts on us any more."""
-        listener, self._listener = self._listener, None
-        open_lines = (self._lines, self._aside)
-        self._lines = self._aside = None
-        # Whoever is still asking is refused: a node that has ended must not be heard beside the one after it.
-        self._responder = None
+        """Stop listening and close all connections."""
+        self._responder = self._material = None
         self._host.certificates(USE, ())
-        if listener is not None:
-            await listener.close()
-        for lines in open_lines:
-            if lines is not None:
-                lines.close()
+        for part in (self._listener, self._client, self._decisions_client):
+            if part is not None:
+                await part.close()
 
     async def rotate(self) -> None:
-        """Take over changed files when they load; keep what is in use, and say so once, when they do not."""
+        """Switch to changed certificate files. If they do not load, keep the current ones and warn once."""
         if self._material is None or self._listener is None:
             return
         try:
@@ -138,19 +113,14 @@ class TlsNetwork:
             return
         try:
             material = await self._load()
-            await self._listener.swap(material.server)
         except OSError as error:
             self._keep(found, error)
             return
-        old = (self._lines, self._aside)
-        self._lines, self._aside = self._connect(material)
+        self._listener.replace_context(material.server)
         self._material, self._refused = material, None
         self._reminded = float("-inf")
         self._host.log.info("%s: the certificates changed and are in use", self._what)
         self._remind(material)
-        for lines in old:
-            if lines is not None:
-                lines.close()
 
     def _keep(self, found: bytes, error: OSError) -> None:
         if self._refused != found:
@@ -174,180 +144,99 @@ class TlsNetwork:
                 how = f"expires in {days:.1f} days" if days > 0 else "has expired"
                 self._host.log.warning("%s: the certificate in %s %s", self._what, path, how)
 
-    # -- asking -------------------------------------------------------------------------------------------------------
-
-    def _connect(self, material: Material) -> tuple[Lines, Lines]:
-        """Those of the exchange, and those beside it: what people ask must not keep the exchange waiting."""
-        keepalive, now = self._bounds.keepalive, lambda: self._host.clock.now().boot
-        exchange = Lines(material.client, self._peers, keepalive, now, self._hung_up)
-        return exchange, Lines(material.client, self._peers, keepalive, now, _nobody_waits)
-
-    def _hung_up(self, index: int) -> None:
-        if self._responder is not None:
-            self._responder.hung_up(index)
+    # -- client -------------------------------------------------------------------------------------------------------
 
     async def ask(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
-        """One question, answered within ``timeout`` seconds from its turn."""
-        fields = {"Accept-Encoding": "gzip"}
-        if etag is not None:
-            fields["If-None-Match"] = etag
-        answer = await self._exchange("GET", index, "/peer", fields, timeout=timeout)
-        stats = answer.head.fields.get(STATS_HEADER.lower())
-        tag = sane_etag(answer.head.fields.get("etag"))
-        if answer.head.status == 304:
-            return Reply(304, tag, None, stats)
-        if answer.head.status != 200:
-            raise OSError(f"answered {answer.head.status}")
-        return Reply(200, tag, unzip(answer.body, answer.head.fields.get("content-encoding")), stats)
+        """Send ``GET /peer`` to peer ``index``."""
+        headers = {} if etag is None else {"If-None-Match": etag}
+        response = await self._request(self._client, "GET", index, "/peer", headers, timeout=timeout)
+        body = None if response.status == 304 else _extract_body(response)
+        return Reply(response.status, sane_etag(response.headers.get("ETag")), body, response.headers.get(STATS_HEADER))
 
     async def push(self, index: int, body: bytes, timeout: Seconds) -> None:
-        """Tell a peer which @reboot jobs ran."""
-        fields = {"Content-Type": "application/json"}
-        answer = await self._exchange("POST", index, "/reboot-ran", fields, body, timeout=timeout)
-        if answer.head.status != 204:
-            raise OSError(f"answered {answer.head.status}")
+        """Send ``POST /reboot-ran`` to peer ``index``."""
+        headers = {"Content-Type": "application/json"}
+        response = await self._request(self._client, "POST", index, "/reboot-ran", headers, data=body, timeout=timeout)
+        if response.status != 204:
+            raise OSError(f"answered {response.status}")
 
     async def decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
-        """What a peer decided about a job, not yet looked at."""
-        path = decisions.path_of(job, limit)
-        fields = {"Accept-Encoding": "gzip", "Connection": "close"}
-        with _translated():
-            # Somebody waits for this: its turn is part of the time.
-            async with asyncio.timeout(timeout):
-                answer = await self._exchange("GET", index, path, fields, timeout=timeout, aside=True)
-        if answer.head.status == 404:
-            raise NotTold("it does not know the question")
-        if answer.head.status != 200:
-            raise OSError(f"answered {answer.head.status}")
-        return unzip(answer.body, answer.head.fields.get("content-encoding"))
+        """Send ``GET /decisions`` to peer ``index``. A user is waiting, so ``timeout`` includes time in the queue."""
+        query, headers = {"job": job, "limit": limit}, {"Connection": "close"}
+        with anyio.move_on_after(timeout):
+            response = await self._request(
+                self._decisions_client, "GET", index, "/decisions", headers, params=query, timeout=timeout
+            )
+            if response.status == 404:
+                raise NotTold("the peer has no /decisions route")
+            return _extract_body(response)
+        raise TimeoutError("no answer in time")
 
-    async def _exchange(
-        self,
-        method: str,
-        index: int,
-        path: str,
-        fields: Mapping[str, str],
-        body: bytes | None = None,
-        *,
-        timeout: Seconds,
-        aside: bool = False,
-    ) -> Answer:
-        lines = self._aside if aside else self._lines
-        if lines is None:
+    async def _request(
+        self, client: PeerClient | None, method: str, index: int, path: str, headers: dict[str, str], **options: Any
+    ) -> Response:
+        if client is None or self._material is None:
             raise OSError("closed")
-        length = {} if body is None else {"Content-Length": str(len(body))}
-        usual = {"Host": str(self._peers[index]), INSTANCE_HEADER: self._instance_id, "User-Agent": "cronstable"}
-        question = write(f"{method} {path} HTTP/1.1", {**usual, **fields, **length}) + (body or b"")
-        with _translated():
-            return await lines.ask(index, question, timeout=timeout, again=body is None)
+        # aiohttp pools connections by TLS context, so it reuses none from before a rotation.
+        context = self._material.client
+        return await client.request(method, index, path, headers=self._headers | headers, ssl=context, **options)
 
-    # -- answering ----------------------------------------------------------------------------------------------------
+    # -- server -------------------------------------------------------------------------------------------------------
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if self._responder is None:
             return web.Response(status=503)
         if request.path == "/peer" and request.method == "GET":
-            return self._answer(request, self._responder)
+            return self._serve_report(request, self._responder)
         if request.path == "/reboot-ran" and request.method == "POST":
-            return await self._take(request, self._responder)
+            return await self._receive_push(request, self._responder)
         if request.path == "/decisions" and request.method == "GET":
-            return await self._tell(request, self._responder)
+            return await self._serve_decisions(request, self._responder)
         return web.Response(status=405 if request.path in ("/peer", "/reboot-ran", "/decisions") else 404)
 
-    def _quick(self, data: bytes) -> bytes | None:
-        """The whole answer to a usual question; None when it is another, which the library reads."""
-        asked = parse_question(data, "/peer")
-        if self._responder is None or asked is None or not asked.keys() <= _USUAL or "host" not in asked:
-            return None
-        return write_answer(*self._reply(self._responder, asked))
-
-    def _answer(self, request: web.BaseRequest, responder: Responder) -> web.Response:
-        status, fields, body = self._reply(responder, request.headers)
-        return web.Response(status=status, headers=fields, body=body or None)
-
-    def _reply(self, responder: Responder, asked: Mapping[str, str]) -> tuple[int, dict[str, str], bytes]:
-        """Status, fields and body for whoever ``asked``, whose fields are found by their names in lower case."""
-        instance = asked.get(INSTANCE_HEADER.lower())
-        caller = Caller(
-            sane_etag(asked.get("if-none-match")),
-            instance if instance is not None and len(instance) <= 64 and instance.isalnum() else None,
-        )
-        reply = responder.peer(caller)
-        fields = {"ETag": reply.etag or ""}
+    def _serve_report(self, request: web.BaseRequest, responder: Responder) -> web.Response:
+        instance = request.headers.get(INSTANCE_HEADER, "")
+        etag = sane_etag(request.headers.get("If-None-Match"))
+        reply = responder.peer(Caller(etag, instance if len(instance) <= 64 and instance.isalnum() else None))
+        response = web.Response(status=reply.status) if reply.body is None else _build_response(request, reply.body)
+        response.headers["ETag"] = reply.etag or ""
         if reply.stats is not None:
-            fields[STATS_HEADER] = reply.stats
-        body = reply.body
-        if body is None:
-            return reply.status, fields, b""
-        fields["Content-Type"] = "application/json"
-        if len(body) >= GZIP_FROM and "gzip" in asked.get("accept-encoding", ""):
-            if self._zipped[0] is not body:
-                # Level 1, no time stamp: the same answer has the same bytes, and it is small enough at any level.
-                self._zipped = (body, gzip.compress(body, 1, mtime=0))
-            body = self._zipped[1]
-            fields["Content-Encoding"] = "gzip"
-        return reply.status, fields, body
+            response.headers[STATS_HEADER] = reply.stats
+        return response
 
-    async def _tell(self, request: web.BaseRequest, responder: Responder) -> web.Response:
+    async def _serve_decisions(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         job, limit = request.query.get("job", ""), request.query.get("limit", "")
         if not decisions.askable(job) or not limit.isascii() or not limit.isdigit() or len(limit) > 4:
             return web.Response(status=400)
-        write_body = responder.decisions(job, min(int(limit), decisions.MOST_DECISIONS))
-        packed = "gzip" in request.headers.get("accept-encoding", "")
-
-        def made() -> bytes:
-            return gzip.compress(write_body(), 1, mtime=0) if packed else write_body()
-
+        encode = responder.decisions(job, min(int(limit), decisions.MOST_DECISIONS))
         try:
-            body = await self._host.threads.run(made, timeout=self._bounds.timeout, lane=ASIDE)
+            return await self._host.threads.run(
+                lambda: _build_response(request, encode()), timeout=self._bounds.timeout, lane=DECISIONS_LANE
+            )
         except TimeoutError:
             return web.Response(status=503)
-        fields = {"Content-Type": "application/json"} | ({"Content-Encoding": "gzip"} if packed else {})
-        return web.Response(headers=fields, body=body)
 
-    async def _take(self, request: web.BaseRequest, responder: Responder) -> web.Response:
+    async def _receive_push(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         try:
             with anyio.fail_after(self._bounds.timeout):
-                body = await _read(request.content, MOST_PUSHED)
-        except TimeoutError:
+                body = await read_body(request.content)
+        except (TimeoutError, ConnectionError):
             return web.Response(status=408)
         except BadReport:
             return web.Response(status=413)
         return web.Response(status=204 if responder.take(body) else 400)
 
 
-def _nobody_waits(index: int) -> None:
-    """A connection beside the exchange that ends says nothing of its peer."""
+def _extract_body(response: Response) -> bytes:
+    if response.status != 200:
+        raise OSError(f"answered {response.status}")
+    return unzip(response.body, response.headers.get("Content-Encoding"))
 
 
-async def _read(stream: StreamReader, most: int) -> bytes:
-    pieces: list[bytes] = []
-    size = 0
-    while piece := await stream.read(READ_SIZE):
-        size += len(piece)
-        if size > most:
-            raise BadReport(f"the body is longer than {most} bytes")
-        pieces.append(piece)
-    return b"".join(pieces)
-
-
-@contextmanager
-def _translated() -> Iterator[None]:
-    """Turns what went wrong into ``Untrusted``, ``ConnectionRefusedError`` or another ``OSError``."""
-    try:
-        yield
-    except TimeoutError as error:
-        raise TimeoutError("no answer in time") from error
-    except ConnectionRefusedError:
-        raise
-    except ssl.SSLError as error:
-        why = str(error) or type(error).__name__
-        raise ConnectionError(why) if isinstance(error, _CUT_OFF) else Untrusted(why) from error
-
-
-_CUT_OFF: Final = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
-"""The connection ended in the middle: nothing was said about trust."""
-
-
-_USUAL: Final = frozenset(("host", "user-agent", "accept", "accept-encoding", "if-none-match", INSTANCE_HEADER.lower()))
-"""The fields of a usual question; with any other it may want something that only the library knows."""
+def _build_response(request: web.BaseRequest, body: bytes) -> web.Response:
+    """Return a JSON response with a Content-Length. Nodes of version 2.0.0 reject chunked responses."""
+    headers = {"Content-Type": "application/json"}
+    if len(body) >= MIN_GZIP_BYTES and "gzip" in request.headers.get("Accept-Encoding", ""):
+        body = gzip.compress(body, 1, mtime=0)
+        headers["Content-Encoding"] = "gzip"
+    return web.Response(headers=headers, body=body)
