@@ -35,7 +35,6 @@ from cronstable.plugin.descriptors import (
 )
 from cronstable.plugin.discovery import Found, PluginInfo, cause, discover, listed
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.trust_store import trust_store_on_demand
 from cronstable.plugin.validate import check, key_paths, prove_schemas
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
@@ -187,8 +186,7 @@ def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
     """The callable that ``"module:attribute"`` names; ``PluginError`` names the plugin and the cause."""
     module, _, attributes = target.partition(":")
     try:
-        with trust_store_on_demand():
-            found: object = importlib.import_module(module)
+        found: object = importlib.import_module(module)
         for attribute in attributes.split("."):
             found = getattr(found, attribute)
     except (Exception, SystemExit) as error:  # a stranger's module again
