@@ -58,7 +58,10 @@ from cronstable.model.lease import Vacant as Vacant
 from cronstable.model.lease import Won as Won
 from cronstable.model.lease import may_be_record as may_be_record
 from cronstable.model.metrics import Histogram as Histogram
+from cronstable.model.metrics import JobMetrics as JobMetrics
 from cronstable.model.metrics import JobTally as JobTally
+from cronstable.model.metrics import Metrics as Metrics
+from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
 from cronstable.model.quorum import elect_leader as elect_leader

@@ -1,1 +1,1 @@
-"""The plugin contracts (descriptors, protocols, hooks) and the machinery that finds plugins."""
+"""The plugin contract (descriptors, protocols, hooks) and the code that finds and loads plugins."""

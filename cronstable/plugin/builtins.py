@@ -1,4 +1,4 @@
-"""The host's own plugins. They come through the same hooks and the same checks as everybody else's."""
+"""The built-in plugins. They use the same hooks and checks as third-party plugins."""
 
 from __future__ import annotations
 
@@ -12,4 +12,4 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable.builtin.sentry",
     "cronstable.builtin.web",
 )
-"""In the order in which their hooks are read. A builtin is always read before a third party, so it always wins."""
+"""Module names in loading order. A built-in plugin wins any name conflict with a third-party plugin."""

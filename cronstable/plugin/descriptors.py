@@ -1,4 +1,4 @@
-"""What hooks yield: frozen descriptions of what a plugin provides. Nothing heavy is imported to make one."""
+"""Descriptors: the frozen values that hooks yield to declare a plugin's features. They need no heavy imports."""
 
 from __future__ import annotations
 
@@ -10,24 +10,28 @@ from typing import Any, TypeAlias
 from cronstable.model.job import Json
 
 API_VERSION: tuple[int, int] = (2, 0)
-"""Major and minor version of everything in ``cronstable.api``. A plugin of another major is refused."""
+"""The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
+
+The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.
+Plugins require ``cronstable>=2.0,<3``, so that pip cannot choose that package as their host.
+"""
 
 JsonSchema: TypeAlias = Mapping[str, Any]
 """A JSON Schema (draft 2020-12) as plain data."""
 
 Section: TypeAlias = Mapping[str, Json]
-"""One validated section of the configuration, interpolated, defaults filled in where the schema names them."""
+"""A validated configuration section, with variables interpolated and schema defaults filled in."""
 
 
 class Capability(StrEnum):
-    """What a backend guarantees; a configuration that needs more is refused."""
+    """A guarantee that a backend offers. A configuration that needs a missing capability is refused."""
 
     LEASE = "lease"
     """A store grants one holder at a time; the view has a ``lease``."""
     FENCED = "fenced"
     """No two nodes act as leader at one instant while the store works."""
     EXPIRES_ITSELF = "expires-itself"
-    """The store removes a dead holder's lease on its own; the host never takes over a standing record."""
+    """The store removes a dead holder's lease by itself, so the host never takes over an existing record."""
     OCCURRENCE_CLAIMS = "occurrence-claims"
     """The store implements ``ClaimLog``."""
     REBOOT_MARKS = "reboot-marks"
@@ -38,14 +42,11 @@ class Capability(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionBackend:
-    """A value of ``cluster.backend``.
+    """An election backend, selected with ``cluster.backend: <name>`` and configured in ``cluster.<name>``.
 
-    ``name``: the value, and the name of the section ``cluster.<name>``.
-    ``schema``: JSON Schema of that section, with ``$id``, ``examples`` and ``additionalProperties: false``; None when
-    the backend has no section.
-    ``factory``: ``"module:callable"``, imported only when selected; called as ``factory(context, host)`` with an
-    ``ElectionContext``, returns an ``Election``.
-    ``parse``: turns the validated section into settings or raises ``InvalidSettings``; None keeps the mapping.
+    ``schema``: that section's JSON Schema, with ``$id``, ``examples`` and ``additionalProperties: false``, or None.
+    ``factory``: a ``"module:callable"``, imported when selected. ``factory(context, host)`` returns an ``Election``.
+    ``parse``: converts the validated section to settings or raises ``InvalidSettings``. None keeps the mapping.
     """
 
     name: str
@@ -70,12 +71,12 @@ class StateStoreBackend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotifierBackend:
-    """A reporter: the key ``report.<name>`` of a job's hooks and of ``notify``.
+    """A notifier, configured under ``report.<name>`` in a job's hooks and in ``notify``.
 
-    ``schema`` requires nothing that ``defaults`` may give: each file's part is held to it on its own. ``parse`` sees
-    the merged section when the configuration is read, and returns None when it names nobody to tell.
-    ``factory(settings, host)`` returns a ``Notifier``; it is called in a thread, when there is something to send, so
-    that it may import what it needs, and again for the next message after a pause.
+    ``schema`` must not require keys that ``defaults`` could supply, because each file is validated separately.
+    ``parse`` receives the merged section at load time, and returns None if it has no recipient. ``factory(settings,
+    host)`` returns a ``Notifier``. It runs in a thread, so it may do slow imports. The host calls it for the first
+    message, and again after an idle period.
     """
 
     name: str
@@ -87,11 +88,10 @@ class NotifierBackend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigFragment:
-    """JSON Schema for a set of key paths. Two owners of one path is an error.
+    """A set of configuration keys that a plugin adds. Each key may belong to only one plugin.
 
-    ``schemas``: dotted key path to JSON Schema, for example ``{"cluster.listen": {"type": "string"}}``. The path
-    ``jobs[]`` is a job's own keys: ``{"jobs[].retries": {...}}``; such a key is allowed under ``defaults`` too unless
-    it is listed in ``not_in_defaults``.
+    ``schemas`` maps dotted paths to JSON Schemas, such as ``{"cluster.listen": {"type": "string"}}``. A job key, such
+    as ``jobs[].retries``, is also allowed under ``defaults`` unless it is in ``not_in_defaults``.
     """
 
     id: str
@@ -102,11 +102,10 @@ class ConfigFragment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceProvider:
-    """A long-running service. It runs when the top-level key ``section`` is configured (``""``: always).
+    """A long-running service that runs when the key ``section`` is configured, or always if ``section`` is empty.
 
-    ``section`` may also be a key below ``cluster``, such as ``cluster.observability``; an edit of it alone does not
-    restart the election. ``factory(settings, host)`` returns a ``Service``. ``schema``: JSON Schema of the section.
-    ``parse`` may return None: there is nothing to serve.
+    ``section`` is a top-level key or a key below ``cluster``. Editing it does not restart the election. ``schema``
+    describes it. ``parse`` may return None to disable the service. ``factory(settings, host)`` returns a ``Service``.
     """
 
     name: str
@@ -119,7 +118,7 @@ class ServiceProvider:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CliCommand:
-    """A subcommand. ``target``: ``"module:command"``, a ``click.Command``, imported when it is used."""
+    """A subcommand. ``target`` names a ``click.Command`` as ``"module:command"``, which is imported on use."""
 
     name: str
     help: str

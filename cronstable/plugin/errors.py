@@ -1,4 +1,4 @@
-"""Errors of the plugin machinery. Each message names the distribution and version at fault."""
+"""Exceptions raised by plugins and by the plugin loader."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ class PluginError(Exception):
 
 
 class InvalidSettings(Exception):
-    """Raised by a descriptor's ``parse``: the section is well-formed but cannot be used as it stands.
+    """A section matches its schema but cannot be used. A descriptor's ``parse`` raises this.
 
-    ``problems``: one entry per mistake, with paths relative to the section that was parsed.
+    ``problems`` has one entry per mistake, with paths relative to the section.
     """
 
     def __init__(self, problems: Sequence[Problem]) -> None:
@@ -24,9 +24,9 @@ class InvalidSettings(Exception):
 
 
 class NotDelivered(Exception):
-    """Raised by ``Notifier.send``: nobody was told. The reason is logged, so it holds no secret.
+    """``Notifier.send`` could not deliver a message. The reason is logged, so it must contain no secret.
 
-    ``retry``: trying again can help. ``after``: the other side asked for a pause of so many seconds.
+    ``retry`` means that another attempt may succeed. ``after`` is the delay that the recipient requested.
     """
 
     def __init__(self, reason: str, *, retry: bool = False, after: Seconds | None = None) -> None:

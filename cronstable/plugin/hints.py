@@ -1,7 +1,6 @@
-"""Which distribution provides what, for the things that are not installed: the only place that names them.
+"""The names and keys of first-party plugins, for error messages. No other host module names these plugins.
 
-The host knows no plugin beyond its own. This table exists so that ``backend: etcd`` without its plugin says what to
-install, and so that keys of one backend, written under another, are recognised for what they are.
+With these tables, an error can name the distribution to install, or the backend that a misplaced key belongs to.
 """
 
 from __future__ import annotations
@@ -29,43 +28,35 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (NOTIFIER, "webhook"): _WEBHOOK,
     }
 )
-"""(kind, name) to the distribution that provides it."""
+"""The distribution that provides each (kind, name)."""
 
 GOSSIP_KEYS: Final = ("listen", "tls", "peers", "interval", "driftAfter")
-"""Keys of ``cluster`` that mean something to the gossip backend only (reference 3.4)."""
+"""The keys of ``cluster`` that only the gossip backend uses."""
 
 STATE_KEYS: Final = ("path", "topology", "deploymentId")
-"""Keys of ``state`` that mean something to the filesystem store only (reference 4)."""
+"""The keys of ``state`` that only the filesystem store uses."""
 
 PATHS: Final[Mapping[str, str]] = MappingProxyType(
     {
         **{f"state.{key}": _FS for key in STATE_KEYS},
         **{f"cluster.{key}": _GOSSIP for key in (*GOSSIP_KEYS, "observability")},
-        **{
-            f"{place}.report.webhook": _WEBHOOK
-            for place in (
-                "jobs[].onFailure",
-                "jobs[].onPermanentFailure",
-                "jobs[].onSuccess",
-                "jobs[].onLate",
-                "notify",
-            )
-        },
+        **{f"jobs[].on{on}.report.webhook": _WEBHOOK for on in ("Failure", "PermanentFailure", "Success", "Late")},
+        "notify.report.webhook": _WEBHOOK,
     }
 )
-"""Dotted key path to the distribution that owns it."""
+"""The distribution that owns each dotted key path."""
 
 
 def provider(kind: str, name: str) -> str | None:
-    """The distribution known to provide ``name``, None when there is none. ``kind`` is a constant of this module."""
+    """Return the distribution that provides the backend or notifier ``name``, or None if it is unknown."""
     return PROVIDERS.get((kind, name))
 
 
 def path_provider(path: str) -> str | None:
-    """The distribution known to own the dotted key ``path``."""
+    """Return the distribution that owns the dotted key ``path``, or None if it is unknown."""
     return PATHS.get(path)
 
 
-def install_line(distribution: str) -> str:
-    """What to type. Host and plugin in one command, so that pip resolves them together (DESIGN 5)."""
+def format_install_command(distribution: str) -> str:
+    """Return the pip command for a plugin. It names the host too, so that pip resolves both together."""
     return f"pip install cronstable {distribution}"

@@ -1,4 +1,4 @@
-"""The hooks. Each is called at start and on reload only, must be a plain function, and yields descriptors."""
+"""The hooks that plugins implement. They are synchronous functions, called only at start and on reload."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ hookimpl = pluggy.HookimplMarker(PROJECT)
 
 @hookspec
 def cronstable_election_backends() -> Iterable[ElectionBackend]:  # type: ignore[empty-body]
-    """Values of ``cluster.backend``.
+    """Yield election backends, which users select with ``cluster.backend``.
 
     A whole plugin::
 
@@ -45,7 +45,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:  # type: ignore
 
 @hookspec
 def cronstable_state_stores() -> Iterable[StateStoreBackend]:  # type: ignore[empty-body]
-    """Durable state stores.
+    """Yield durable state stores.
 
     A whole plugin::
 
@@ -59,7 +59,7 @@ def cronstable_state_stores() -> Iterable[StateStoreBackend]:  # type: ignore[em
 
 @hookspec
 def cronstable_notifiers() -> Iterable[NotifierBackend]:  # type: ignore[empty-body]
-    """Reporters: keys of a ``report`` block, told of job results, leadership and quorum.
+    """Yield notifiers, which deliver job results and changes of leadership and quorum.
 
     A whole plugin::
 
@@ -73,7 +73,7 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:  # type: ignore[empty-b
 
 @hookspec
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:  # type: ignore[empty-body]
-    """Pieces of the configuration's JSON Schema, each owning its key paths.
+    """Yield JSON Schemas for additional configuration keys.
 
     A whole plugin::
 
@@ -90,7 +90,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:  # type: ignore[e
 
 @hookspec
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:  # type: ignore[empty-body]
-    """What JSON Schema cannot say about one file's configuration: rules across keys.
+    """Yield the problems in one configuration file that JSON Schema cannot detect, such as conflicting keys.
 
     ``config`` is a file's document after includes, defaults and interpolation; problem paths are relative to it.
 
@@ -108,7 +108,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:  #
 
 @hookspec
 def cronstable_services() -> Iterable[ServiceProvider]:  # type: ignore[empty-body]
-    """Long-running companions of the daemon.
+    """Yield long-running services that run inside the daemon.
 
     A whole plugin::
 
@@ -122,7 +122,7 @@ def cronstable_services() -> Iterable[ServiceProvider]:  # type: ignore[empty-bo
 
 @hookspec
 def cronstable_cli_commands() -> Iterable[CliCommand]:  # type: ignore[empty-body]
-    """Subcommands of ``cronstable``.
+    """Yield subcommands of ``cronstable``.
 
     A whole plugin::
 

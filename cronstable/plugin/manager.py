@@ -1,8 +1,7 @@
-"""The catalogue: which plugin provides what, typed, and what is wrong with those that could not be used.
+"""Loads plugins into a typed catalogue of their features and errors.
 
-pluggy checks hooks against their specification and is asked once, at start; what the hooks yield is kept as plain
-mappings, so nothing that runs later goes through it. A plugin is used whole or not at all: half of one would turn its
-other half's configuration into unknown keys.
+pluggy validates the hooks once, at start. Later code reads only the catalogue. A plugin is used completely or not at
+all, because a partly loaded plugin would turn some of its configuration into unknown keys.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ from cronstable.plugin.descriptors import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.discovery import Found, PluginInfo, cause, discover, listed
+from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo, discover, format_error, join_names
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.validate import check, key_paths, prove_schemas
+from cronstable.plugin.validate import check, list_key_paths, validate_schemas
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
@@ -57,10 +56,10 @@ _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_cli_commands": ("command", CliCommand),
     }
 )
-"""Hook to the kind of thing that it yields, as it is written in ``provides`` and asked for in ``why_missing``."""
+"""The display name and type of the descriptors that each hook yields."""
 
 KEY = "configuration key"
-"""The kind of a key path, which fragments and sections own."""
+"""The ``kind`` that identifies a configuration key in messages and lookups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +71,9 @@ class Provided(Generic[T]):
 
 
 class PluginHealth(Struct, frozen=True):
-    """How a plugin fared. Neither a broken nor a disabled one is used.
+    """The result of loading one plugin. Broken and disabled plugins are not used.
 
-    ``hooks``: the hooks it implements. ``provides``: ``"kind:name"`` of what they yielded, in that order; of a broken
-    plugin, what it yielded before it broke.
+    ``hooks`` lists the hooks it implements. ``provides`` has a ``"kind:name"`` for each descriptor that it yielded.
     """
 
     plugin: PluginInfo
@@ -86,14 +84,14 @@ class PluginHealth(Struct, frozen=True):
     provides: tuple[str, ...] = ()
 
 
-_CheckConfig = Callable[[Mapping[str, Json]], Iterable[Problem]]
+_CheckConfig = Callable[..., object]
 
 
 @dataclass(frozen=True, slots=True)
 class Plugins:
-    """Everything that the usable plugins provide; builtins first, then third parties by name.
+    """The features of all usable plugins: built-in plugins first, then third-party plugins by name.
 
-    ``unknown_disabled``: names in CRONSTABLE_DISABLED_PLUGINS that no plugin has.
+    ``unknown_disabled`` lists the names in CRONSTABLE_DISABLED_PLUGINS that match no plugin.
     """
 
     election_backends: Mapping[str, Provided[ElectionBackend]]
@@ -107,23 +105,23 @@ class Plugins:
     _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = field(default=(), repr=False)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
-        """What the plugins say about one file's document, which they must not change.
+        """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.
 
-        A check that raises or yields something else is a problem of the configuration that names the plugin: it might
-        have refused what would then go unchecked.
+        A check that fails is itself a problem, because the configuration would otherwise go unchecked.
         """
         for plugin, hook in self._checks:
             try:
-                for problem in _iterate(hook(config)):
+                for problem in _iterate(hook(config=config)):
                     if not isinstance(problem, Problem):
                         raise PluginError(f"it yielded a {type(problem).__name__}, not a Problem")
                     yield plugin, problem
-            except (Exception, SystemExit) as error:  # noqa: BLE001  # a stranger's code; its failure is a finding
-                failed = f"the check of plugin {plugin} failed: {cause(error)}"
-                yield plugin, Problem(path=(), message=failed, hint=_remedy(plugin))
+            except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
+                failed = f"the check of plugin {plugin} failed: {format_error(error)}"
+                hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
+                yield plugin, Problem(path=(), message=failed, hint=hint)
 
     def warnings(self) -> Iterator[str]:
-        """One line for each broken plugin and for each disabled name that does not exist."""
+        """Yield a warning for each broken plugin and each unknown name in CRONSTABLE_DISABLED_PLUGINS."""
         for health in self.health:
             if health.error is not None:
                 yield f"plugin {health.plugin} cannot be used: {health.error}"
@@ -131,9 +129,9 @@ class Plugins:
             yield f"{DISABLED_VARIABLE} names {name!r}, which no installed plugin is called"
 
     def why_missing(self, kind: str, name: str) -> str | None:
-        """Why nothing provides ``name``, for the end of an error message; None when nothing is known of it.
+        """Explain why no plugin provides ``name``, for use in an error message. Return None if no reason is known.
 
-        ``kind``: as in ``provides``, or ``KEY`` (``name`` is then a dotted key path).
+        ``kind`` is a kind from ``PluginHealth.provides``, or ``KEY`` if ``name`` is a dotted key path.
         """
         known = hints.path_provider(name) if kind == KEY else hints.provider(kind, name)
         broken = [health for health in self.health if health.error is not None]
@@ -145,13 +143,13 @@ class Plugins:
             if plugin.distribution == known:
                 return f"plugin {plugin} provides it but is disabled by {DISABLED_VARIABLE}"
         if known is not None:
-            return f"{known} provides it; install it with: {hints.install_line(known)}"
-        # What failed before it yielded anything can have been the one.
+            return f"{known} provides it; install it with: {hints.format_install_command(known)}"
+        # A plugin that failed before it yielded anything could be the provider.
         silent = [f"{health.plugin}: {health.error}" for health in broken if not health.provides]
         if silent:
             return f"it may come from a plugin that cannot be used: {'; '.join(silent)}"
         if disabled:
-            return f"it may come from a plugin that {DISABLED_VARIABLE} disables: {listed(map(str, disabled))}"
+            return f"it may come from a plugin that {DISABLED_VARIABLE} disables: {join_names(map(str, disabled))}"
         return None
 
 
@@ -162,44 +160,45 @@ def load_plugins(
     trace_to: TextIO | None = None,
     builtins: tuple[str, ...] = BUILTIN_MODULES,
 ) -> Plugins:
-    """Find, import, check and catalogue the builtins and every installed plugin.
+    """Load and validate all built-in and installed plugins. Record failures in ``health`` instead of raising.
 
-    Never raises for a broken plugin and prints nothing: ``health`` has it all, and ``warnings()`` in words. With
-    CRONSTABLE_TRACE_PLUGINS set to anything but ``0`` a trace goes to ``trace_to`` (stderr when None), with the time of
-    each import when there is a ``timer`` (seconds).
+    If CRONSTABLE_TRACE_PLUGINS is set and not ``0``, write a trace to ``trace_to`` (default: stderr). The trace
+    includes import times if there is a ``timer``, which returns seconds.
     """
     disabled = frozenset(filter(None, map(str.strip, environ.get(DISABLED_VARIABLE, "").split(","))))
     catalogue = pluggy.PluginManager(hookspecs.PROJECT)
     catalogue.add_hookspecs(hookspecs)
-    found = [_builtin(module, disabled, timer) for module in builtins]
-    loaded = [_load(catalogue, one) for one in found]
-    # Only now: whatever a third party does at import, the builtins are in the catalogue already.
+    found = [_import_builtin(module, disabled, timer) for module in builtins]
+    loaded = [_load(catalogue, entry) for entry in found]
+    # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
     third_parties = discover(disabled, timer)
-    loaded += [_load(catalogue, one) for one in third_parties]
+    loaded += [_load(catalogue, entry) for entry in third_parties]
     _refuse_duplicates(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
-    return _catalogued(loaded, disabled)
+    return _build_catalogue(loaded, disabled)
 
 
 def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
-    """The callable that ``"module:attribute"`` names; ``PluginError`` names the plugin and the cause."""
+    """Import the callable named ``"module:attribute"``. On failure, raise a ``PluginError`` naming the plugin."""
     module, _, attributes = target.partition(":")
     try:
         found: object = importlib.import_module(module)
         for attribute in attributes.split("."):
             found = getattr(found, attribute)
-    except (Exception, SystemExit) as error:  # a stranger's module again
-        raise PluginError(f"plugin {provided.plugin} cannot be used: {target} did not load: {cause(error)}") from error
+    except (Exception, SystemExit) as error:  # third-party code can raise anything
+        raise PluginError(
+            f"plugin {provided.plugin} cannot be used: {target} did not load: {format_error(error)}"
+        ) from error
     if not callable(found):
         raise PluginError(f"plugin {provided.plugin} cannot be used: {target} is not callable")
     return found
 
 
-class _Loaded(Struct):
-    """A plugin on its way into the catalogue."""
+class _LoadedPlugin(Struct):
+    """The results collected while one plugin is loaded."""
 
-    found: Found
+    found: DiscoveredPlugin
     error: str | None = None
     hooks: tuple[str, ...] = ()
     descriptors: list[Descriptor] = msgspec.field(default_factory=list)
@@ -213,72 +212,72 @@ class _Loaded(Struct):
     def usable(self) -> bool:
         return self.error is None and not self.found.disabled
 
-    def provides(self) -> tuple[str, ...]:
-        return tuple(f"{kind}:{name}" for kind, name in map(_kind_and_name, self.descriptors))
+    def list_features(self) -> tuple[str, ...]:
+        return tuple(f"{kind}:{name}" for kind, name in map(_identify, self.descriptors))
 
 
-def _builtin(module: str, disabled: frozenset[str], timer: Callable[[], float] | None) -> Found:
+def _import_builtin(module: str, disabled: frozenset[str], timer: Callable[[], float] | None) -> DiscoveredPlugin:
     plugin = PluginInfo(module.removeprefix("cronstable."), "cronstable", __version__, module, builtin=True)
     if plugin.name in disabled:
-        return Found(plugin, disabled=True)
+        return DiscoveredPlugin(plugin, disabled=True)
     begin = timer() if timer else 0.0
     try:
         namespace = importlib.import_module(module)
-    except Exception as error:  # noqa: BLE001  # a missing dependency; the message must be as good as a stranger's
-        return Found(plugin, error=cause(error))
-    return Found(plugin, namespace=namespace, took=timer() - begin if timer else None)
+    except Exception as error:  # noqa: BLE001  # such as a missing dependency
+        return DiscoveredPlugin(plugin, error=format_error(error))
+    return DiscoveredPlugin(plugin, namespace=namespace, took=timer() - begin if timer else None)
 
 
-def _load(catalogue: pluggy.PluginManager, found: Found) -> _Loaded:
-    """Register, check the hooks and read them."""
-    loaded = _Loaded(found, error=found.error)
+def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> _LoadedPlugin:
+    """Register a plugin, validate its hooks and collect their descriptors."""
+    loaded = _LoadedPlugin(found, error=found.error)
     if found.namespace is None:
         return loaded
     name = f"{found.plugin.distribution}:{found.plugin.name}"
     try:
         _refuse_second_registration(catalogue, found)
         catalogue.register(found.namespace, name)
-        hooks = _hooks_of(catalogue, name)
+        hooks = _find_hooks(catalogue, name)
         loaded.hooks = tuple(sorted(hooks))
         for hook, implementations in hooks.items():
             for implementation in implementations:
-                _read(hook, implementation, loaded)
-    except (Exception, SystemExit) as error:  # noqa: BLE001  # a stranger's code; its failure is its health
-        loaded.error = str(error) if isinstance(error, PluginError) else cause(error)
+                _call_hook(hook, implementation, loaded)
+    except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
+        loaded.error = str(error) if isinstance(error, PluginError) else format_error(error)
         # pluggy keeps a plugin whose validation failed, and would go on calling it.
         if catalogue.has_plugin(name):
             catalogue.unregister(name=name)
     return loaded
 
 
-def _refuse_second_registration(catalogue: pluggy.PluginManager, found: Found) -> None:
+def _refuse_second_registration(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> None:
     other = catalogue.get_name(found.namespace)
     if other is not None:
         raise PluginError(f"{found.plugin.module} is already loaded as {other}; one of the two entry points must go")
 
 
-def _hooks_of(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Callable[..., object]]]:
-    """The hooks that a registered plugin implements, in the order of the specification."""
+def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Callable[..., object]]]:
+    """Return a registered plugin's hook implementations, in specification order."""
     plugin = catalogue.get_plugin(name)
     callers = {caller.name: caller for caller in catalogue.get_hookcallers(plugin) or ()}
     known = (*_YIELDS, _CHECK_CONFIG)
     for hook in callers:
         if hook not in known:
-            raise PluginError(f"it implements an unknown hook {hook}; the hooks are {listed(known)}")
+            raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_names(known)}")
     hooks: dict[str, list[Callable[..., object]]] = {}
     for hook in filter(callers.__contains__, known):
         for implementation in callers[hook].get_hookimpls():
             if implementation.plugin_name == name:
-                hooks.setdefault(hook, []).append(_plain_function(hook, implementation))
+                hooks.setdefault(hook, []).append(_require_plain_function(hook, implementation))
     if not hooks:
         raise PluginError("it implements no hook; mark its functions with cronstable.api.hookimpl")
     return hooks
 
 
-def _plain_function(hook: str, implementation: pluggy.HookImpl) -> Callable[..., object]:
+def _require_plain_function(hook: str, implementation: pluggy.HookImpl) -> Callable[..., object]:
     function = implementation.function
     if implementation.wrapper or implementation.hookwrapper:
-        raise PluginError(f"{hook} is a hook wrapper; each plugin speaks for itself only")
+        raise PluginError(f"{hook} is a hook wrapper; wrappers are not supported")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise PluginError(f"{hook} is async; hooks are plain functions, called before there is an event loop")
     if hook == _CHECK_CONFIG and "config" not in implementation.argnames:
@@ -286,9 +285,9 @@ def _plain_function(hook: str, implementation: pluggy.HookImpl) -> Callable[...,
     return function
 
 
-def _read(hook: str, function: Callable[..., object], loaded: _Loaded) -> None:
+def _call_hook(hook: str, function: Callable[..., object], loaded: _LoadedPlugin) -> None:
     if hook == _CHECK_CONFIG:
-        loaded.check_config.append(_typed_check(function))
+        loaded.check_config.append(function)
         return
     kind, expected = _YIELDS[hook]
     for descriptor in _iterate(function()):
@@ -298,22 +297,13 @@ def _read(hook: str, function: Callable[..., object], loaded: _Loaded) -> None:
         try:
             check(descriptor)
             if not loaded.plugin.builtin:
-                prove_schemas(descriptor)
+                validate_schemas(descriptor)
         except PluginError as error:
-            raise PluginError(f"{kind} {_kind_and_name(descriptor)[1]}: {error}") from error
-
-
-def _typed_check(function: Callable[..., object]) -> _CheckConfig:
-    """A hook with the type of its specification; what it yields is checked as it comes."""
-
-    def call(config: Mapping[str, Json]) -> Iterable[Problem]:
-        return _iterate(function(config=config))  # type: ignore[return-value]  # each item is checked by the caller
-
-    return call
+            raise PluginError(f"{kind} {_identify(descriptor)[1]}: {error}") from error
 
 
 def _iterate(result: object) -> Iterable[object]:
-    """What a hook returned, one by one; a hook without a ``return`` has nothing to say."""
+    """Return a hook's result as an iterable, treating None as empty."""
     if result is None:
         return ()
     if isinstance(result, Iterable) and not isinstance(result, str | bytes | Mapping):
@@ -321,86 +311,82 @@ def _iterate(result: object) -> Iterable[object]:
     raise PluginError(f"a hook returned a {type(result).__name__}; it must yield, or return a list")
 
 
-def _kind_and_name(descriptor: Descriptor) -> tuple[str, str]:
+def _identify(descriptor: Descriptor) -> tuple[str, str]:
     name = descriptor.id if isinstance(descriptor, ConfigFragment) else descriptor.name
     return next(kind for kind, cls in _YIELDS.values() if isinstance(descriptor, cls)), name
 
 
-def _refuse_duplicates(loaded: list[_Loaded]) -> None:
-    """Two providers of one thing: the error names all of them, no third party of them is used, a builtin stays.
+def _refuse_duplicates(loaded: list[_LoadedPlugin]) -> None:
+    """Mark third-party plugins as broken if another plugin provides the same name or key.
 
-    All claims are collected before anybody is refused, so the outcome does not depend on the order of the listing.
+    All providers are collected first, so that the result does not depend on the loading order.
     """
-    claims: dict[tuple[str, str], list[_Loaded]] = {}
-    for one in filter(lambda one: one.usable, loaded):
-        for descriptor in one.descriptors:
-            claims.setdefault(_kind_and_name(descriptor), []).append(one)
-            for path in key_paths(descriptor):
-                claims.setdefault((KEY, path), []).append(one)
+    claims: dict[tuple[str, str], list[_LoadedPlugin]] = {}
+    for entry in filter(lambda entry: entry.usable, loaded):
+        for descriptor in entry.descriptors:
+            claims.setdefault(_identify(descriptor), []).append(entry)
+            for path in list_key_paths(descriptor):
+                claims.setdefault((KEY, path), []).append(entry)
     errors: dict[int, list[str]] = {}
     for (kind, name), claimants in claims.items():
         if len(claimants) > 1:
-            providers = listed(dict.fromkeys(str(one.plugin) for one in claimants))
-            twice = " twice" if len({id(one) for one in claimants}) == 1 else ""
-            for one in claimants:
-                if not one.plugin.builtin or twice:
-                    errors.setdefault(id(one), []).append(f"{kind} {name!r} is provided by {providers}{twice}")
-    for one in loaded:
-        if id(one) in errors:
-            one.error = "; ".join(dict.fromkeys(errors[id(one)])) + "; only one plugin can provide it"
+            providers = join_names(dict.fromkeys(str(entry.plugin) for entry in claimants))
+            twice = " twice" if len({id(entry) for entry in claimants}) == 1 else ""
+            for entry in claimants:
+                if not entry.plugin.builtin or twice:
+                    errors.setdefault(id(entry), []).append(f"{kind} {name!r} is provided by {providers}{twice}")
+    for entry in loaded:
+        if id(entry) in errors:
+            entry.error = "; ".join(dict.fromkeys(errors[id(entry)])) + "; only one plugin can provide it"
 
 
-def _by_name(loaded: list[_Loaded], cls: type[D]) -> Mapping[str, Provided[D]]:
+def _index_by_name(loaded: list[_LoadedPlugin], cls: type[D]) -> Mapping[str, Provided[D]]:
     provided: dict[str, Provided[D]] = {}
-    for one in loaded:
-        for descriptor in one.descriptors:
+    for entry in loaded:
+        for descriptor in entry.descriptors:
             if isinstance(descriptor, cls):
-                provided[_kind_and_name(descriptor)[1]] = Provided(descriptor, one.plugin)
+                provided[_identify(descriptor)[1]] = Provided(descriptor, entry.plugin)
     return MappingProxyType(provided)
 
 
-def _catalogued(loaded: list[_Loaded], disabled: frozenset[str]) -> Plugins:
-    usable = [one for one in loaded if one.usable]
+def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> Plugins:
+    usable = [entry for entry in loaded if entry.usable]
     return Plugins(
-        election_backends=_by_name(usable, ElectionBackend),
-        state_stores=_by_name(usable, StateStoreBackend),
-        notifiers=_by_name(usable, NotifierBackend),
-        services=_by_name(usable, ServiceProvider),
-        cli_commands=_by_name(usable, CliCommand),
-        fragments=tuple(_by_name(usable, ConfigFragment).values()),
+        election_backends=_index_by_name(usable, ElectionBackend),
+        state_stores=_index_by_name(usable, StateStoreBackend),
+        notifiers=_index_by_name(usable, NotifierBackend),
+        services=_index_by_name(usable, ServiceProvider),
+        cli_commands=_index_by_name(usable, CliCommand),
+        fragments=tuple(_index_by_name(usable, ConfigFragment).values()),
         health=tuple(
             PluginHealth(
-                plugin=one.plugin,
-                ok=one.usable,
-                error=one.error,
-                hooks=one.hooks,
-                disabled=one.found.disabled,
-                provides=one.provides(),
+                plugin=entry.plugin,
+                ok=entry.usable,
+                error=entry.error,
+                hooks=entry.hooks,
+                disabled=entry.found.disabled,
+                provides=entry.list_features(),
             )
-            for one in loaded
+            for entry in loaded
         ),
-        unknown_disabled=tuple(sorted(disabled - {one.plugin.name for one in loaded})),
-        _checks=tuple((one.plugin, hook) for one in usable for hook in one.check_config),
+        unknown_disabled=tuple(sorted(disabled - {entry.plugin.name for entry in loaded})),
+        _checks=tuple((entry.plugin, hook) for entry in usable for hook in entry.check_config),
     )
 
 
-def _remedy(plugin: PluginInfo) -> str:
-    return f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
-
-
-def _trace(loaded: list[_Loaded], out: TextIO) -> None:
-    for one in loaded:
-        took = "" if one.found.took is None else f" in {one.found.took * 1000:.1f} ms"
-        if one.found.disabled:
+def _trace(loaded: list[_LoadedPlugin], out: TextIO) -> None:
+    for entry in loaded:
+        took = "" if entry.found.took is None else f" in {entry.found.took * 1000:.1f} ms"
+        if entry.found.disabled:
             state = f"disabled by {DISABLED_VARIABLE}"
-        elif one.found.namespace is None:
+        elif entry.found.namespace is None:
             state = "not imported"
         else:
-            state = f"imported {one.plugin.module}{took}"
-        print(f"cronstable plugins: {one.plugin}: {state}", file=out)
-        for hook in one.hooks:
+            state = f"imported {entry.plugin.module}{took}"
+        print(f"cronstable plugins: {entry.plugin}: {state}", file=out)
+        for hook in entry.hooks:
             kind = _YIELDS[hook][0] if hook in _YIELDS else ""
-            gave = [item for item in one.provides() if item.startswith(f"{kind}:")] if kind else ["checks"]
-            print(f"cronstable plugins:   {hook}: {', '.join(gave) or 'nothing'}", file=out)
-        if one.error is not None:
-            print(f"cronstable plugins:   cannot be used: {one.error}", file=out)
+            provided = [item for item in entry.list_features() if item.startswith(f"{kind}:")] if kind else ["checks"]
+            print(f"cronstable plugins:   {hook}: {', '.join(provided) or 'nothing'}", file=out)
+        if entry.error is not None:
+            print(f"cronstable plugins:   cannot be used: {entry.error}", file=out)

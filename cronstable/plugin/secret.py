@@ -1,4 +1,4 @@
-"""Sources of secrets as plugins use them: read when needed, off the loop, and never shown."""
+"""Reads secrets for plugins on demand, without blocking the event loop or exposing their values."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ READ_TIMEOUT: Seconds = 10.0
 
 @dataclass(frozen=True, slots=True)
 class SecretSource:
-    """``{value | fromFile | fromEnvVar}``, the first that is given counts (reference 1). No ``repr`` shows a value."""
+    """A secret given as ``value``, ``fromFile`` or ``fromEnvVar``, in that precedence. ``repr`` hides the value."""
 
     value: str | None = field(default=None, repr=False)
     from_file: str | None = None
@@ -25,7 +25,7 @@ class SecretSource:
 
     @classmethod
     def of(cls, source: Json) -> SecretSource | None:
-        """The source in a section; None when none is configured. Plain text is the secret itself."""
+        """Parse a configured secret, or return None if there is none. A plain string is the secret itself."""
         if isinstance(source, str):
             return cls(value=source)
         if not isinstance(source, dict):
@@ -34,12 +34,12 @@ class SecretSource:
         return cls(*texts) if any(text is not None for text in texts) else None
 
     async def reveal(self, host: Host) -> str:
-        """The secret as it is now: a file is read each time, so that a rotated one counts at once.
+        """Return the secret. Files are read on every call, so a rotated secret takes effect at once.
 
-        Raises ``InvalidSettings`` when there is none, without a word of what was read.
+        Raise ``InvalidSettings`` if it is empty or unreadable. The error never quotes the content.
         """
         if self.value is not None:
-            return self._proven(self.value, "value")
+            return self._require_nonempty(self.value, "value")
         try:
             return await host.threads.run(self._read, timeout=READ_TIMEOUT, lane="secrets")
         except TimeoutError:
@@ -48,15 +48,15 @@ class SecretSource:
     def _read(self, environ: Mapping[str, str] = os.environ) -> str:
         if self.from_file is None:
             name = self.from_env_var or ""
-            return self._proven(environ.get(name, ""), "fromEnvVar")
+            return self._require_nonempty(environ.get(name, ""), "fromEnvVar")
         try:
             with open(self.from_file, encoding="utf-8-sig") as file:
-                return self._proven(file.read().strip(), "fromFile")
+                return self._require_nonempty(file.read().strip(), "fromFile")
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a file of UTF-8 text"
             raise InvalidSettings([Problem(("fromFile",), f"the secret cannot be read: {reason}")]) from None
 
-    def _proven(self, text: str, key: str) -> str:
+    def _require_nonempty(self, text: str, key: str) -> str:
         if not text:
             raise InvalidSettings([Problem((key,), "the secret is empty")])
         return text

@@ -1,8 +1,7 @@
-"""Is a descriptor fit to be used? Raises ``PluginError`` with what is wrong and what would be right.
+"""Validates descriptors, and raises a ``PluginError`` that names the mistake and its remedy.
 
-The structural checks are cheap and run on every descriptor. ``prove_schemas`` also holds each schema against the JSON
-Schema meta-schema and each example against its schema; the host's own descriptors are proven by a test instead of at
-every start.
+``check`` runs on every descriptor. The slower ``validate_schemas`` runs only on third-party descriptors at start; a
+test runs it on the built-in ones.
 """
 
 from __future__ import annotations
@@ -19,12 +18,11 @@ from cronstable.plugin.descriptors import (
     Descriptor,
     ElectionBackend,
     JsonSchema,
-    NotifierBackend,
     ServiceProvider,
     StateStoreBackend,
 )
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.quick_check import surely_a_schema, surely_valid
+from cronstable.plugin.quick_check import is_surely_a_schema, surely_valid
 
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 _TARGET = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*:[A-Za-z_]\w*(\.[A-Za-z_]\w*)*")
@@ -34,11 +32,11 @@ _SUBSCHEMA = ("additionalProperties", "items", "contains", "not", "if", "then", 
 _SUBSCHEMAS = ("allOf", "anyOf", "oneOf", "prefixItems")
 _NAMED_SUBSCHEMAS = ("properties", "patternProperties", "$defs", "dependentSchemas")
 _CONDITIONS = frozenset({"not", "if", "then", "else", "allOf", "anyOf", "oneOf", "dependentSchemas", "propertyNames"})
-"""Where a subschema narrows an object that is described elsewhere; it need not close it again."""
+"""Keywords whose subschemas only add constraints to an object, and so need no ``additionalProperties``."""
 
 
 def check(descriptor: Descriptor) -> None:
-    """Structure, API version, names and targets; raises ``PluginError``."""
+    """Check a descriptor's structure, API version, names and targets."""
     _check_api(descriptor.api)
     match descriptor:
         case ConfigFragment():
@@ -46,31 +44,27 @@ def check(descriptor: Descriptor) -> None:
         case CliCommand():
             _check_name(descriptor.name)
             _check_target("target", descriptor.target)
-        case ElectionBackend() | StateStoreBackend():
+        case _:
             _check_name(descriptor.name)
             _check_target("factory", descriptor.factory)
             _check_parse(descriptor.parse)
-            _check_capabilities(descriptor.capabilities)
-            _check_section(descriptor.schema)
-        case NotifierBackend() | ServiceProvider():
-            _check_name(descriptor.name)
-            _check_target("factory", descriptor.factory)
-            _check_parse(descriptor.parse)
+            if isinstance(descriptor, ElectionBackend | StateStoreBackend):
+                _check_capabilities(descriptor.capabilities)
             _check_section(descriptor.schema)
             if isinstance(descriptor, ServiceProvider) and descriptor.section:
                 _check_name(descriptor.section.removeprefix("cluster."))
 
 
-def prove_schemas(descriptor: Descriptor) -> None:
-    """Every schema is a schema, every ``$ref`` resolves inside it, every example is valid; raises ``PluginError``."""
-    for where, schema in schemas_of(descriptor):
-        if surely_a_schema(schema) and all(surely_valid(one, schema) for one in schema.get("examples", ())):
+def validate_schemas(descriptor: Descriptor) -> None:
+    """Check that a descriptor's schemas are valid, self-contained and matched by their examples."""
+    for where, schema in list_schemas(descriptor):
+        if is_surely_a_schema(schema) and all(surely_valid(example, schema) for example in schema.get("examples", ())):
             continue
-        _prove(where, schema)
+        _validate_with_jsonschema(where, schema)
 
 
-def _prove(where: str, schema: JsonSchema) -> None:
-    # Here and not above: jsonschema costs more to import than everything else of a start.
+def _validate_with_jsonschema(where: str, schema: JsonSchema) -> None:
+    # Imported late, because it is slow to import and rarely needed.
     from jsonschema import Draft202012Validator
     from jsonschema.exceptions import SchemaError
 
@@ -81,12 +75,12 @@ def _prove(where: str, schema: JsonSchema) -> None:
     _check_references(where, schema)
     validator = Draft202012Validator(schema)
     for number, example in enumerate(schema.get("examples", ())):
-        for wrong in validator.iter_errors(example):
-            raise PluginError(f"example {number} of {where} is not valid: {wrong.json_path}: {wrong.message}")
+        for mismatch in validator.iter_errors(example):
+            raise PluginError(f"example {number} of {where} is not valid: {mismatch.json_path}: {mismatch.message}")
 
 
-def schemas_of(descriptor: Descriptor) -> Iterator[tuple[str, JsonSchema]]:
-    """The schemas of a descriptor, each with the words for it in an error."""
+def list_schemas(descriptor: Descriptor) -> Iterator[tuple[str, JsonSchema]]:
+    """Yield each schema of a descriptor with a label for error messages."""
     match descriptor:
         case ConfigFragment():
             for path, schema in descriptor.schemas.items():
@@ -98,8 +92,8 @@ def schemas_of(descriptor: Descriptor) -> Iterator[tuple[str, JsonSchema]]:
                 yield "its schema", descriptor.schema
 
 
-def key_paths(descriptor: Descriptor) -> tuple[str, ...]:
-    """The configuration keys that a descriptor owns; two owners of one is an error."""
+def list_key_paths(descriptor: Descriptor) -> tuple[str, ...]:
+    """Return the configuration keys that a descriptor owns."""
     match descriptor:
         case ConfigFragment():
             return tuple(descriptor.schemas)
@@ -152,7 +146,7 @@ def _check_section(schema: object) -> None:
     if not schema.get("examples"):
         raise PluginError("its schema has no examples; give at least one valid section")
     _check_closed("its schema", schema)
-    _check_stands_alone("its schema", schema)
+    _check_self_contained("its schema", schema)
 
 
 def _check_fragment(fragment: ConfigFragment) -> None:
@@ -164,10 +158,10 @@ def _check_fragment(fragment: ConfigFragment) -> None:
             raise PluginError(f"{path!r} is not a key path such as 'cluster.listen' or 'jobs[].retries'")
         if not _is_schema(schema):
             raise PluginError(f"{where} is a {type(schema).__name__}; it must be a mapping")
-        if not (schema.get("examples") or _is_its_own_example(schema)):
+        if not (schema.get("examples") or _is_enumerated(schema)):
             raise PluginError(f"{where} has no examples; give at least one valid value")
         _check_closed(where, schema)
-        _check_stands_alone(where, schema)
+        _check_self_contained(where, schema)
     for path in fragment.not_in_defaults:
         if path not in fragment.schemas:
             raise PluginError(f"not_in_defaults names {path}, of which the fragment has no schema")
@@ -177,13 +171,13 @@ def _is_schema(value: object) -> TypeGuard[JsonSchema]:
     return isinstance(value, Mapping)
 
 
-def _is_its_own_example(schema: JsonSchema) -> bool:
-    """A boolean or an enumeration says all its values; an example would only repeat one."""
+def _is_enumerated(schema: JsonSchema) -> bool:
+    """Return whether a schema lists all its values, and so needs no examples."""
     return schema.get("type") == "boolean" or "enum" in schema or "const" in schema
 
 
-def _subschemas(schema: JsonSchema, condition: bool = False) -> Iterator[tuple[JsonSchema, bool]]:
-    """A schema and all below it; True marks one that only narrows what another describes."""
+def _walk(schema: JsonSchema, condition: bool = False) -> Iterator[tuple[JsonSchema, bool]]:
+    """Yield a schema and all its subschemas, each with a flag for being below a keyword in ``_CONDITIONS``."""
     yield schema, condition
     for key, value in schema.items():
         inside = condition or key in _CONDITIONS
@@ -197,12 +191,12 @@ def _subschemas(schema: JsonSchema, condition: bool = False) -> Iterator[tuple[J
             continue
         for child in children:
             if _is_schema(child):
-                yield from _subschemas(child, inside)
+                yield from _walk(child, inside)
 
 
 def _check_closed(where: str, schema: JsonSchema) -> None:
-    """A key that nobody knows is a mistake of the user's, so an object either lists its keys or types their values."""
-    for part, condition in _subschemas(schema):
+    """Require every object to restrict its keys or their values, so that users' typos are reported."""
+    for part, condition in _walk(schema):
         kind = part.get("type")
         is_object = kind == "object" or (isinstance(kind, list | tuple) and "object" in kind) or "properties" in part
         if is_object and not condition and part.get("additionalProperties", True) in (True, {}):
@@ -210,9 +204,9 @@ def _check_closed(where: str, schema: JsonSchema) -> None:
             raise PluginError(f"{where} leaves an object open (keys: {keys}); say additionalProperties: false")
 
 
-def _check_stands_alone(where: str, schema: JsonSchema) -> None:
-    """A schema is moved into a larger one, where ``#`` means itself only if it has an ``$id``."""
-    for part, _ in _subschemas(schema):
+def _check_self_contained(where: str, schema: JsonSchema) -> None:
+    """Require local references and an ``$id``. Without one, ``#`` changes meaning when the schema is embedded."""
+    for part, _ in _walk(schema):
         for key in ("$ref", "$dynamicRef"):
             reference = part.get(key)
             if reference is None:
@@ -224,8 +218,8 @@ def _check_stands_alone(where: str, schema: JsonSchema) -> None:
 
 
 def _check_references(where: str, schema: JsonSchema) -> None:
-    anchors = {part.get(key) for part, _ in _subschemas(schema) for key in ("$anchor", "$dynamicAnchor")}
-    for part, _ in _subschemas(schema):
+    anchors = {part.get(key) for part, _ in _walk(schema) for key in ("$anchor", "$dynamicAnchor")}
+    for part, _ in _walk(schema):
         for key in ("$ref", "$dynamicRef"):
             reference = part.get(key)
             if reference is None or reference[1:] in anchors:

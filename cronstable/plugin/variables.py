@@ -1,4 +1,4 @@
-"""What a message says, as plain values: for templates, for environments, for whoever writes JSON (reference 2.4, 9)."""
+"""Converts a notifier message to plain values for templates, environment variables and JSON."""
 
 from __future__ import annotations
 
@@ -13,21 +13,20 @@ from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
 OUTPUT_TAIL: Final = 16 * 1024
-"""Bytes of each output stream that a message carries: its end, where the reason stands most often."""
+"""The number of bytes that a message keeps from the end of each output stream."""
 
-_NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
+_EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 
 
-def template_variables(message: Message, environ: Mapping[str, str] = _NOTHING) -> dict[str, Json]:
-    """The variables of a template, for job reports and cluster events alike; what there is not is None.
+def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENVIRONMENT) -> dict[str, Json]:
+    """Return the template variables of a job report or cluster event. Variables that do not apply are None.
 
-    ``environ``: the daemon's environment, below the job's own in the variable ``environment``. ``stdout`` and
-    ``stderr`` are cut to their last 16 KiB, with a mark. Times are RFC 3339 in UTC. ``subject`` and ``message`` say it
-    all in words: what happened and why, with the tail of the output.
+    ``environment`` is ``environ`` overlaid with the job's environment. ``stdout`` and ``stderr`` keep their last 16
+    KiB, after a truncation notice. Times are RFC 3339 in UTC. ``subject`` and ``message`` are ready-made text.
     """
     match message:
         case Report():
-            return _of_report(message, environ)
+            return _build_report_variables(message, environ)
         case LeaderChange(node, is_leader, leader, at, reason, host):
             gained = "became the leader" if is_leader else "is no longer the leader"
             known = f"; the leader is {leader}" if leader and not is_leader else ""
@@ -39,7 +38,7 @@ def template_variables(message: Message, environ: Mapping[str, str] = _NOTHING) 
                 "is_leader": is_leader,
                 "leader": leader,
             }
-            return _of_event(facts, node, host, at, environ)
+            return _build_event_variables(facts, node, host, at, environ)
         case QuorumLoss(node, at, detail, host):
             why = f" ({detail})" if detail else ""
             facts = {
@@ -48,10 +47,12 @@ def template_variables(message: Message, environ: Mapping[str, str] = _NOTHING) 
                 "message": f"Node {node} is not quorate any more{why}. Its Leader jobs do not run until it is.",
                 "quorate": False,
             }
-            return _of_event(facts, node, host, at, environ)
+            return _build_event_variables(facts, node, host, at, environ)
 
 
-def _of_event(facts: dict[str, Json], node: str, host: str, at: float, environ: Mapping[str, str]) -> dict[str, Json]:
+def _build_event_variables(
+    facts: dict[str, Json], node: str, host: str, at: float, environ: Mapping[str, str]
+) -> dict[str, Json]:
     return {
         **dict.fromkeys(_RUN_VARIABLES),
         **facts,
@@ -59,7 +60,7 @@ def _of_event(facts: dict[str, Json], node: str, host: str, at: float, environ: 
         "name": node,
         "host": host,
         "success": False,
-        "at": _time(at),
+        "at": _format_time(at),
         "environment": dict(environ),
     }
 
@@ -91,10 +92,10 @@ _RUN_VARIABLES: Final = (
 )
 
 
-def _of_report(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
+def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
     job, record, facts = report.job, report.record, report.facts
-    stdout, stdout_cut = tail(record.stdout)
-    stderr, stderr_cut = tail(record.stderr)
+    stdout, stdout_cut = truncate_output(record.stdout)
+    stderr, stderr_cut = truncate_output(record.stderr)
     variables: dict[str, Json] = {
         **dict.fromkeys(_RUN_VARIABLES),
         "event": report.event,
@@ -111,10 +112,10 @@ def _of_report(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
         "command": job.command if isinstance(job.command, str) else shlex.join(job.command),
         "shell": job.options.shell,
         "schedule": job.schedule.text,
-        "scheduled_at": _time(record.key.scheduled_at),
-        "started_at": _time(record.started_at),
-        "finished_at": _time(record.finished_at),
-        "at": _time(record.finished_at),
+        "scheduled_at": _format_time(record.key.scheduled_at),
+        "started_at": _format_time(record.started_at),
+        "finished_at": _format_time(record.finished_at),
+        "at": _format_time(record.finished_at),
         "duration": record.duration,
         "attempt": record.key.attempt,
         "run_id": record.key.run_id or None,
@@ -133,14 +134,14 @@ def _of_report(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
             "sla_check": facts.check,
             "threshold_seconds": facts.threshold,
             "observed_seconds": facts.observed,
-            "last_success_at": _time(facts.last_success_at),
+            "last_success_at": _format_time(facts.last_success_at),
         }
-    variables["subject"] = _subject(report)
-    variables["message"] = _words(report, str(variables["fail_reason"] or ""), stdout, stderr)
+    variables["subject"] = _format_subject(report)
+    variables["message"] = _format_message(report, str(variables["fail_reason"] or ""), stdout, stderr)
     return variables
 
 
-def _subject(report: Report) -> str:
+def _format_subject(report: Report) -> str:
     name = report.job.name
     match report.event:
         case "onSuccess":
@@ -153,27 +154,27 @@ def _subject(report: Report) -> str:
             return f"Cron job '{name}' is late"
 
 
-def _words(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
-    """The whole report as text. Empty for a success that had nothing to say: such a mail is not sent."""
+def _format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
+    """Return the report as text. A success without output gives an empty string, which suppresses the mail."""
     streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stdout", stdout), ("stderr", stderr)) if text]
     if report.event == "onSuccess" and not streams:
         return ""
-    return "\n\n".join([_facts(report.job, report.record, reason, report.host), *streams]) + "\n"
+    return "\n\n".join([_format_details(report.job, report.record, reason, report.host), *streams]) + "\n"
 
 
-def _facts(job: Job, record: RunRecord, reason: str, host: str) -> str:
+def _format_details(job: Job, record: RunRecord, reason: str, host: str) -> str:
     lines = [("job", job.name), ("reason", reason), ("host", host)]
     if record.outcome is not Outcome.SKIPPED:
         code = "" if record.exit_code is None else str(record.exit_code)
         took = "" if record.duration is None else f"{record.duration:.1f} s"
         attempt = str(record.key.attempt + 1) if record.key.attempt else ""
-        lines += [("exit code", code), ("started", _time(record.started_at) or ""), ("took", took)]
+        lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
         lines += [("attempt", attempt), ("run", record.key.run_id)]
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
 
 
-def tail(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
-    """The last ``limit`` bytes of ``text`` in UTF-8, after a line that says how many are missing; whether any are."""
+def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
+    """Return the last ``limit`` UTF-8 bytes of ``text`` after a truncation notice, and whether it was truncated."""
     data = (text or "").encode("utf-8", "replace")
     if len(data) <= limit:
         return text, False
@@ -181,5 +182,5 @@ def tail(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
     return f"[... {len(data) - limit} bytes cut ...]\n{kept}", True
 
 
-def _time(at: float | None) -> str | None:
+def _format_time(at: float | None) -> str | None:
     return None if at is None else datetime.fromtimestamp(at, UTC).isoformat()

@@ -72,6 +72,9 @@ def test_the_stub_exports_every_name_to_type_checkers() -> None:
         ("Hasty", "SupportsFastStop"),
         ("Locking", "HasLockCounts"),
         ("Rehearsable", "SupportsPreflight"),
+        ("Tally", "Metrics"),
+        ("JobTally", "JobMetrics"),
+        ("NotifierTally", "NotifierMetrics"),
     ],
 )
 def test_old_names_are_aliases(old, new):

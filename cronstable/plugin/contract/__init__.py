@@ -1,1 +1,1 @@
-"""What the host and its plugins promise each other."""
+"""The protocols and values that the host and its plugins share."""

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 @dataclass(frozen=True, slots=True)
 class Actor:
-    """Who asked: ``label`` for the log, ``channel`` such as ``api``, ``cli`` or ``signal``."""
+    """The sender of a command. ``label`` is logged; ``channel`` is, for example, ``api``, ``cli`` or ``signal``."""
 
     label: str
     channel: str
@@ -16,23 +16,23 @@ class Actor:
 
 @dataclass(frozen=True, slots=True)
 class StartRun:
-    """Start a job now. Never gated by the cluster; ``concurrencyPolicy`` is obeyed."""
+    """A command to start a job now, whichever node leads. ``concurrencyPolicy`` still applies."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
 class CancelRun:
-    """End all living runs of a job; they are neither reported nor retried."""
+    """A command to end all active runs of a job. They are neither reported nor retried."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Skip scheduled runs of a job until ``until`` (wall seconds).
+    """A command to skip a job's scheduled runs until the Unix time ``until``.
 
-    ``since``: wall seconds of when it began; ``by`` and ``channel``: who asked for it and how. For people to read.
+    ``note``, ``since`` (Unix time), ``by`` and ``channel`` are for display only.
     """
 
     job: str
@@ -45,14 +45,14 @@ class Pause:
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """End a pause."""
+    """A command to end a job's pause."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
 class Shutdown:
-    """Stop as on SIGTERM."""
+    """A command to stop the daemon as SIGTERM does."""
 
 
 Command: TypeAlias = StartRun | CancelRun | Pause | Resume | Shutdown
@@ -60,21 +60,21 @@ Command: TypeAlias = StartRun | CancelRun | Pause | Resume | Shutdown
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """It was done. ``detail``: the run id, or how many instances were cancelled."""
+    """The command succeeded. ``detail`` is the id of the started run, or the number of cancelled runs."""
 
     detail: str | int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class NoSuchJob:
-    """There is no job of that name."""
+    """The command named a job that does not exist."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """It was not done, for a reason that the caller can be told."""
+    """The command was refused. ``reason`` may be shown to the caller."""
 
     reason: str
 

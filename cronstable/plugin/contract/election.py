@@ -10,22 +10,20 @@ from typing import Protocol, runtime_checkable
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import (
-    Host,
-)
-from cronstable.plugin.contract.system import (
-    Started,
-)
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.system import Started
 
 
 @dataclass(frozen=True, slots=True)
 class ElectionContext:
-    """The ``cluster`` section as an election factory needs it.
+    """The configuration that an election factory receives.
 
-    ``settings``: what the descriptor's ``parse`` returned. ``cluster``: the whole validated section.
-    ``job_set_id``: call it for the live id. ``connect_timeout`` in seconds. ``beside``: the keys of the section that
-    belong to services, such as ``observability``; a change of these alone does not restart an election. ``memory``:
-    what a backend wants to know again when its election is built anew in the same process; empty when that starts.
+    ``settings``: the result of the descriptor's ``parse``.
+    ``cluster``: the whole validated ``cluster`` section.
+    ``job_set_id``: a function that returns the current job-set id.
+    ``beside``: the keys of ``cluster`` that services own, such as ``observability``. Editing only these does not
+    restart the election.
+    ``memory``: a mapping in which the backend can keep values across election restarts within one process.
     """
 
     backend: str
@@ -42,87 +40,83 @@ class ElectionContext:
 
 @runtime_checkable
 class Election(Protocol):
-    """Decides who leads. Full control; a plain lease backend uses ``LeaseBackend`` instead.
-
-    May also have ``reboot_ran(job) -> bool`` and ``mark_reboot_ran(job)`` (see ``RebootLedger``).
-    """
+    """A leader election with full control. A backend built on a lease uses ``LeaseBackend`` instead."""
 
     def view(self) -> ClusterView:
-        """One immutable snapshot for this very instant; no I/O, no waiting, never raises."""
+        """Return an immutable snapshot of the cluster. Must not do I/O, wait or raise."""
         ...
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Elect until cancelled, then let go of leadership within a deadline of its own.
+        """Take part in the election until cancelled, then give up leadership within a bounded time.
 
-        Call ``task_status.started()`` after one bounded round, so that the first view is real. Raising before that
-        is a failed start: the node then has no manager and its Leader jobs fail closed.
+        Call ``task_status.started()`` after one time-limited round, so that the first view has real data. An exception
+        before that call fails the start, and the node then runs no Leader jobs.
         """
         ...
 
 
 @runtime_checkable
 class Observable(Protocol):
-    """Optional side of an ``Election``: announces that its view changed, so that nobody has to poll for it."""
+    """An ``Election`` that signals changes of its view, so that the host need not poll it."""
 
     async def wait_change(self) -> None:
-        """Return once the view may have changed since this was called; spurious returns are fine."""
+        """Wait until the view may have changed. Spurious returns are allowed."""
         ...
 
 
 @runtime_checkable
 class Refreshable(Protocol):
-    """Optional side of an ``Election`` whose view can be ``stale``: it can be told to look now."""
+    """An ``Election`` that can update a ``stale`` view on request."""
 
     async def refresh(self) -> None:
-        """Ask everybody once more, and return when the view is as fresh as one round makes it.
+        """Poll all peers again and return when that round is complete.
 
-        The host waits ``connect_timeout`` seconds at most, then decides on what ``view()`` says.
+        The host waits at most ``connect_timeout`` seconds, then decides from ``view()``.
         """
         ...
 
 
 @runtime_checkable
 class Adjustable(Protocol):
-    """Optional side of an ``Election`` that reads ``ElectionContext.beside``: it is told when that changed."""
+    """An ``Election`` that accepts changes of ``ElectionContext.beside`` while it runs."""
 
     def adjust(self, beside: Mapping[str, Json]) -> None:
-        """Go on under these. No I/O, no waiting, never raises."""
+        """Apply the new values. Must not do I/O, wait or raise."""
         ...
 
 
 @runtime_checkable
 class SupportsPreflight(Protocol):
-    """Optional side of an ``Election`` that needs files, such as certificates: it can be asked whether they load."""
+    """An ``Election`` that can check its files, such as certificates, before it starts."""
 
     async def rehearse(self) -> None:
-        """Load what a start would load from files, and nothing else: no port, no lease, no request to anybody.
+        """Load the files that a start needs. Must not open a port, take a lease or send a request.
 
-        Asked of an election that was made for an edited section, before the one that runs is stopped for it. Raising
-        keeps that one in force, and the edit is tried again each minute; the message is for the operator. The host
-        waits for a bounded time.
+        After a configuration edit, the host calls this on the new election, with a timeout, before it stops the old
+        one. If it raises, the old election continues, the operator sees the message, and the host retries each minute.
         """
         ...
 
 
 @runtime_checkable
 class SupportsFastStop(Protocol):
-    """Optional side of an ``Election`` whose end waits for others, as for a store: it can be told not to."""
+    """An ``Election`` that can stop without waiting for its store or its peers."""
 
     def hurry(self) -> None:
-        """End within about a second once ``run`` is cancelled, or was; no I/O, no waiting, never raises."""
+        """Make ``run`` end within about a second once it is cancelled. Must not do I/O, wait or raise."""
         ...
 
 
 @runtime_checkable
 class RebootLedger(Protocol):
-    """Optional side of an ``Election``: which deferred @reboot jobs have run in this cluster."""
+    """An ``Election`` that records which deferred @reboot jobs have run in the cluster."""
 
     def reboot_ran(self, job: str) -> bool | None:
-        """True: it ran; False: it surely did not; None: not known yet, ask again."""
+        """Return whether the job has run, or None if that is not known yet."""
         ...
 
     async def mark_reboot_ran(self, job: str) -> bool:
-        """Record the run before it starts. False: another node was first, or it could not be recorded."""
+        """Record the run before it starts. Return False if another node was first or the write failed."""
         ...
 
 

@@ -16,23 +16,10 @@ from cronstable.model.events import Event
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job, Json
 from cronstable.model.last_run import LastRun
-from cronstable.model.metrics import Tally
+from cronstable.model.metrics import Metrics
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
-from cronstable.plugin.contract.commands import (
-    Actor,
-    Command,
-    CommandOutcome,
-    Pause,
-)
-from cronstable.plugin.contract.system import (
-    FileSystem,
-    Http,
-    Ids,
-    Processes,
-    Rng,
-    Started,
-    Threads,
-)
+from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause
+from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
 
 if TYPE_CHECKING:
     from cronstable.plugin.contract.state_store import LockCount, StoreInfo
@@ -40,7 +27,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ReloadHealth:
-    """How the last read of the configuration went. ``at``, ``last_success``: wall seconds."""
+    """The result of the latest configuration load. ``at`` and ``last_success`` are Unix times."""
 
     ok: bool
     at: float
@@ -50,7 +37,7 @@ class ReloadHealth:
 
 @dataclass(frozen=True, slots=True)
 class OpCount:
-    """How often an operation of the state store was asked for, how often in vain, and the seconds that it took."""
+    """The number of calls, number of errors and total duration of one state store operation."""
 
     count: int
     errors: int
@@ -59,13 +46,13 @@ class OpCount:
 
 @dataclass(frozen=True, slots=True)
 class StateStatus:
-    """The durable state of a node, as far as its daemon can tell. Counts are since its start.
+    """The health of a node's state store. Counters start at zero when the daemon starts.
 
-    ``info``: what the store said of itself, None until it opened. ``error``: why it does not answer, None while it
-    does. ``pending``: writes that wait. ``dropped``: writes that were given up, by kind. ``throttled``: operations
-    that waited for ``maxOpsPerSecond``, and ``throttle_wait`` how many seconds together. ``workers``: writes that may
-    be under way at once; ``inflight``: operations under way, ``peak``: how many there were at most. ``locks``: those
-    that the store took, None when it takes none.
+    ``info``: None until the store has opened. ``error``: the reason it is unavailable, or None.
+    ``pending``: queued writes. ``dropped``: abandoned writes, by kind.
+    ``throttled``: operations delayed by ``maxOpsPerSecond``. ``throttle_wait``: their total delay.
+    ``workers``: the limit on concurrent writes. ``inflight``: operations in progress. ``peak``: their maximum.
+    ``locks``: None if the store takes no locks.
     """
 
     backend: str
@@ -85,9 +72,9 @@ class StateStatus:
 
 @dataclass(frozen=True, slots=True)
 class SlotView:
-    """The cluster-wide slot of a job, as this node knows it. ``held``: by this node, for ``refs`` runs of its own.
+    """This node's view of a job's cluster-wide concurrency slot.
 
-    ``holder``: the node that runs the job, by name, None when nobody is known to.
+    ``held``: this node holds it. ``refs``: the local runs that use it. ``holder``: the holder's name, if known.
     """
 
     held: bool
@@ -97,25 +84,25 @@ class SlotView:
 
 @dataclass(frozen=True, slots=True)
 class HostSnapshot:
-    """The daemon at one instant. All mappings are immutable; ``jobs`` is in configuration order.
+    """The immutable state of the daemon at one instant. ``jobs`` is in configuration order.
 
-    ``next_fires``: job name to T of the next occurrence, None when there is none; @reboot and disabled jobs are absent.
-    ``history``: finished runs and skips of a job, oldest first, at most 20.
-    ``last_runs``: the last run of each job that had any, however many skips there were since.
-    ``days``: what ended here in the last 24 hours, of each job of which anything did.
-    ``cluster_configured``: the configuration has a ``cluster`` section; ``election_configured``: and it elects.
-    ``cluster``: the view, None when there is no section or its backend failed to start (then ``cluster_error``).
-    ``retries``: jobs whose last run failed and is to be tried again.
-    ``late``: jobs that trip limits of their ``sla``, and what was found at the last look.
-    ``resources``: what living runs used so far, by run id, where that is sampled.
-    ``queued``: jobs of which a run waits for another one to end (``concurrencyPolicy: Queue``).
-    ``ready``: configuration loaded and every configured backend started or given up on.
-    ``stopping``: a shutdown is under way.
-    ``fleet``: what was last published of all nodes, None when there is no channel between them.
-    ``state``: the durable state, None without a ``state`` section.
-    ``tally``: how often things happened here since the daemon started.
-    ``certificates``: use and file of each certificate that somebody told of, and its end in wall seconds.
-    ``slots``: what is known of cluster-wide slots (``concurrencyScope: cluster``), by job.
+    ``next_fires``: each job's next scheduled time, or None. @reboot and disabled jobs are absent.
+    ``history``: each job's latest 20 finished runs and skips, oldest first.
+    ``last_runs``: each job's latest run, ignoring skips.
+    ``days``: each job's outcomes on this node in the last 24 hours. Jobs without any are absent.
+    ``cluster_configured``: there is a ``cluster`` section. ``election_configured``: that section elects a leader.
+    ``cluster``: None without that section, or if the backend failed to start (see ``cluster_error``).
+    ``retries``: pending retries, by job.
+    ``late``: the ``sla`` limits that each job exceeded at the latest check.
+    ``resources``: the resource usage of sampled active runs, by run id.
+    ``queued``: jobs with a run that waits for another to end (``concurrencyPolicy: Queue``).
+    ``ready``: the configuration is loaded, and every backend has either started or failed.
+    ``stopping``: a shutdown is in progress.
+    ``fleet``: the latest report on all nodes, or None if the nodes do not exchange reports.
+    ``state``: the health of the state store, or None without a ``state`` section.
+    ``tally``: this node's metrics since the daemon started.
+    ``certificates``: the expiry (Unix time) of each registered certificate, by use and file.
+    ``slots``: cluster-wide concurrency slots (``concurrencyScope: cluster``), by job.
     """
 
     version: str
@@ -143,7 +130,7 @@ class HostSnapshot:
     stopping: bool = False
     fleet: FleetReport | None = None
     state: StateStatus | None = None
-    tally: Tally = field(default_factory=Tally)
+    tally: Metrics = field(default_factory=Metrics)
     certificates: Mapping[tuple[str, str], float] = field(default_factory=lambda: MappingProxyType({}))
     slots: Mapping[str, SlotView] = field(default_factory=lambda: MappingProxyType({}))
     last_runs: Mapping[str, LastRun] = field(default_factory=lambda: MappingProxyType({}))
@@ -151,7 +138,7 @@ class HostSnapshot:
 
 
 class Host(Protocol):
-    """What every factory is given. A wish for a private door is a change to this list and an ADR."""
+    """The interface through which plugins use the daemon. Every plugin factory receives one."""
 
     @property
     def clock(self) -> Clock: ...
@@ -171,66 +158,61 @@ class Host(Protocol):
     def processes(self) -> Processes: ...
 
     def snapshot(self) -> HostSnapshot:
-        """The daemon as it is now. Cheap: no I/O and no waiting."""
+        """Return the current state of the daemon, without I/O or waiting."""
         ...
 
     def events(self, *kinds: type[Event]) -> AsyncIterator[Event]:
-        """Events of these kinds (none named: all), from the moment iteration begins.
+        """Yield events of the given kinds (default: all) that occur after iteration begins.
 
-        A consumer that falls behind by more than 1,000 events loses the oldest, which is logged.
+        A consumer that falls more than 1,000 events behind loses the oldest ones. The loss is logged.
         """
         ...
 
     def output(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
-        """Lines of a run with ``number`` above ``after``, live, ending when the run's output ends."""
+        """Yield a run's output lines numbered above ``after`` as they arrive, until the output ends."""
         ...
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
-        """Why ``job`` ran, was skipped or waits on this node: the newest ``limit`` decisions, newest first.
+        """Return this node's latest decisions to run, skip or defer ``job``, newest first, without I/O.
 
-        The node remembers 10,000 over all jobs, those of jobs that are configured no more among them, and none from
-        before its start. Cheap: no I/O and no waiting.
+        The node keeps 10,000 decisions in memory across all jobs, including removed jobs. A restart clears them.
         """
         ...
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
-        """The newest ``limit`` finished runs and skips of ``job``, newest first, without their output.
+        """Return the latest finished runs and skips of ``job``, newest first, without their output.
 
-        From the durable state, as far as ``maxRunsPerJob`` keeps them; without one, or when it does not answer within
-        ten seconds, those that the node remembers, 20 at most.
+        They come from the state store, which keeps ``maxRunsPerJob`` of them. If there is no store, or it does not
+        answer within ten seconds, at most 20 come from memory.
         """
         ...
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
-        """Carry out a command; it is logged with its actor."""
+        """Execute a command and log it with its actor."""
         ...
 
     def publish(self, fleet: FleetReport) -> None:
-        """Replace what is known of the other nodes (gossip and the observability mesh)."""
+        """Replace the report on all nodes that ``GET /fleet`` shows."""
         ...
 
     def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
-        """Replace what is known of the certificates in ``use``: their files and ends, in wall seconds; none: no more.
-
-        For whoever watches over them; nothing else comes of it.
-        """
+        """Set the certificates monitored under the label ``use``, as (file, Unix expiry time) pairs."""
         ...
 
     async def stored(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
-        """Names in the durable state that begin with ``prefix``, sorted; never what they contain.
+        """Return the sorted names of the stored streams or documents that begin with ``prefix``.
 
-        None without a state store, and when it does not answer within ten seconds.
+        Return None if there is no state store or it does not answer within ten seconds.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class NodeDecisions:
-    """What another node answered when it was asked for its decisions on a job, or why there is no answer.
+    """Another node's decisions on one job, for display only.
 
-    ``node``: its name, None when it is not known. ``host``: where it was asked. ``decisions``: newest first, each as in
-    GET /jobs/{name}/decisions but without ``node``, which is this one. Display only: nothing is decided on them.
-    ``problem``: why there is no data, in words for people; None when it answered.
+    ``node``: its name, if known. ``host``: its address. ``problem``: the reason there is no data, or None.
+    ``decisions``: newest first, in the format of ``GET /jobs/{name}/decisions`` without the ``node`` key.
     """
 
     node: str | None
@@ -240,18 +222,18 @@ class NodeDecisions:
 
 
 AskDecisions: TypeAlias = Callable[[str, int], Awaitable[Sequence[NodeDecisions]]]
-"""Asks every other node for its newest decisions on a job, so many at most; a line for each node, within 2 seconds.
+"""A function of (job, limit) that fetches every other node's latest decisions within 2 seconds.
 
-Never raises for what a node answers or does not. However often it is called, it bounds what that costs the nodes.
+It returns one entry per node, never raises because of a node, and limits the rate of its own requests.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class FleetReport:
-    """Run summaries of the nodes that ``source`` knows, this one first, each as in GET /fleet; display only.
+    """The run summaries of all known nodes, this node first, in the format of ``GET /fleet``. For display only.
 
-    ``interval``: seconds between two looks at a node. No nodes: there is nothing to tell any more. ``decisions``: how
-    the other nodes are asked why a job ran or did not, None where that cannot be asked.
+    ``nodes``: empty to withdraw the report. ``interval``: seconds between two polls of a node.
+    ``decisions``: fetches the decisions of the other nodes, or None if ``source`` cannot.
     """
 
     source: str
@@ -261,8 +243,8 @@ class FleetReport:
 
 
 class Service(Protocol):
-    """A long-running companion of the daemon: web API, metrics, a mesh."""
+    """A long-running task inside the daemon, such as the web API."""
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Serve until cancelled; ``task_status.started()`` once ready. An exception is logged, never fatal."""
+        """Serve until cancelled. Call ``task_status.started()`` when ready. Exceptions are logged, not fatal."""
         ...

@@ -10,102 +10,102 @@ from cronstable.model.lease import Appended, Grant, HeldTerm, Holder, Observatio
 
 
 class LeaseStore(Protocol):
-    """One lease in a shared store. Four coroutines; the host owns cadence, deadlines and judgement.
+    """One lease in a shared store. The host controls timing and decides when a holder is dead.
 
-    Each call may be cancelled at its deadline. Only ``StoreUnavailable`` may be raised.
+    Each call may be cancelled at its deadline, and may raise only ``StoreUnavailable``.
     """
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
-        """Try to become the holder, in one atomic step; leave ``nonce`` as the mark of this write.
+        """Try to become the holder in one atomic write that stores ``nonce``.
 
-        ``over`` None: only if nobody holds the lease. ``over`` given: the host judged this record's holder dead; take
-        its place only if the record still stands exactly so (compare-and-swap on ``mark``).
-        Returns ``Held`` with a fence above every earlier one, or what stands in the way. The grant's ``ttl`` may be
-        less than asked. The record must be this holder's to renew from then on, also through a grant that the host
-        rebuilt from a ``Seen`` of it (``data`` is None then): that is how a lost answer is made good.
+        Without ``over``, succeed only if the lease is vacant. Otherwise ``over`` is the record of a dead holder:
+        replace it only if it is unchanged (compare-and-swap on ``mark``).
+
+        Return ``Held`` with a fence above all earlier ones, or else the current state of the lease. The granted ``ttl``
+        may be shorter than requested. If the answer is lost, the host rebuilds the grant from a ``Seen``, with ``data``
+        set to None. ``renew`` must accept such a grant.
         """
         ...
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """Extend the term, in one atomic step, only if the record is still ``grant``'s own (``grant.owns``).
+        """Extend the term atomically, if the record still belongs to ``grant`` (``grant.owns``). Never acquire.
 
-        ``Held`` with ``nonce`` as the new mark, or what stands there instead. Never acquires.
+        Store ``nonce`` and return ``Held``, or else return the current state of the lease.
         """
         ...
 
     async def observe(self) -> Observation:
-        """What stands in the store, read afresh; never ``Held``. May wait for a change (a watch, a long poll)."""
+        """Read the lease from the store. May wait for a change, as a watch does. Never return ``Held``."""
         ...
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """Let go at once if the lease is still ours, keeping the fence; ``returned`` run ids go into the same write."""
+        """Release the lease if ``grant`` owns it. Keep the fence, and store the ``returned`` run ids in that write."""
         ...
 
 
 @runtime_checkable
 class ClaimLog(Protocol):
-    """Optional side of a ``LeaseStore``, capability OCCURRENCE_CLAIMS: numbered appends bound to a term.
+    """A ``LeaseStore`` with a numbered log that only the holder can append to (capability OCCURRENCE_CLAIMS).
 
-    Records are immutable and numbers are never used again, also after a trim. Only ``StoreUnavailable`` may be raised;
-    from ``append`` it means what ``Unknown`` means.
+    Records are immutable. Numbers are never reused, even after a trim. Calls may raise only ``StoreUnavailable``.
+    Raising it from ``append`` is the same as returning ``Unknown``.
     """
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
-        """Create record ``number`` only if it is absent and only while the term of ``grant`` holds, in one step.
+        """Create record ``number`` atomically, if it is absent and the term of ``grant`` is current.
 
-        The term is told by holder and fence; a renewal may have changed the nonce since ``grant`` was taken. Numbers
-        that were trimmed away are ``Taken``.
+        Identify the term by holder and fence, because renewals change the nonce. Trimmed numbers are ``Taken``.
         """
         ...
 
     async def read(self, number: int) -> bytes | None:
-        """Record ``number``, None when there is none."""
+        """Return record ``number``, or None if it does not exist."""
         ...
 
     async def span(self) -> Span:
-        """Where the log begins and ends. A hint: what counts is whether a number can be created."""
+        """Return the first and last record numbers. They are a hint; only ``append`` is authoritative."""
         ...
 
     async def trim(self, grant: Grant, first: int) -> None:
-        """Let go of records below ``first`` while the term of ``grant`` holds: best effort, a bounded piece of work."""
+        """Delete a bounded number of records below ``first``, if the term of ``grant`` is current. Best effort."""
         ...
 
     async def put_entry(self, entry: bytes) -> None:
-        """Replace this process's entry of unfinished runs; empty: remove it."""
+        """Replace this process's entry, which lists its unfinished runs. Empty bytes remove the entry."""
         ...
 
     async def entries(self) -> Sequence[bytes]:
-        """The entries of all processes."""
+        """Return the entries that all processes have stored with ``put_entry``."""
         ...
 
 
 class Claims(Protocol):
-    """The claim log as the host uses it: bound to the term of this process, one writer together with the lease.
+    """The host's access to a claim log, tied to this process's term and serialized with its lease writes.
 
-    None of these raises: what the store cannot answer is ``Unknown`` or None.
+    No method raises. If the store does not answer, the result is ``Unknown`` or None.
     """
 
     @property
     def worst_handover(self) -> Seconds:
-        """How long nobody may lead, in seconds, when a holder dies and the store works."""
+        """The longest time without a leader after a holder dies, provided that the store works."""
         ...
 
     @property
     def ttl(self) -> Seconds:
-        """How long an entry may stand still before its process counts as dead, in seconds."""
+        """The time after which a process whose entry has not changed counts as dead."""
         ...
 
     @property
     def term(self) -> HeldTerm | None:
-        """The term held now, whether or not its deadline has passed; None while there is none."""
+        """The term that this process holds, even if its deadline has passed, or None."""
         ...
 
     async def append(self, number: int, record: bytes) -> Appended:
-        """See ``ClaimLog.append``; ``Fenced`` without a term."""
+        """Call ``ClaimLog.append``. Return ``Fenced`` if this process holds no term."""
         ...
 
     async def read(self, number: int) -> tuple[bytes | None] | None:
-        """What ``ClaimLog.read`` answered, in a tuple; None when it did not."""
+        """Return the result of ``ClaimLog.read`` in a tuple, or None if the store did not answer."""
         ...
 
     async def span(self) -> Span | None:
@@ -125,17 +125,17 @@ class Claims(Protocol):
         ...
 
     def give_back(self, run_ids: Sequence[str]) -> None:
-        """Write these into the very write that releases the lease (claims.md 7)."""
+        """Include these run ids in the write that releases the lease, so that the next holder may start them."""
         ...
 
     async def stand_down(self, seconds: Seconds) -> None:
-        """Let go of the lease and do not ask for it again for so long, so that a fitter node may have it."""
+        """Release the lease and do not compete for ``seconds``, so that a healthier node can take it."""
         ...
 
 
 @runtime_checkable
 class HasClaimLog(Protocol):
-    """Optional side of an ``Election`` on a store that keeps claims."""
+    """An ``Election`` whose store may have a claim log."""
 
     @property
     def claims(self) -> Claims | None:
@@ -145,14 +145,14 @@ class HasClaimLog(Protocol):
 
 @runtime_checkable
 class RebootMarks(Protocol):
-    """Optional side of a ``LeaseStore``, capability REBOOT_MARKS: @reboot runs, remembered per job-set id."""
+    """A ``LeaseStore`` that records @reboot runs per job-set id (capability REBOOT_MARKS)."""
 
     async def reboot_marks(self, job_set_id: str) -> frozenset[str]:
-        """Names of the jobs marked under this id."""
+        """Return the names of the @reboot jobs that have run under this job-set id."""
         ...
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
-        """Create the mark; True only when this very call (this nonce) created it."""
+        """Mark the job as run. Return True only if the mark was created with this ``nonce``."""
         ...
 
 

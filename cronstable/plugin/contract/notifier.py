@@ -13,9 +13,9 @@ from cronstable.model.runs import RunRecord
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A job report. ``event``: which hook of the job it comes from; ``job``: the definition that ran.
+    """A message about a job. ``event`` is the hook that triggered it, and ``job`` is the definition that ran.
 
-    ``host``: name of the machine. ``facts``: of an ``onLate`` report, which check found what; None otherwise.
+    ``host`` is the machine's name. ``facts`` describes the exceeded limit in an ``onLate`` report.
     """
 
     event: JobEvent
@@ -27,7 +27,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class LeaderChange:
-    """This node gained or lost leadership. ``at``: wall seconds; ``host``: name of the machine."""
+    """A message that this node gained or lost leadership at Unix time ``at``. ``host`` is the machine's name."""
 
     node: str
     is_leader: bool
@@ -39,7 +39,7 @@ class LeaderChange:
 
 @dataclass(frozen=True, slots=True)
 class QuorumLoss:
-    """This node ceased to be quorate. ``at``: wall seconds; ``host``: name of the machine."""
+    """A message that this node lost quorum at Unix time ``at``. ``host`` is the machine's name."""
 
     node: str
     at: float
@@ -51,24 +51,24 @@ Message: TypeAlias = Report | LeaderChange | QuorumLoss
 
 
 class Notifier(Protocol):
-    """Tells somebody. Called off the scheduling path, one message at a time and in order per job."""
+    """A sender of messages. It gets each job's messages one at a time, in order, and never delays scheduling."""
 
     async def send(self, message: Message) -> None:
-        """Deliver or raise; the host bounds the time, tries again where that can help, logs and counts.
+        """Deliver the message or raise. The host handles timeouts, retries, logging and metrics.
 
-        ``NotDelivered`` says whether another try can help; after an ``OSError`` it can. Texts of these two are logged:
-        they must name no secret. Of any other exception only the type is logged.
+        The host retries after ``OSError`` and ``NotDelivered(retry=True)``. It logs the text of both exception types,
+        so the text must contain no secret. For other exceptions it logs only the type.
         """
         ...
 
 
 @runtime_checkable
 class HasSendTimeout(Protocol):
-    """Optional side of a ``Notifier``: it bounds its own time."""
+    """A ``Notifier`` with its own timeout, which replaces the host's default of 60 seconds."""
 
     @property
     def longest_send(self) -> Seconds:
-        """How long one ``send`` can take; the host gives up 5 s later. Without this it gives up after 60 s."""
+        """The longest time that ``send`` can take. The host cancels it 5 seconds later."""
         ...
 
 

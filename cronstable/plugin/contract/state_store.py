@@ -13,19 +13,19 @@ from cronstable.plugin.contract.lease_store import LeaseStore
 
 
 class Topology(StrEnum):
-    """Who can reach what is kept."""
+    """The set of daemons that can reach a state store."""
 
     PROCESS = "process"
-    """Only this process, and it is gone with it."""
+    """Only this process. The data is lost when it exits."""
     SINGLE_NODE = "single-node"
     """Only daemons of this machine."""
     SHARED = "shared"
-    """Every node of the deployment: work can move with its records."""
+    """Every node of the deployment, so one node can continue another's work."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreInfo:
-    """What a store says of itself. ``location``: where it is, for people; it names no secret."""
+    """The description of an open store. ``location`` is shown to users and must contain no secret."""
 
     backend: str
     topology: Topology
@@ -34,17 +34,17 @@ class StoreInfo:
 
 @dataclass(frozen=True, slots=True)
 class StoredRecord:
-    """A record of a stream. ``name`` orders it within its stream, by text, and is never used again there."""
+    """A record of a stream. Records sort by ``name``, and a stream never reuses a name."""
 
     name: str
     data: bytes
 
 
 class RecordsUnreadable(StoreUnavailable):
-    """Some records of a stream cannot be read, perhaps only now; all else in the store is as well as ever.
+    """Some records of a stream cannot be read, perhaps temporarily. The rest of the store works.
 
-    ``readable``: the others of those that were asked for, oldest first. They serve a reader to whom a gap does no harm,
-    such as a history; to whoever decides by the newest record this is no answer.
+    ``readable`` holds the other requested records, oldest first. Use them only where gaps are harmless, as in a
+    history. Do not use them for a decision that needs the newest record.
     """
 
     def __init__(self, message: str, readable: Sequence[StoredRecord] = ()) -> None:
@@ -61,79 +61,76 @@ class Document:
 
 
 class StateStore(Protocol):
-    """Durable state. Only ``StoreUnavailable`` may be raised; each call may be cancelled at its deadline.
+    """A store for durable state. Calls may overlap, may be cancelled, and may raise only ``StoreUnavailable``.
 
-    Names of streams, documents and leases are any non-empty text in parts with ``/`` between them, at most 512
-    characters; two names that differ anywhere are two things, also where the store is not case-sensitive, and a stream,
-    a document and a lease of one name are three. Data are opaque bytes, 1 MiB at most. A stream exists while it has
-    records. A record or document whose bytes did not survive (torn, unreadable for good) is put aside, never handed
-    out, and never in the way of others; a failure to read that may pass is ``StoreUnavailable``. Calls may overlap.
+    A name is non-empty text of at most 512 characters, with ``/`` between its parts. Names are case-sensitive, even if
+    the medium is not. Streams, documents and leases have separate namespaces. Data is opaque and at most 1 MiB. A
+    stream exists while it has records.
+
+    Quarantine a permanently damaged record or document: never return it, and never let it block others. Raise
+    ``StoreUnavailable`` for a read failure that may be temporary.
     """
 
     async def open(self) -> StoreInfo:
-        """Reach the store and make ready what it needs; called before anything else, and again after a failure."""
+        """Connect to the store and initialize it. The host calls this first, and again after a failure."""
         ...
 
     async def aclose(self) -> None:
-        """Let go of connections; best effort."""
+        """Close connections. Best effort."""
         ...
 
     async def append(self, stream: str, data: bytes) -> str:
-        """Add a record, durable once this returns, and return its name.
+        """Add a record durably and return its name.
 
-        The name comes after every earlier name in the stream as any node sees it, also when a clock was set back or
-        the stream was dropped: who has read up to a name never finds a new record below it. Called again after
-        ``StoreUnavailable(ambiguous=True)`` it may leave the record twice.
+        The name must sort after every earlier name in the stream on every node, even if a clock was set back or the
+        stream was deleted. A retry after ``StoreUnavailable(ambiguous=True)`` may store the record twice.
         """
         ...
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
-        """Records with names above ``after``, oldest first; ``limit`` keeps the newest. Empty: no such stream.
+        """Return the newest ``limit`` records with names above ``after``, oldest first. A missing stream is empty.
 
-        What was acknowledged before the call is there, whoever wrote it. ``RecordsUnreadable`` where the medium of
-        some records fails and a later read may fare better.
+        Include every write that was acknowledged to any node before this call. Raise ``RecordsUnreadable`` if some
+        records cannot be read at the moment.
         """
         ...
 
     async def trim(self, stream: str, keep: int) -> None:
-        """Drop the oldest records beyond ``keep``; 0 drops the stream. The newest are never touched."""
+        """Delete all but the newest ``keep`` records. A ``keep`` of 0 deletes the stream."""
         ...
 
     async def put_aside(self, stream: str, name: str) -> None:
-        """Take a record out of its stream and keep its bytes where an operator can look at them."""
+        """Quarantine a record: remove it from its stream and keep its bytes for an operator to inspect."""
         ...
 
     async def get(self, document: str) -> Document | None:
-        """A document, None when there is none."""
+        """Return the document, or None if it does not exist."""
         ...
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        """Write, in one atomic step, if the version is ``expect`` (None: only if absent); None when it was not."""
+        """Write the document atomically if its version is ``expect`` (None means absent). Otherwise return None."""
         ...
 
     async def delete(self, document: str, expect: str) -> bool:
-        """Remove the document if its version is ``expect``; False when it was not."""
+        """Delete the document if its version is ``expect``. Otherwise return False."""
         ...
 
     async def streams(self, prefix: str = "") -> Sequence[str]:
-        """Names of the streams that begin with ``prefix``, sorted."""
+        """Return the sorted names of the streams that begin with ``prefix``."""
         ...
 
     async def documents(self, prefix: str = "") -> Sequence[str]:
-        """Names of the documents that begin with ``prefix``, sorted."""
+        """Return the sorted names of the documents that begin with ``prefix``."""
         ...
 
     def lease(self, name: str) -> LeaseStore:
-        """The lease of that name; its fences grow for as long as the store exists. No I/O."""
+        """Return the named lease, without I/O. Its fence must keep increasing for the lifetime of the store."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """Something in a store that is not as it should be. ``what``: the name of the thing; ``detail``: in words.
-
-    ``repaired``: it was put right, or put aside, just now.
-    """
+    """A defect in a store. ``what`` names the item. ``repaired`` means this inspection fixed or quarantined it."""
 
     what: str
     detail: str
@@ -142,16 +139,16 @@ class Damage:
 
 @runtime_checkable
 class Inspectable(Protocol):
-    """Optional side of a ``StateStore``: it can look over itself for damage that reading would not show."""
+    """A ``StateStore`` that can scan itself for damage that ordinary reads would not reveal."""
 
     def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
-        """Look at everything once. ``repair``: put aside or put right what can be; without it nothing is changed."""
+        """Scan the whole store and yield each defect. Fix or quarantine defects only if ``repair`` is set."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LockCount:
-    """How often a store took a lock that it shares with other nodes, and the seconds that it waited for one."""
+    """The number of cross-node locks that a store has taken, and the total time it waited for them."""
 
     acquisitions: int
     waited: Seconds
@@ -159,10 +156,10 @@ class LockCount:
 
 @runtime_checkable
 class HasLockCounts(Protocol):
-    """Optional side of a ``StateStore``: it takes locks, and counts them since it was made."""
+    """A ``StateStore`` that takes locks and counts them."""
 
     def locks(self) -> LockCount:
-        """The counts so far. No I/O."""
+        """Return the lock counts since this object was created, without I/O."""
         ...
 
 

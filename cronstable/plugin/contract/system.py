@@ -21,7 +21,7 @@ class Rng(Protocol):
     """Randomness for jitter; never for secrets or identity."""
 
     def random(self) -> float:
-        """A number in [0, 1)."""
+        """Return a number in [0, 1)."""
         ...
 
 
@@ -29,25 +29,24 @@ class Ids(Protocol):
     """Unguessable identifiers: tokens, nonces, run ids."""
 
     def token(self, nbytes: int = 6) -> str:
-        """``nbytes`` of fresh randomness as lower-case hex."""
+        """Return ``nbytes`` random bytes as lower-case hex."""
         ...
 
 
 class Threads(Protocol):
-    """Blocking calls off the event loop."""
+    """Worker threads that keep blocking calls off the event loop."""
 
     async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
-        """Run ``call`` in a thread and return its result.
+        """Run ``call`` in a thread and return its result. Raise ``TimeoutError`` after ``timeout`` seconds.
 
-        Raises ``TimeoutError`` when it does not end within ``timeout`` seconds. The call is then abandoned, not stopped
-        (a hung mount cannot be interrupted), and may still take effect. A lane runs a few calls at once; while it
-        is full of hung calls, new ones time out without having started.
+        A call that timed out cannot be stopped and may still take effect. Each ``lane`` is a small pool of threads.
+        While hung calls fill a lane, new calls in it time out without starting.
         """
         ...
 
 
 class FileSystem(Protocol):
-    """The calls of ``os`` that stores use, under their own names. Blocking: call them through ``Threads``."""
+    """The ``os`` functions that stores use. They block, so call them through ``Threads``."""
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int: ...
     def read(self, fd: int, n: int) -> bytes: ...
@@ -66,17 +65,17 @@ class FileSystem(Protocol):
     def listdir(self, path: str) -> list[str]: ...
     def mtime(self, path: str) -> float: ...
     def inode(self, fd: int) -> tuple[int, int]:
-        """Device and number of an open file. While it is open, no other file of this machine has the same."""
+        """Return the device and inode number, which identify a file on this machine while it is open."""
         ...
 
     def mounts(self) -> str | None:
-        """The text of /proc/self/mounts, or None where there is none."""
+        """Return the text of /proc/self/mounts, or None if the system has no such file."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """A complete answer; ``headers`` have lower-case names."""
+    """A complete HTTP response. Header names are lower-case."""
 
     status: int
     headers: Mapping[str, str]
@@ -84,7 +83,10 @@ class HttpResponse:
 
 
 class Http(Protocol):
-    """An HTTP client. Proxies and credentials of the environment are not used, redirects are not followed."""
+    """An HTTP client that ignores the environment's proxies and credentials and does not follow redirects.
+
+    Use it instead of importing a library: tests can replace it, and the daemon loads httpx only on first use.
+    """
 
     async def request(
         self,
@@ -96,20 +98,19 @@ class Http(Protocol):
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
-        """One exchange. Raises ``OSError`` when no complete answer came.
+        """Send a request and return the response. Raise ``OSError`` if no complete response arrives.
 
-        ``TimeoutError``: not within ``timeout`` seconds. ``ConnectionResetError``: the connection broke when the
-        request had been sent, at least in part: it may have been carried out.
+        ``TimeoutError`` means that ``timeout`` expired. ``ConnectionResetError`` means that the connection broke after
+        sending began, so the server may have executed the request.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class HttpStream:
-    """An answer that is still coming; ``lines`` are its lines as they arrive, without their ends.
+    """A streaming HTTP response. ``lines`` yields lines without line endings. Header names are lower-case.
 
-    Reading them raises ``OSError`` when the connection breaks or a line is longer than 1 MiB, and never by itself when
-    nothing comes: bound the wait. ``headers`` have lower-case names.
+    Reading raises ``OSError`` if the connection breaks or a line exceeds 1 MiB. The reader must set its own timeout.
     """
 
     status: int
@@ -119,7 +120,10 @@ class HttpStream:
 
 @runtime_checkable
 class HttpStreams(Protocol):
-    """Optional side of ``Http``: answers without an end, such as a watch. The daemon's client has it."""
+    """An ``Http`` client that can stream responses, such as a watch. Each stream occupies a pooled connection.
+
+    The daemon's client can stream, but a fake need not. Check with ``isinstance`` and fall back to polling.
+    """
 
     def stream(
         self,
@@ -131,15 +135,15 @@ class HttpStreams(Protocol):
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> AbstractAsyncContextManager[HttpStream]:
-        """Begin an exchange; entering raises ``OSError`` when no answer began within ``timeout`` seconds."""
+        """Open a stream. Entering the context raises ``OSError`` if no response begins within ``timeout`` seconds."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessEnd:
-    """How a process of ``Processes`` ended. ``exit_code``: -N after signal N, None when it is not known.
+    """The result of ``Processes.run``. ``exit_code`` is -N after signal N, and None if unknown.
 
-    ``timed_out``: it was ended because its time was up. ``output``: the tail of what it wrote to stdout and stderr.
+    ``timed_out`` means that the timeout ended the process. ``output`` is the tail of its stdout and stderr.
     """
 
     exit_code: int | None
@@ -148,22 +152,21 @@ class ProcessEnd:
 
 
 class Processes(Protocol):
-    """Runs programs for plugins: never blocking the loop, never leaving a process behind."""
+    """A runner of programs for plugins. It never blocks the event loop or leaves a process behind."""
 
     async def run(
         self, argv: Sequence[str], *, env: Mapping[str, str] = MappingProxyType({}), timeout: Seconds
     ) -> ProcessEnd:
-        """Run ``argv`` in a session of its own, ``env`` on top of the daemon's environment, stdin empty.
+        """Run ``argv`` in a new session with empty stdin. ``env`` extends the daemon's environment.
 
-        After ``timeout`` seconds, and when the caller is cancelled, its whole process group is ended. Raises
-        ``OSError`` when it cannot be started.
+        A timeout or cancellation ends the whole process group. Raise ``OSError`` if the program cannot start.
         """
         ...
 
 
 class Started(Protocol):
-    """What a ``run`` coroutine is given to say that it is ready (an ``anyio.abc.TaskStatus``)."""
+    """The object through which a ``run`` coroutine signals readiness (an ``anyio.abc.TaskStatus``)."""
 
     def started(self, value: None = None) -> None:
-        """Ready: whoever started this may go on."""
+        """Signal that the task is ready, so that its caller can continue."""
         ...

@@ -1,4 +1,4 @@
-"""Real throw-away distributions: a directory on the path with a module and its metadata is all that one is."""
+"""Fixtures that install temporary distributions: a module and its metadata in a directory on the path."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Install = Callable[..., str]
 
 @pytest.fixture(autouse=True)
 def only_throw_away_distributions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What else is installed on this machine is none of these tests' business."""
+    """Hide the plugins that are installed on this machine."""
 
     def entry_points(*, group: str) -> list[importlib.metadata.EntryPoint]:
         return [
@@ -53,6 +53,6 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 
     yield add
     for loaded in set(sys.modules) - modules:
-        # Ours and the libraries' stay: a second copy of them would not be what others hold already.
+        # Keep host and library modules, because other code holds references to them.
         if tmp_path in Path(getattr(sys.modules[loaded], "__file__", None) or "").parents:
             del sys.modules[loaded]

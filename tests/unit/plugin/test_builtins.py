@@ -1,4 +1,4 @@
-"""The host's own plugins pass what strangers pass; the part that costs time at a start is paid here."""
+"""Built-in plugins pass the checks for third-party plugins, including those that are skipped at start."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.plugin.builtins import BUILTIN_MODULES
 from cronstable.plugin.manager import Plugins, Provided, load_plugins
-from cronstable.plugin.validate import check, prove_schemas
+from cronstable.plugin.validate import check, validate_schemas
 
 
 @pytest.fixture(scope="module")
@@ -30,4 +30,4 @@ def test_every_builtin_descriptor_is_sound_and_its_examples_are_valid(plugins: P
     assert own
     for one in own:
         check(one.descriptor)
-        prove_schemas(one.descriptor)
+        validate_schemas(one.descriptor)

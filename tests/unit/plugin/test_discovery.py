@@ -1,4 +1,4 @@
-"""Finding plugins: every distribution, once, whatever state it is in."""
+"""Discovery of working, broken, duplicate and disabled plugins."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from cronstable.plugin import discovery
-from cronstable.plugin.discovery import Found, discover
+from cronstable.plugin.discovery import DiscoveredPlugin, discover
 
 Install = Callable[..., str]
 
 
-def found(name: str, disabled: frozenset[str] = frozenset()) -> Found:
+def found(name: str, disabled: frozenset[str] = frozenset()) -> DiscoveredPlugin:
     (one,) = [entry for entry in discover(disabled) if entry.plugin.name == name]
     return one
 
@@ -115,7 +115,7 @@ def test_the_environment_is_read_once_and_no_cache_is_written(
     assert not (tmp_path / "cache").exists()
 
 
-def test_a_plugin_installed_later_is_seen_at_the_next_look(install: Install) -> None:
+def test_the_next_discovery_finds_a_newly_installed_plugin(install: Install) -> None:
     discover(frozenset())
     install("acme-late", "VALUE = 1", name="late")
     assert found("late").error is None

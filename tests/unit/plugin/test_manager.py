@@ -1,4 +1,4 @@
-"""The catalogue: a plugin is used whole or not at all, and says why not."""
+"""Loading plugins, and the errors reported for unusable or missing ones."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install: Install, tmp_pat
     assert list(plugins.check_config({})) == []
 
 
-def test_a_failure_half_way_through_a_hook_takes_back_what_it_yielded(install: Install) -> None:
+def test_a_hook_that_fails_midway_provides_nothing(install: Install) -> None:
     install("acme-redis", backend("redis") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     plugins = load()
     assert error(plugins, "acme-redis") == "ZeroDivisionError: division by zero"
@@ -321,7 +321,7 @@ def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(ins
     )
 
 
-def test_a_missing_backend_is_explained_by_a_broken_plugin_that_never_spoke(install: Install) -> None:
+def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install: Install) -> None:
     install("acme-redis", "import acme_absent")
     assert load().why_missing("election backend", "redis") == (
         "it may come from a plugin that cannot be used: "
@@ -331,7 +331,7 @@ def test_a_missing_backend_is_explained_by_a_broken_plugin_that_never_spoke(inst
 
 @pytest.fixture
 def known_kv(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One entry in the hint table that no environment of a developer has installed."""
+    """Add a hint for a distribution that is never installed."""
     monkeypatch.setattr(hints, "PROVIDERS", {("election backend", "kv"): "cronstable-kv"})
     monkeypatch.setattr(hints, "PATHS", {"cluster.kvKey": "cronstable-kv"})
 
@@ -376,7 +376,7 @@ def test_an_unknown_backend_may_come_from_a_disabled_plugin(install: Install) ->
     )
 
 
-def test_nothing_is_made_up_about_an_unknown_backend() -> None:
+def test_an_unknown_backend_has_no_explanation() -> None:
     nobody = Plugins({}, {}, {}, {}, {}, (), ())
     assert nobody.why_missing("election backend", "redis") is None
 

@@ -1,4 +1,4 @@
-"""What is called surely valid is valid: jsonschema never says otherwise."""
+"""The quick check accepts only values and schemas that jsonschema accepts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from jsonschema.exceptions import SchemaError
 
 from cronstable.config.schema import compose
 from cronstable.plugin.manager import load_plugins
-from cronstable.plugin.quick_check import surely_a_schema, surely_valid
+from cronstable.plugin.quick_check import is_surely_a_schema, surely_valid
 
 _NAMES = st.sampled_from(["a", "b", "c"])
 _NUMBERS = st.one_of(st.integers(-3, 3), st.sampled_from([-0.5, 1.0, 2.5]))
@@ -61,19 +61,19 @@ SCHEMAS = st.recursive(st.booleans(), _schemas, max_leaves=8)
 
 def _is_schema(schema: object) -> bool:
     try:
-        Draft202012Validator.check_schema(schema)  # type: ignore[arg-type]  # that is the question
+        Draft202012Validator.check_schema(schema)
     except SchemaError:
         return False
     return True
 
 
 @given(SCHEMAS)
-def test_what_is_surely_a_schema_is_one(schema: object) -> None:
-    assert not surely_a_schema(schema) or _is_schema(schema)
+def test_jsonschema_agrees_with_accepted_schemas(schema: object) -> None:
+    assert not is_surely_a_schema(schema) or _is_schema(schema)
 
 
 @given(SCHEMAS, _VALUES)
-def test_what_is_surely_valid_is_valid(schema: object, value: object) -> None:
+def test_jsonschema_agrees_with_accepted_values(schema: object, value: object) -> None:
     if _is_schema(schema):
         assert not surely_valid(value, schema) or Draft202012Validator(schema).is_valid(value)  # type: ignore[arg-type]
 
@@ -88,8 +88,8 @@ def test_what_is_surely_valid_is_valid(schema: object, value: object) -> None:
         ("a1", {"pattern": "[0-9]$", "minLength": 2}),
     ],
 )
-def test_ordinary_values_are_told_at_once(value: object, schema: object) -> None:
-    assert surely_a_schema(schema)
+def test_ordinary_values_are_accepted(value: object, schema: object) -> None:
+    assert is_surely_a_schema(schema)
     assert surely_valid(value, schema)
 
 
@@ -107,16 +107,16 @@ def test_ordinary_values_are_told_at_once(value: object, schema: object) -> None
         ((), {}),
     ],
 )
-def test_what_is_wrong_or_odd_is_left_to_jsonschema(value: object, schema: object) -> None:
+def test_invalid_and_unusual_values_are_left_to_jsonschema(value: object, schema: object) -> None:
     assert not surely_valid(value, schema)
 
 
-def test_all_schemas_of_this_installation_are_plain() -> None:
+def test_all_installed_schemas_pass_the_quick_check() -> None:
     composed = compose(load_plugins(os.environ))
-    assert surely_a_schema(composed.schema)
+    assert is_surely_a_schema(composed.schema)
 
 
-def test_a_daemon_with_a_right_configuration_loads_no_jsonschema(tmp_path: Path) -> None:
+def test_a_valid_configuration_does_not_import_jsonschema(tmp_path: Path) -> None:
     path = tmp_path / "cronstable.yaml"
     path.write_text("jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n", encoding="utf-8")
     program = (

@@ -25,7 +25,7 @@ def reveal(source: Json, *, hang: bool = False) -> str:
     return run_virtual(run)
 
 
-def test_the_first_source_that_is_given_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_first_configured_source_wins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "secret"
     file.write_text("\ufefffrom the file \n", encoding="utf-8")
     monkeypatch.setenv("SECRET", "from the variable")
@@ -35,7 +35,7 @@ def test_the_first_source_that_is_given_counts(tmp_path: Path, monkeypatch: pyte
     assert reveal("plain text") == "plain text"
 
 
-def test_a_rotated_file_counts_at_once(tmp_path: Path) -> None:
+def test_a_rotated_file_takes_effect_at_once(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     for text in ("old", "new"):
         file.write_text(text)
@@ -47,9 +47,7 @@ def test_no_source_is_no_secret(nothing: Json) -> None:
     assert SecretSource.of(nothing) is None
 
 
-def test_a_source_that_gives_nothing_is_an_error_without_a_word_of_the_secret(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_errors_do_not_reveal_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NO_SUCH_SECRET", raising=False)
     binary = tmp_path / "binary"
     binary.write_bytes(b"sesame\xff\xfe\xfd")
@@ -66,7 +64,7 @@ def test_a_source_that_gives_nothing_is_an_error_without_a_word_of_the_secret(
         assert "sesame" not in str(raised.value)
 
 
-def test_a_file_on_a_mount_that_hangs_is_waited_for_only_so_long() -> None:
+def test_reading_from_a_hung_mount_times_out() -> None:
     with pytest.raises(InvalidSettings, match=f"{READ_TIMEOUT:g} s"):
         reveal({"fromFile": "/mnt/dead/secret"}, hang=True)
 

@@ -1,4 +1,4 @@
-"""What a descriptor must be, each rule with the words that the author of a plugin reads."""
+"""The rules for descriptors and their error messages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cronstable.api import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.validate import check, key_paths, prove_schemas
+from cronstable.plugin.validate import check, list_key_paths, validate_schemas
 
 SCHEMA: Mapping[str, object] = {
     "$id": "https://example.org/redis",
@@ -70,7 +70,7 @@ def fragment(path: str = "jobs[].team", **schema: object) -> ConfigFragment:
 )  # fmt: skip
 def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
     check(descriptor)
-    prove_schemas(descriptor)
+    validate_schemas(descriptor)
 
 
 @pytest.mark.parametrize(
@@ -136,9 +136,9 @@ def test_the_structure_of_a_descriptor_is_checked(descriptor: Descriptor, said: 
         ({"properties": {"a": {"$ref": "#a"}}, "examples": [{}]}, "$ref '#a' is nowhere in it"),
     ],
 )
-def test_schemas_and_their_examples_are_proven(schema: JsonSchema, said: str) -> None:
+def test_schemas_and_examples_are_validated(schema: JsonSchema, said: str) -> None:
     with pytest.raises(PluginError) as raised:
-        prove_schemas(with_schema(**schema))
+        validate_schemas(with_schema(**schema))
     assert said in str(raised.value)
 
 
@@ -154,4 +154,4 @@ def test_schemas_and_their_examples_are_proven(schema: JsonSchema, said: str) ->
     ],
 )
 def test_a_descriptor_owns_its_key_paths(descriptor: Descriptor, paths: tuple[str, ...]) -> None:
-    assert key_paths(descriptor) == paths
+    assert list_key_paths(descriptor) == paths

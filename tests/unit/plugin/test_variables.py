@@ -1,4 +1,4 @@
-"""What a message says, as values."""
+"""The template variables of job reports and cluster events."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
-from cronstable.plugin.variables import OUTPUT_TAIL, tail, template_variables
+from cronstable.plugin.variables import OUTPUT_TAIL, template_variables, truncate_output
 
 WALL = 1_767_225_600.0
 
@@ -36,7 +36,7 @@ def report(event: JobEvent = "onFailure", record: RunRecord = RECORD, facts: Lat
     return Report(event, Job("backup", ("backup", "--to", "a b"), schedule, options), record, "host-1", facts)
 
 
-def test_a_failure_has_its_reason_and_the_tail_of_both_streams_in_words() -> None:
+def test_a_failure_message_has_the_reason_and_both_streams() -> None:
     found = template_variables(report())
     assert found["subject"] == "Cron job 'backup' failed"
     assert found["message"] == (
@@ -53,7 +53,7 @@ def test_a_failure_has_its_reason_and_the_tail_of_both_streams_in_words() -> Non
     )
 
 
-def test_the_variables_of_the_reference_are_all_there() -> None:
+def test_all_documented_variables_are_present() -> None:
     found = template_variables(report(), {"LANG": "de", "HOME": "/root"})
     expected = {
         "event": "onFailure",
@@ -77,13 +77,13 @@ def test_the_variables_of_the_reference_are_all_there() -> None:
     assert {key: found[key] for key in expected} == expected
 
 
-def test_what_a_run_used_is_there_when_it_was_sampled() -> None:
+def test_sampled_resource_usage_is_included() -> None:
     found = template_variables(report(record=replace(RECORD, resources=Resources(1.0, 0.5, 4096))))
     keys = ("cpu_seconds", "cpu_user_seconds", "cpu_system_seconds", "max_rss_bytes")
     assert [found[key] for key in keys] == [1.5, 1.0, 0.5, 4096]
 
 
-def test_a_late_job_says_which_limit_and_by_how_much() -> None:
+def test_a_late_report_names_the_exceeded_limit() -> None:
     found = template_variables(report("onLate", facts=Lateness("lateAfterSeconds", 60, 600, WALL)))
     assert found["subject"] == "Cron job 'backup' is late"
     assert found["sla_check"] == "lateAfterSeconds"
@@ -92,7 +92,7 @@ def test_a_late_job_says_which_limit_and_by_how_much() -> None:
     assert "reason: lateAfterSeconds: 600 s, the limit is 60 s" in str(found["message"])
 
 
-def test_a_success_that_said_nothing_has_an_empty_message() -> None:
+def test_a_success_without_output_has_an_empty_message() -> None:
     quiet = replace(RECORD, outcome=Outcome.SUCCESS, stdout="", stderr=None, fail_reason=None)
     assert template_variables(report("onSuccess", quiet))["message"] == ""
     loud = replace(quiet, stdout="12 files\n")
@@ -127,7 +127,7 @@ def test_output_is_cut_to_its_tail_with_a_mark() -> None:
 
 @given(st.text(max_size=80), st.integers(1, 40))
 def test_a_tail_is_never_longer_than_its_limit_and_never_half_a_character(text: str, limit: int) -> None:
-    kept, cut = tail(text, limit)
+    kept, cut = truncate_output(text, limit)
     assert kept is not None
     if cut:
         end = kept.partition("\n")[2]
