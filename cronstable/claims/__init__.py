@@ -1,1 +1,1 @@
-"""Claims: one run of each occurrence, whichever node leads."""
+"""Claims ensure that each occurrence starts at most once, whichever node leads. See docs/design/claims.md."""

@@ -1,25 +1,27 @@
-"""Occurrence claims at work: between what is due and what is launched, on backends that keep a claim log.
+"""Claims due occurrences in the claim log before they are launched.
 
-Every decision is in ``claims.rules``: ``log``, ``session``, ``pending`` and ``sweep``. What is here: asking the store,
-waiting, and writing down what was decided.
+``claims.rules`` makes the decisions. This module calls the store, waits, and records the results.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final, assert_never
 
 import anyio
+from msgspec import Struct
 
-from cronstable.claims.active_log import ActiveLog, open_log
+from cronstable.claims.handover import HandoverNotes
 from cronstable.claims.launch import ClaimLaunch, Gate
 from cronstable.claims.overdue import Over, OverdueClaims
 from cronstable.claims.rules import log as claim_log
+from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.pending import LocalFacts, PendingClaims, starts_alone
 from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
-from cronstable.claims.rules.sweep import is_claimable
+from cronstable.claims.rules.sweep import Mode, auto_window, is_claimable
 from cronstable.claims.rules.types import (
     Alarm,
     Answer,
@@ -39,25 +41,36 @@ from cronstable.claims.rules.types import (
     Start,
 )
 from cronstable.election.manager import ClusterManager
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, until_next
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown
 from cronstable.model.occurrence import scheduled_at_text
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.runs import LiveRun
+from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 
-IDLE: Final[Seconds] = 30.0
-"""Without a claim log there is nothing to do; a change of leadership wakes the loop."""
+IDLE_INTERVAL: Final[Seconds] = 30.0
+"""How long the loop sleeps when there is no claim log. A change of leadership wakes it earlier."""
 STOP_WITHIN: Final[Seconds] = 3.0
 LOG_INTERVAL: Final[Seconds] = 60.0
 
 
-class ClaimsDriver:
-    """The claims of this node. Without a claim log it does nothing, and the scheduler goes its own way.
+class ActiveLog(Struct, frozen=True):
+    """The claim log of the running election, with this node's session on it and its handover notes."""
 
-    All methods belong to the daemon's loop.
+    claims: Claims
+    session: Session
+    notes: HandoverNotes
+
+
+class ClaimsDriver(RunObserver):
+    """Claims and launches this node's occurrences. It stays idle on a backend without a claim log.
+
+    ``on_append`` receives the duration and result of each append. ``on_retry_refused`` receives the name of a job whose
+    retry cannot be claimed now, and ``on_retry_spent`` that of a job whose attempt is already in the log.
     """
 
     def __init__(
@@ -69,6 +82,9 @@ class ClaimsDriver:
         cluster: ClusterManager,
         launcher: Launcher,
         log: logging.Logger,
+        on_append: Callable[[Seconds, str], None] = lambda duration, result: None,
+        on_retry_refused: Callable[[str], None],
+        on_retry_spent: Callable[[str], None],
     ) -> None:
         self._clock = clock
         self._ids = ids
@@ -76,113 +92,110 @@ class ClaimsDriver:
         self._cluster = cluster
         self._launcher = launcher
         self._log = log
-        self._bound: ActiveLog | None = None
-        self._begun: tuple[str, ...] = ()
-        """Started, and not yet said in the log by a session that is over: the next one must not take them for lost."""
+        self._active: ActiveLog | None = None
+        self._started_unlogged: tuple[str, ...] = ()
+        """Runs that an earlier session started but did not log. The next session must not treat them as lost."""
         self._tokens: deque[str] = deque(maxlen=100)
         self._wake = anyio.Event()
-        self._older = OverdueClaims()
-        self._desk = PendingClaims(self._older)
-        self._around = LocalFacts(launcher.occupied, gate.paused_at)
+        self._overdue = OverdueClaims()
+        self._pending = PendingClaims(self._overdue)
+        self._local_facts = LocalFacts(launcher.occupied, gate.paused_at)
         self._launch = ClaimLaunch(
             clock=clock,
             gate=gate,
             launcher=launcher,
-            desk=self._desk,
-            older=self._older,
+            pending=self._pending,
+            overdue=self._overdue,
             may_work=self._may_work,
-            refused=lambda job: self.retry_refused(job),
+            refused=on_retry_refused,
             wake=self.wake,
         )
-        self._said: dict[str, float] = {}
-        self.appended: Callable[[Seconds, str], None] = lambda took, answer: None
-        self.retry_refused: Callable[[str], None] = lambda job: None
-        self.retry_spent: Callable[[str], None] = lambda job: None
+        self._warned_at: dict[str, float] = {}
+        self._on_append = on_append
+        self._on_retry_refused = on_retry_refused
+        self._on_retry_spent = on_retry_spent
 
-    # -- what the scheduler asks --------------------------------------------------------------------------------------
+    # -- requests from other components -------------------------------------------------------------------------------
 
     def owns(self, job: Job) -> bool:
-        """Whether occurrences of ``job`` are decided through the claim log of a running election."""
+        """Return True if occurrences of ``job`` must be claimed before they start."""
         return self._cluster.claims is not None and is_claimable(job)
 
     def takes(self, job: Job, scheduled_at: EpochSeconds) -> bool:
-        """An occurrence may start, says the gate: True when it is claimed first, so that the caller leaves it alone.
+        """Queue a due occurrence to be claimed and launched. Return False if the caller must launch it instead.
 
-        PreferLeader starts unclaimed while the store does not answer (claims.md 14).
+        A PreferLeader job starts without a claim while the store is unreachable.
         """
-        if not self.owns(job) or not self._desk.takes(job, scheduled_at, quorate=self._quorate()):
+        if not self.owns(job) or not self._pending.takes(job, scheduled_at, quorate=self._is_quorate()):
             return False
         self.wake()
         return True
 
     def retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool:
-        """A further attempt is due: True when it is appended first and launched from here (claims.md 5).
-
-        ``retry_refused`` is called with the job's name when that cannot be done now, ``retry_spent`` when the number
-        of the attempt is in the log already.
-        """
-        if not self.owns(job) or starts_alone(job, quorate=self._quorate()):
+        """Queue a due retry to be claimed and launched. Return False if the caller must launch it instead."""
+        if not self.owns(job) or starts_alone(job, quorate=self._is_quorate()):
             return False
         session = self._session
         if session is None or session.closing:
-            self.retry_refused(job.name)
+            self._on_retry_refused(job.name)
             return True
-        # A term that just began is opened first: what is in the log already must not be started beside it.
-        self._desk.retry(session, (job.name, scheduled_at, attempt), first_run_id, self._clock.now())
+        # The retry waits until a new term has read the log, which may already contain this attempt.
+        self._pending.retry(session, (job.name, scheduled_at, attempt), first_run_id, self._clock.now())
         self.wake()
         return True
 
     def forget_retries(self, job: str) -> None:
-        """Nothing of ``job`` is to be tried again: what was claimed for that gets its reason in the log."""
-        self._desk.forget_retries(self._session, job, self._clock.now())
+        """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""
+        self._pending.forget_retries(self._session, job, self._clock.now())
 
     @property
     def window(self) -> Seconds:
-        """How far back the sweep looks; 0 without a claim log."""
+        """How far back the sweep catches up, or 0 without a claim log."""
         return self._session.horizon.window if self._session is not None else 0.0
+
+    def get_window(self, name: str) -> Seconds:
+        """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
+        job = self._gate.jobs.get(name)
+        return (self.window or math.inf) if job is not None and self.owns(job) else 0.0
 
     @property
     def has_swept(self) -> bool:
-        """Whether the sweep has had its look at this job set, and given up what is too old for it."""
+        """True once the sweep has checked the current job set and given up the occurrences outside its window."""
         return self._session is not None and self._session.swept_at > float("-inf")
 
-    def catch_up(self, job: Job, at: EpochSeconds, over: Over) -> bool:
-        """Claim an occurrence that is older than the window, and launch it (claims.md 15); False: not now."""
+    def catch_up(self, job: Job, at: EpochSeconds, on_over: Over) -> bool:
+        """Claim and launch an occurrence that is older than the window. Return False if that is not possible now."""
         session = self._session
         if session is None or not self.owns(job) or not self._may_work(session):
             return False
         if session.state.ledger.mark(job.name, at) is not None:
-            over(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
+            on_over(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
             return True
-        self._older.add((job.name, at, 1), over)
+        self._overdue.add((job.name, at, 1), on_over)
         session.swept_at = float("-inf")
         self.wake()
         return True
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """A process lives: as the launcher's ``RunListener``."""
+    def on_started(self, job: Job, run: LiveRun) -> None:
         session = self._session
-        if session is not None and self._desk.lives(session, job.name, run.key.run_id, self._clock.now()):
+        if session is not None and self._pending.lives(session, job.name, run.key.run_id, self._clock.now()):
             self.wake()
 
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """How it ended is no matter of claims."""
-
     def load(self) -> None:
-        """The job set changed."""
+        """Load the scheduler's current job set."""
         if self._session is not None:
             self._session.load(self._gate.jobs.values(), self._clock.now())
         self.wake()
 
     def wake(self) -> None:
-        """Look again now."""
+        """Run the claim loop now."""
         self._wake.set()
 
     @property
     def _session(self) -> Session | None:
-        return self._bound.session if self._bound is not None else None
+        return self._active.session if self._active is not None else None
 
-    def _quorate(self) -> bool:
+    def _is_quorate(self) -> bool:
         view = self._cluster.view()
         return view is not None and view.quorate
 
@@ -193,117 +206,125 @@ class ClaimsDriver:
         while True:
             self._wake = anyio.Event()
             try:
-                bound = self._current()
-                again = bound is not None and await self._step(bound)
-            except Exception:  # noqa: BLE001 - see below
-                # Ours or a backend's bug: it may cost what was claimed and not started, never the daemon.
+                active = self._sync_log()
+                again = active is not None and await self._step(active)
+            except Exception:  # noqa: BLE001 - a bug may lose claimed runs, but must not stop the daemon
                 self._log.exception("cluster: a bug in the claims; the log is read again")
                 self._end_session()
-                bound, again = None, False
-                self._defer_older()
+                active, again = None, False
+                self._defer_overdue()
                 await self._clock.sleep(SWEEP_EVERY)
                 self.wake()
             if not again:
-                with anyio.move_on_after(self._pause(bound)):
+                with anyio.move_on_after(self._compute_delay(active)):
                     await self._wake.wait()
 
-    def _pause(self, bound: ActiveLog | None) -> Seconds:
-        if bound is None:
-            return IDLE
-        return bound.session.pause(self._clock.now(), may_work=self._may_work(bound.session))
+    def _compute_delay(self, active: ActiveLog | None) -> Seconds:
+        if active is None:
+            return until_next(IDLE_INTERVAL, self._clock.now())
+        return active.session.pause(self._clock.now(), may_work=self._may_work(active.session))
 
-    async def _step(self, bound: ActiveLog) -> bool:
-        session = bound.session
+    async def _step(self, active: ActiveLog) -> bool:
+        session = active.session
         if self._may_work(session):
-            return await self._turn(bound)
+            return await self._lead(active)
         view = self._cluster.view()
         if view is not None and not view.quorate and not self._launcher.stopping:
             self._launch.start_alone(session)
         if session.term is None:
-            # A run that outlived its term, whatever ended that: whoever leads now has to know of it (claims.md 16).
-            await bound.entries.tend()
+            # The new leader must learn of runs that outlived this node's term.
+            await active.notes.refresh_if_due()
         return False
 
-    def _current(self) -> ActiveLog | None:
-        """The session of the election that runs now, told of its term."""
+    def _sync_log(self) -> ActiveLog | None:
+        """Return the log of the running election, updated to the current term. Open it if the election is new."""
         claims, now = self._cluster.claims, self._clock.now()
         if claims is None:
             self._refuse_retries()
             self._end_session()
-            self._defer_older()
+            self._defer_overdue()
             return None
-        bound = self._bound
-        if bound is None or bound.claims is not claims:
+        active = self._active
+        if active is None or active.claims is not claims:
             self._end_session()
-            token = self._ids.token(6)
-            bound = open_log(
-                claims, self._cluster.catch_up, self._launcher, self._clock, self._ids, token, self._tokens
-            )
-            self._tokens.append(token)
-            self._bound = bound
-            for run_id in self._begun:
-                bound.session.feed(Spawned(run_id), now)
-            bound.session.load(self._gate.jobs.values(), now)
-        self._follow_term(bound)
-        self._desk.forget_old(now.wall - 2 * bound.session.horizon.window)
-        return bound
+            active = self._active = self._open_log(claims)
+            for run_id in self._started_unlogged:
+                active.session.feed(Spawned(run_id), now)
+            active.session.load(self._gate.jobs.values(), now)
+        self._follow_term(active)
+        self._pending.forget_old(now.wall - 2 * active.session.horizon.window)
+        return active
+
+    def _open_log(self, claims: Claims) -> ActiveLog:
+        settings, token = self._cluster.catch_up, self._ids.token(6)
+        window, limit = settings.get("window", "auto"), settings.get("limit", 100)
+        session = Session(
+            self._launcher.node,
+            token,
+            Handover(token, claims.ttl, self._tokens),
+            window=float(window) if isinstance(window, int | float) else auto_window(claims.worst_handover),
+            mode=Mode(str(settings.get("mode", "all"))),
+            limit=limit if isinstance(limit, int) else 100,
+        )
+        self._tokens.append(token)
+        return ActiveLog(claims, session, HandoverNotes(claims, session, self._launcher, self._clock, self._ids))
 
     def _end_session(self) -> None:
-        if self._bound is not None:
-            state = self._bound.session.state
-            self._begun, self._bound = (*state.begun, *state.spawning), None
+        if self._active is not None:
+            state = self._active.session.state
+            self._started_unlogged, self._active = (*state.begun, *state.spawning), None
 
-    def _follow_term(self, bound: ActiveLog) -> None:
-        if bound.session.follow(bound.claims.term, self._clock.now()):
+    def _follow_term(self, active: ActiveLog) -> None:
+        if active.session.follow(active.claims.term, self._clock.now()):
             self._refuse_retries()
-            self._defer_older()
+            self._defer_overdue()
 
     def _refuse_retries(self) -> None:
-        for job in self._desk.refused_retries(self._session):
-            self.retry_refused(job)
+        for job in self._pending.refused_retries(self._session):
+            self._on_retry_refused(job)
 
-    def _defer_older(self) -> None:
-        """The term is over: what is not on its way to a process is asked for again, by whoever leads then."""
-        for key in [key for key in self._older if not self._desk.is_launching(self._session, key)]:
-            self._older.end(key, Decision(Verdict.DEFER, Reason.FENCED))
+    def _defer_overdue(self) -> None:
+        """Defer the overdue occurrences that are not being launched, so that the next leader requests them again."""
+        for key in [key for key in self._overdue if not self._pending.is_launching(self._session, key)]:
+            self._overdue.end(key, Decision(Verdict.DEFER, Reason.FENCED))
 
     def _may_work(self, session: Session) -> bool:
         view = self._cluster.view()
         leads = view is not None and view.is_leader and (view.deadline is None or self._boot() < view.deadline)
         return session is self._session and session.may_work(leads) and not self._launcher.stopping
 
-    async def _turn(self, bound: ActiveLog) -> bool:
-        """One thing; True when there may be another one right away."""
-        session = bound.session
+    async def _lead(self, active: ActiveLog) -> bool:
+        """Do one round of work as leader. Return True if more work may be ready at once."""
+        session = active.session
         session.revive(self._clock.now())
         if session.is_open:
-            known = await bound.entries.look()
-            # Meanwhile the lease may have been lost and won again: what follows is then for the new term.
-            self._follow_term(bound)
+            known = await active.notes.read_if_due()
+            # The lease may have been lost and won again during the read.
+            self._follow_term(active)
             if not known:
-                # A run of the node before may still be under way: whom it blocks is not known yet.
-                await self._breathe(session, answered=False)
+                # The previous leader's runs may block some jobs, and its notes have not been read yet.
+                await self._back_off(session, answered=False)
                 return True
         now = self._clock.now()
-        wants = self._desk.wants(session, self._around, now)
-        self._lost(wants.lost)
+        wants = self._pending.wants(session, self._local_facts, now)
+        self._record_lost(wants.lost)
         commands = session.feed(Ready(self._ids.token(8), wants), now)
-        await self._all(bound, commands)
+        await self._execute_all(active, commands)
         return bool(commands)
 
-    def _lost(self, lost: Iterable[tuple[str, EpochSeconds]]) -> None:
+    def _record_lost(self, lost: Iterable[tuple[str, EpochSeconds]]) -> None:
         for name, at in lost:
-            self._alarm("lost", f"nobody led for longer than the window: the occurrence of {name} at {at} is lost")
+            self._warn("lost", f"nobody led for longer than the window: the occurrence of {name} at {at} is lost")
             self._record(name, at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
 
-    # -- carrying out -------------------------------------------------------------------------------------------------
+    # -- commands -----------------------------------------------------------------------------------------------------
 
-    async def _all(self, bound: ActiveLog, commands: Iterable[Command]) -> None:
+    async def _execute_all(self, active: ActiveLog, commands: Iterable[Command]) -> None:
         for command in commands:
-            await self._obey(bound, command)
+            await self._execute(active, command)
 
-    async def _obey(self, bound: ActiveLog, command: Command) -> None:
-        session, claims = bound.session, bound.claims
+    async def _execute(self, active: ActiveLog, command: Command) -> None:
+        session, claims = active.session, active.claims
         match command:
             case Look():
                 span = await claims.span()
@@ -311,68 +332,68 @@ class ClaimsDriver:
                     session.feed(Looked(span), self._clock.now())
                 term = session.state.term
                 if span is None or (term is not None and term.doubt is not None):
-                    await self._breathe(session, answered=span is not None)
+                    await self._back_off(session, answered=span is not None)
             case Read(number):
                 answer = await claims.read(number)
                 if answer is None:
-                    await self._breathe(session, answered=False)
+                    await self._back_off(session, answered=False)
                 else:
                     session.heard()
-                    await self._all(bound, session.feed(Found(number, answer[0]), self._clock.now()))
+                    await self._execute_all(active, session.feed(Found(number, answer[0]), self._clock.now()))
             case Append(number, data):
-                await self._append(bound, number, data)
+                await self._append(active, number, data)
             case Spawn(won):
                 await self._launch.spawn(session, won)
             case Refused(starts, reason):
                 for start in starts:
-                    self._not_claimed(start, Reason(reason))
+                    self._handle_refusal(start, Reason(reason))
             case Logged(skips):
-                self._skipped(skips)
+                self._record_skips(skips)
             case Alarm(kind, text):
-                self._alarm(kind, text)
+                self._warn(kind, text)
             case StandDown():
                 await claims.stand_down(STAND_DOWN)
             case _:
                 assert_never(command)
 
-    def _not_claimed(self, start: Start, reason: Reason) -> None:
+    def _handle_refusal(self, start: Start, reason: Reason) -> None:
         key = (start.job, start.at, start.attempt)
         is_taken = reason is Reason.CLAIM_TAKEN
-        if self._desk.withdrawn(start):
-            (self.retry_spent if is_taken else self.retry_refused)(start.job)
-        elif self._older.end(key, Decision(Verdict.SKIP if is_taken else Verdict.DEFER, reason)):
+        if self._pending.withdrawn(start):
+            (self._on_retry_spent if is_taken else self._on_retry_refused)(start.job)
+        elif self._overdue.end(key, Decision(Verdict.SKIP if is_taken else Verdict.DEFER, reason)):
             return
         elif start.attempt == 0:
             before = self._launcher.decisions.get(start.job, start.at)
             if before is None or before.decision.reason is not reason:
-                # Asked for again and again while the log is full: one record says so.
+                # The claim is retried while the log is full. Record the deferral only once.
                 self._record(start.job, start.at, Decision(Verdict.DEFER, reason))
 
-    async def _append(self, bound: ActiveLog, number: int, data: bytes) -> None:
-        session, asked = bound.session, self._boot()
-        appended = await bound.claims.append(number, data)
-        self.appended(self._boot() - asked, type(appended).__name__.lower())
-        # The term may be another one by now; what was asked under the old one is not an answer for the new.
-        self._follow_term(bound)
-        await self._all(bound, session.feed(Answer(appended), self._clock.now()))
+    async def _append(self, active: ActiveLog, number: int, data: bytes) -> None:
+        session, sent_at = active.session, self._boot()
+        appended = await active.claims.append(number, data)
+        self._on_append(self._boot() - sent_at, type(appended).__name__.lower())
+        # The term may have changed during the append. An answer for the old term does not count for the new one.
+        self._follow_term(active)
+        await self._execute_all(active, session.feed(Answer(appended), self._clock.now()))
         if isinstance(appended, Unknown):
-            self._alarm("unknown", "the claim log did not answer; the same claim is sent again until it does")
-            await self._breathe(session, answered=False)
+            self._warn("unknown", "the claim log did not answer; the same claim is sent again until it does")
+            await self._back_off(session, answered=False)
             return
         low = session.trim_to(appended)
         if low is not None:
-            await bound.claims.trim(low)
+            await active.claims.trim(low)
             session.trimmed(low)
         if isinstance(appended, Full):
-            await self._breathe(session, answered=False)
+            await self._back_off(session, answered=False)
 
-    async def _breathe(self, session: Session, *, answered: bool) -> None:
+    async def _back_off(self, session: Session, *, answered: bool) -> None:
         await self._clock.sleep(session.breath(int(self._ids.token(1), 16) / 255, answered=answered))
 
-    # -- writing down -------------------------------------------------------------------------------------------------
+    # -- recording ----------------------------------------------------------------------------------------------------
 
-    def _skipped(self, skips: Iterable[Skip]) -> None:
-        for skip in self._desk.logged(skips):
+    def _record_skips(self, skips: Iterable[Skip]) -> None:
+        for skip in self._pending.logged(skips):
             if skip.reason == Reason.CLAIMED_NOT_STARTED:
                 due = scheduled_at_text(skip.at)
                 self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
@@ -383,10 +404,10 @@ class ClaimsDriver:
         if job is not None:
             self._launcher.record(job, at, decision)
 
-    def _alarm(self, kind: str, text: str) -> None:
+    def _warn(self, kind: str, text: str) -> None:
         boot = self._boot()
-        if boot - self._said.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:
-            self._said[kind] = boot
+        if boot - self._warned_at.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:
+            self._warned_at[kind] = boot
             self._log.warning("cluster: %s", text)
 
     def _boot(self) -> float:
@@ -395,11 +416,11 @@ class ClaimsDriver:
     # -- stopping -----------------------------------------------------------------------------------------------------
 
     async def stop(self) -> None:
-        """Settle the append in flight, say what was started, and give back what was not (claims.md 7)."""
-        bound = self._bound
-        if bound is None:
+        """Resolve the pending append, log the started runs, and return unstarted claims to the next leader."""
+        active = self._active
+        if active is None:
             return
-        session = bound.session
+        session = active.session
         session.closing = True
         with anyio.move_on_after(STOP_WITHIN, shield=True):
             while session.term is not None and session.is_open:
@@ -407,26 +428,26 @@ class ClaimsDriver:
                 appends = [command for command in commands if isinstance(command, Append)]
                 if not appends:
                     break
-                appended = await bound.claims.append(appends[0].number, appends[0].data)
+                appended = await active.claims.append(appends[0].number, appends[0].data)
                 for command in session.feed(Answer(appended), self._clock.now()):
                     if isinstance(command, Logged):
-                        self._skipped(command.skips)
+                        self._record_skips(command.skips)
                 if isinstance(appended, Unknown | Full):
                     await self._clock.sleep(PAUSE)
             if session.term is not None:
-                await bound.entries.leave()
+                await active.notes.publish()
         session.state, ids = claim_log.give_back(session.state)
-        bound.claims.give_back(ids)
+        active.claims.give_back(ids)
         if ids:
             self._log.info("cluster: %d claimed runs are given back to whoever leads next", len(ids))
 
     async def drain(self) -> None:
-        """While the last runs end: keep the successor informed, until cancelled."""
-        if self._bound is not None and self._bound.session.term is not None:
-            await self._bound.entries.drain()
+        """Keep the handover note up to date while the last runs finish, until cancelled."""
+        if self._active is not None and self._active.session.term is not None:
+            await self._active.notes.drain()
 
     async def leave(self) -> None:
-        """The last runs are over, or given up on."""
-        if self._bound is not None and self._bound.session.term is not None:
+        """Write the final handover note after the last run."""
+        if self._active is not None and self._active.session.term is not None:
             with anyio.move_on_after(STOP_WITHIN, shield=True):
-                await self._bound.entries.leave()
+                await self._active.notes.publish()

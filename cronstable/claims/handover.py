@@ -1,6 +1,6 @@
-"""Runs that outlive their node's term: said to the successor, and honoured by it (claims.md 16).
+"""Exchanges handover notes, which tell the next leader about runs that outlive their node's term.
 
-What is said and whom it blocks is decided in ``claims.rules.handover``; here the store is asked, and runs are ended.
+``claims.rules.handover`` decides what a note contains and which jobs it blocks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from cronstable.runs.launcher import Launcher
 
 
 class HandoverNotes:
-    """The entries of one claim log, from both sides."""
+    """Reads other nodes' handover notes and writes this node's own."""
 
     def __init__(self, claims: Claims, session: Session, launcher: Launcher, clock: Clock, ids: Ids) -> None:
         self._claims = claims
@@ -24,46 +24,44 @@ class HandoverNotes:
         self._clock = clock
         self._ids = ids
 
-    # -- the leader
-
-    async def look(self) -> bool:
-        """Read the entries when it is time to; False as long as nothing is known for this term."""
+    async def read_if_due(self) -> bool:
+        """Read the notes as leader if a read is due. Return False until they have been read in this term."""
         boot = self._clock.now().boot
         if not self._handover.is_look_due(boot):
             return True
-        found = await self._claims.entries()
-        if found is not None:
-            to_end = self._handover.looked(found, boot, self._clock.now().boot)
+        notes = await self._claims.entries()
+        if notes is not None:
+            to_end = self._handover.looked(notes, boot, self._clock.now().boot)
             if to_end is not None:
-                await self._say({}, to_end, ())
+                await self._write({}, to_end, ())
         return self._handover.known
 
-    # -- the node that let go, or lost it
-
-    async def leave(self) -> None:
-        """Say what is still under way here; to be called before the lease is let go, and again and again after."""
-        await self._say(runs_to_announce(self._launcher.running(), self._session.unspawned), (), self._unsaid())
+    async def publish(self) -> None:
+        """Write which runs are still active here. Call this before the lease is released, and regularly after."""
+        await self._write(
+            runs_to_announce(self._launcher.running(), self._session.unspawned), (), self._list_unlogged()
+        )
 
     async def drain(self) -> None:
-        """Refresh what is said until cancelled, and end what a successor wants ended."""
+        """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
         while True:
             await self._clock.sleep(self._handover.refresh_every)
             await self._refresh()
 
-    async def tend(self) -> None:
-        """The same while there is no term, whatever ended it: a piece of work when it is time to, or nothing."""
-        if self._handover.tends(self._launcher.running(), self._unsaid(), self._clock.now().boot):
+    async def refresh_if_due(self) -> None:
+        """Refresh this node's note once if that is due. The driver calls this while the node does not lead."""
+        if self._handover.tends(self._launcher.running(), self._list_unlogged(), self._clock.now().boot):
             await self._refresh()
 
     async def _refresh(self) -> None:
-        found = await self._claims.entries()
-        if found is not None:
-            for job, run in self._handover.to_end(found, self._launcher.running(), self._clock.now().boot):
+        notes = await self._claims.entries()
+        if notes is not None:
+            for job, run in self._handover.to_end(notes, self._launcher.running(), self._clock.now().boot):
                 self._launcher.end(job.name, run, "replaced by a run of the node that leads now")
-        await self.leave()
+        await self.publish()
 
-    async def _say(self, runs: dict[str, str], cancel: tuple[str, ...], begun: tuple[str, ...]) -> None:
-        await self._claims.put_entry(self._handover.entry(self._ids.token(8), runs, cancel, begun))
+    async def _write(self, runs: dict[str, str], cancel: tuple[str, ...], started: tuple[str, ...]) -> None:
+        await self._claims.put_entry(self._handover.entry(self._ids.token(8), runs, cancel, started))
 
-    def _unsaid(self) -> tuple[str, ...]:
+    def _list_unlogged(self) -> tuple[str, ...]:
         return self._session.not_yet_logged(self._clock.now().boot)

@@ -1,4 +1,4 @@
-"""Launching what was won, and what may start without a claim; whether is decided in ``claims.rules.pending``."""
+"""Launches claimed runs, and runs that may start without a claim. ``claims.rules.pending`` decides which."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from cronstable.runs.launcher import Launcher
 
 
 class Gate(Protocol):
-    """The scheduler's side: what is configured, and what may start now."""
+    """The part of the scheduler that knows the jobs and whether they may start now."""
 
     @property
     def jobs(self) -> Mapping[str, Job]: ...
@@ -31,9 +31,10 @@ class Gate(Protocol):
 
 
 class ClaimLaunch:
-    """Between the claim log and the launcher. ``may_work``: whether a session may claim and start at this instant.
+    """Passes won claims to the launcher.
 
-    ``refused``: a ladder's attempt could not be launched now. ``wake``: there may be something to do.
+    ``may_work`` checks whether a session may start runs now. ``refused`` receives the name of a job whose retry could
+    not be launched. ``wake`` wakes the claim loop.
     """
 
     def __init__(
@@ -42,8 +43,8 @@ class ClaimLaunch:
         clock: Clock,
         gate: Gate,
         launcher: Launcher,
-        desk: PendingClaims,
-        older: OverdueClaims,
+        pending: PendingClaims,
+        overdue: OverdueClaims,
         may_work: Callable[[Session], bool],
         refused: Callable[[str], None],
         wake: Callable[[], None],
@@ -51,40 +52,40 @@ class ClaimLaunch:
         self._clock = clock
         self._gate = gate
         self._launcher = launcher
-        self._desk = desk
-        self._older = older
+        self._pending = pending
+        self._overdue = overdue
         self._may_work = may_work
         self._refused = refused
-        self._poke = wake
-        self._settled = anyio.Event()
+        self._wake = wake
+        self._progress = anyio.Event()
 
     async def spawn(self, session: Session, claims: tuple[Claim, ...]) -> None:
-        """Launch what was won, in order, some at a time; each one looks at the deadline again before its process."""
-        desk = self._desk
-        for batch in desk.batches(claims):
+        """Launch the claims in order, in batches. Each run checks the lease deadline again before its spawn."""
+        pending = self._pending
+        for batch in pending.batches(claims):
             for claim in batch:
                 self._launch(session, claim)
             end = self._boot() + LAUNCH_TIMEOUT
-            while desk.awaited(session, batch):
-                self._settled = anyio.Event()
+            while pending.awaited(session, batch):
+                self._progress = anyio.Event()
                 with anyio.move_on_after(max(0.0, end - self._boot())):
-                    await self._settled.wait()
+                    await self._progress.wait()
                 if self._boot() >= end:
-                    desk.hold_up_no_longer(session, batch, self._clock.now())
+                    pending.hold_up_no_longer(session, batch, self._clock.now())
             if not self._may_work(session):
                 return
-        if desk.has_unlaunched(session):
+        if pending.has_unlaunched(session):
             await self._clock.sleep(PAUSE)
 
     def _launch(self, session: Session, claim: Claim) -> None:
-        start, desk = claim.start, self._desk
-        # Before the desk looks: a run that ended and is only told later may have settled the ladder of this attempt.
+        start, pending = claim.start, self._pending
+        # Record deferred run ends first, because one of them may end this attempt's retry sequence.
         self._launcher.ends.settle(start.job)
-        launch = desk.launch(session, claim, self._gate.jobs.get(start.job), self._clock.now())
+        launch = pending.launch(session, claim, self._gate.jobs.get(start.job), self._clock.now())
         if launch is None:
-            self._older.end(key_of(start), Decision(Verdict.SKIP, Reason.DISABLED))
+            self._overdue.end(key_of(start), Decision(Verdict.SKIP, Reason.DISABLED))
             return
-        begun = self._launcher.start(
+        result = self._launcher.start(
             launch.job,
             launch.decision,
             scheduled_at=start.at,
@@ -94,41 +95,40 @@ class ClaimLaunch:
             first_run_id=launch.first_run_id,
             run_id=claim.run_id,
             variables={"CRONSTABLE_FENCE": str(claim.fence)},
-            on_over=lambda refusal: self._over(session, claim, refusal),
+            on_over=lambda refusal: self._handle_end(session, claim, refusal),
         )
-        refusal = begun if isinstance(begun, Decision) else None
+        refusal = result if isinstance(result, Decision) else None
         waits = refusal is None and self._launcher.waits(claim.run_id)
-        if desk.launched(session, claim, refusal, waits, self._clock.now()):
+        if pending.launched(session, claim, refusal, waits, self._clock.now()):
             self._refused(start.job)
         elif refusal is not None:
-            self._older.end(key_of(start), refusal)
+            self._overdue.end(key_of(start), refusal)
 
     def _permit(self, session: Session, claim: Claim, job: Job) -> Decision:
         gate = self._gate.recheck(job)
         if gate.verdict is Verdict.RUN and claim.start.attempt == 0:
             gate = self._gate.after_success(job) or gate
-        decision = self._desk.permit(session, claim, gate, self._may_work(session), self._clock.now())
+        decision = self._pending.permit(session, claim, gate, self._may_work(session), self._clock.now())
         if decision.verdict is Verdict.RUN:
-            self._older.begun(key_of(claim.start), claim.run_id)
-            self._settled.set()
+            self._overdue.mark_started(key_of(claim.start), claim.run_id)
+            self._progress.set()
         return decision
 
-    def _over(self, session: Session, claim: Claim, refusal: Decision | None) -> None:
-        """The launcher is done with it."""
-        again = self._desk.over(session, claim, refusal, self._clock.now())
-        self._settled.set()
+    def _handle_end(self, session: Session, claim: Claim, refusal: Decision | None) -> None:
+        again = self._pending.over(session, claim, refusal, self._clock.now())
+        self._progress.set()
         is_final = refusal is None or refusal.verdict is not Verdict.DEFER
-        if not self._older.ended(claim.run_id, refusal) and is_final:
-            self._older.end(key_of(claim.start), refusal)
+        if not self._overdue.finish_run(claim.run_id, refusal) and is_final:
+            self._overdue.end(key_of(claim.start), refusal)
         if again:
-            self._poke()
+            self._wake()
 
     def start_alone(self, session: Session) -> None:
-        """PreferLeader does not wait for a store that stopped answering between the due time and the claim."""
-        for job, at in self._desk.left_alone(session, self._gate.jobs, self._clock.now()):
+        """Start PreferLeader occurrences without a claim if the store became unreachable after they were due."""
+        for job, at in self._pending.left_alone(session, self._gate.jobs, self._clock.now()):
             decision = self._gate.recheck(job)
             if decision.verdict is Verdict.RUN:
-                self._desk.start_alone(session, job, at, self._clock.now())
+                self._pending.start_alone(session, job, at, self._clock.now())
                 recheck = partial(self._gate.recheck, job)
                 self._launcher.start(job, decision, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=recheck)
 

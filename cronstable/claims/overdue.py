@@ -1,4 +1,4 @@
-"""Missed occurrences that are older than the sweep's window and are claimed all the same (claims.md 15)."""
+"""Tracks missed occurrences that ``onMissed`` catches up although they are older than the sweep's window."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from cronstable.claims.rules.pending import Key
 from cronstable.model.decision import Decision
 
 Over: TypeAlias = Callable[[Decision | None], None]
-"""Called once: when the run is over, or with what refused it; a DEFER may be asked for again."""
+"""Called once, with None when the run has ended or with the decision that refused it. A DEFER may be retried."""
 
 
 class OverdueClaims(Mapping[Key, Over]):
-    """Those that wait to be started. Claimed as attempt 1: attempt 0 of what lies below the floor counts as claimed."""
+    """Overdue occurrences that wait to start.
+
+    They are claimed as attempt 1, because attempt 0 of an occurrence below the log's floor counts as claimed.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[Key, Over] = {}
@@ -28,25 +31,25 @@ class OverdueClaims(Mapping[Key, Over]):
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def add(self, key: Key, over: Over) -> None:
-        """It is to be claimed and started."""
-        self._waiting[key] = over
+    def add(self, key: Key, callback: Over) -> None:
+        """Queue an occurrence to be claimed and started."""
+        self._waiting[key] = callback
 
-    def begun(self, key: Key, run_id: str) -> None:
-        """Its process is about to be made."""
-        if (over := self._waiting.pop(key, None)) is not None:
-            self._running[run_id] = over
+    def mark_started(self, key: Key, run_id: str) -> None:
+        """Move an occurrence from waiting to running."""
+        if (callback := self._waiting.pop(key, None)) is not None:
+            self._running[run_id] = callback
 
     def end(self, key: Key, refusal: Decision | None) -> bool:
-        """It is not waited for any more; True when it was."""
-        over = self._waiting.pop(key, None)
-        if over is not None:
-            over(refusal)
-        return over is not None
+        """Remove a waiting occurrence and call its callback. Return False if it was not waiting."""
+        callback = self._waiting.pop(key, None)
+        if callback is not None:
+            callback(refusal)
+        return callback is not None
 
-    def ended(self, run_id: str, refusal: Decision | None) -> bool:
-        """The run is over; True when it was one of these."""
-        over = self._running.pop(run_id, None)
-        if over is not None:
-            over(refusal)
-        return over is not None
+    def finish_run(self, run_id: str, refusal: Decision | None) -> bool:
+        """Remove a running occurrence and call its callback. Return False if the run is not tracked here."""
+        callback = self._running.pop(run_id, None)
+        if callback is not None:
+            callback(refusal)
+        return callback is not None

@@ -1,4 +1,4 @@
-"""The daemon form of the command: load, then serve until told to stop."""
+"""Runs the daemon in the foreground with the real clock, files, network and processes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from msgspec import Struct
 from cronstable.cli.loading import loader, plugins_with_warnings, print_findings
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.model import StateConfig
-from cronstable.daemon.daemon import Daemon, Parts
+from cronstable.daemon.assembly import assemble
+from cronstable.daemon.components import Dependencies
 from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, json_lines
 from cronstable.daemon.run_factory import make_execute
@@ -34,16 +35,17 @@ from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
 from cronstable.runs.capture import LineBatch
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
-from cronstable.system.console import Console, ConsoleHandler, SecondsFormatter, hold_standard_descriptors
+from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
 
-_LOGGINGS_OWN_FILE = logging._srcfile
+TEXT_LOG_FORMAT = "%(asctime)s %(levelname)s (%(name)s) %(message)s"
+_LOGGING_SOURCE_FILE = logging._srcfile
 
 
 class DaemonOptions(Struct, frozen=True):
-    """The command line of the daemon. ``form``: of findings; ``grace``: seconds that a stop waits for runs, or None."""
+    """The daemon's command-line options. ``form`` is the format of findings, and ``grace`` is the shutdown timeout."""
 
     path: str
     level: str
@@ -52,16 +54,16 @@ class DaemonOptions(Struct, frozen=True):
     grace: Seconds | None = None
 
 
-def serve(wishes: DaemonOptions) -> int:
-    """Serve a configuration in the foreground; the exit code."""
+def serve(options: DaemonOptions) -> int:
+    """Run the daemon until it stops, and return the exit code."""
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
     errors, output = Console(2), Console(1)
-    log = _logging(errors, wishes)
+    log = _set_up_logging(errors, options)
     spans = spans_of(os.environ, log)
     try:
-        return _serve(wishes, log, output, spans)
+        return _serve(options, log, output, spans)
     finally:
         if spans is not None:
             spans.close()
@@ -69,21 +71,21 @@ def serve(wishes: DaemonOptions) -> int:
         errors.close()
 
 
-def _serve(wishes: DaemonOptions, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
+def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
     plugins = plugins_with_warnings(log.warning)
-    load = loader(wishes.path, plugins)
+    load = loader(options.path, plugins)
     first = load()
     if first.config is None:
-        print_findings(first, wishes.form)
+        print_findings(first, options.form)
         return 1
     for finding in first.findings:
         if finding.severity is Severity.ADVISORY:
             log.warning("%s:%d: %s", finding.file, finding.line, finding.message)
-    configure = _Configured(wishes.level)
+    configure = _LoggingConfigurator(options.level)
     spawner = PosixSpawner()
     configure(first.config.logging)
     clock = SystemClock()
-    parts = Parts(
+    deps = Dependencies(
         seams=Seams(
             clock=clock,
             rng=SystemRng(),
@@ -94,12 +96,12 @@ def _serve(wishes: DaemonOptions, log: logging.Logger, output: Console, spans: R
             processes=HostProcesses(spawner, clock, os.environ),
         ),
         plugins=plugins,
-        make_election=_Maker(plugins).election,
-        make_service=_Maker(plugins).service,
-        make_notifier=_Maker(plugins).notifier,
-        make_store=_Maker(plugins).store,
+        make_election=_PluginFactories(plugins).election,
+        make_service=_PluginFactories(plugins).service,
+        make_notifier=_PluginFactories(plugins).notifier,
+        make_store=_PluginFactories(plugins).store,
         make_execute=make_execute(
-            output, spawner, dict(os.environ), json_lines if wishes.log_format == "json" else LineBatch.logged
+            output, spawner, dict(os.environ), json_lines if options.log_format == "json" else LineBatch.logged
         ),
         load=load,
         hostname=socket.gethostname(),
@@ -107,43 +109,43 @@ def _serve(wishes: DaemonOptions, log: logging.Logger, output: Console, spans: R
         configure_logging=configure,
         reaper=Reaper(spawner.owned, clock),
         tracer=spans,
-        shutdown_grace=wishes.grace,
+        shutdown_grace=options.grace,
         environ=dict(os.environ),
         pid=os.getpid(),
     )
-    _settle_memory()
-    return anyio.run(_run, first, first.config, parts)
+    _tune_garbage_collector()
+    return anyio.run(_run, first, first.config, deps)
 
 
-def _settle_memory() -> None:
-    """What was loaded stays for good: keep the collector from walking over it again and again.
+def _tune_garbage_collector() -> None:
+    """Exempt the objects loaded so far from garbage collection, and collect less often.
 
-    A burst of runs makes some thousand short-lived objects; with the default thresholds each burst pays for several
-    walks over the whole heap, which shows as a tenth of the CPU per run.
+    A burst of runs creates thousands of short-lived objects. With the default thresholds, it triggers several scans of
+    the whole heap, which cost a tenth of the CPU time per run.
     """
     gc.collect()
     gc.freeze()
     gc.set_threshold(20_000, 20, 20)
 
 
-async def _run(first: LoadResult, config: Config, parts: Parts) -> int:
-    return await Daemon(first, config, parts).run()
+async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
+    return await assemble(first, config, deps).run()
 
 
-def _logging(errors: Console, wishes: DaemonOptions) -> logging.Logger:
+def _set_up_logging(errors: Console, options: DaemonOptions) -> logging.Logger:
     handler = ConsoleHandler(errors)
-    handler.setFormatter(JsonFormatter() if wishes.log_format == "json" else SecondsFormatter())
-    logging.basicConfig(level=wishes.level, handlers=[handler], force=True)
-    # Neither of our formats shows these, and each costs every record something (logging HOWTO, 'Optimization').
+    handler.setFormatter(JsonFormatter() if options.log_format == "json" else logging.Formatter(TEXT_LOG_FORMAT))
+    logging.basicConfig(level=options.level, handlers=[handler], force=True)
+    # Our formats do not show these fields, and collecting them costs time for every record.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
     for client in ("httpx", "httpcore"):
-        # They log whole addresses, and the address of a check-in or a webhook is a secret.
+        # These libraries log whole URLs, and the URL of a check-in or webhook is a secret.
         logging.getLogger(client).setLevel(logging.WARNING)
     return logging.getLogger("cronstable")
 
 
-class _Configured:
+class _LoggingConfigurator:
     """Applies the ``logging`` section when it changed."""
 
     def __init__(self, level: str) -> None:
@@ -154,29 +156,29 @@ class _Configured:
         if section is None or section == self._seen:
             return
         self._seen = section
-        # Here and not above: it brings a network server and pickle along, and few have such a section.
+        # Imported late, because it loads socketserver and pickle and few configurations need it.
         from logging.config import dictConfig
 
-        # A format of the user's own may name file and line.
-        logging._srcfile = _LOGGINGS_OWN_FILE
+        # A user's format may show the source file and line.
+        logging._srcfile = _LOGGING_SOURCE_FILE
         try:
             dictConfig(dict(section))
         except (ValueError, TypeError, AttributeError, ImportError) as error:
             logging.getLogger("cronstable").error("the logging section cannot be applied: %s", error)
 
 
-class _Maker:
-    """Calls factories: the one place where a plugin's own code is imported by name."""
+class _PluginFactories:
+    """Imports and calls the factories that plugins name in their descriptors."""
 
     def __init__(self, plugins: Plugins) -> None:
         self._plugins = plugins
 
     def election(self, config: ClusterConfig, context: ElectionContext, host: Host) -> Election:
         provided = self._plugins.election_backends[config.backend.name]
-        made = load_factory(provided.descriptor.factory, provided)(context, host)
-        if not isinstance(made, Election):
+        instance = load_factory(provided.descriptor.factory, provided)(context, host)
+        if not isinstance(instance, Election):
             raise TypeError(f"{provided.descriptor.factory} did not return an Election")
-        return made
+        return instance
 
     def store(self, config: StateConfig, host: Host) -> StateStore:
         provided = self._plugins.state_stores[config.backend.name]

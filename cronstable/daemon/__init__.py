@@ -1,1 +1,1 @@
-"""The daemon: puts its parts together and runs them."""
+"""Assembles the components into a daemon and runs it. Start reading at ``assembly.py``."""

@@ -1,132 +1,251 @@
-"""Everything that outlives the daemon, put together around the state keeper (reference 4.1)."""
+"""Creates the components of a daemon and connects them."""
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
-from typing import Final
+from collections.abc import Mapping, Sequence
 
 import anyio
-from anyio.abc import TaskGroup
 
-from cronstable.config import Config
+from cronstable.claims.driver import ClaimsDriver
+from cronstable.config import Config, LoadResult
+from cronstable.daemon.commands import Commands
+from cronstable.daemon.components import Components, Dependencies
+from cronstable.daemon.daemon import Daemon
+from cronstable.daemon.host import DaemonAccess, DaemonHost
+from cronstable.daemon.reload import Reloader
+from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
-from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job
-from cronstable.model.runs import RunRecord
-from cronstable.plugin.contract.host import Host
-from cronstable.process.process_table import ProcessTable
+from cronstable.monitoring.check_ins import CheckIns
+from cronstable.monitoring.lateness import LatenessWatch
+from cronstable.monitoring.metrics import MetricsCollector
+from cronstable.monitoring.reports import Reports
+from cronstable.monitoring.resources import ResourceMonitor
+from cronstable.monitoring.statsd import Statsd
+from cronstable.retry.persistence import SavedRetries
+from cronstable.retry.record_log import RetryLog
+from cronstable.retry.retries import Retries
+from cronstable.retry.scan import RetryScan, ScanContext
 from cronstable.runs.launcher import Launcher
-from cronstable.scheduler.missed import LateClaimer, MissedRuns
+from cronstable.runs.lease_guard import LeaseGuard
+from cronstable.runs.observer import RunObserver
+from cronstable.runs.recent_output import RecentOutput
+from cronstable.scheduler.boot_markers import BootMarkers
+from cronstable.scheduler.missed import MissedRuns
 from cronstable.scheduler.pauses import Pauses
+from cronstable.scheduler.reboot import RebootJobs
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.client import StateClient
-from cronstable.state.garbage_collection import Collector
+from cronstable.state.garbage_collection import GarbageCollector
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
-from cronstable.state.node_records import Counters, Counts, Manifests
+from cronstable.state.locks import StoreLeases
+from cronstable.state.node_records import Counters, Manifests
 from cronstable.state.output_archive import Archive
-
-BOOT_WAIT: Final[Seconds] = 5.0
-"""How long the first decisions wait for the state store: what falls due meanwhile is still on time (10 s)."""
-LAST_OUTPUT_TIMEOUT: Final[Seconds] = 5.0
-"""At the daemon's stop: how long output may take to get its secrets taken out."""
+from cronstable.state.slots import Slots
+from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.event_bus import EventBus
 
 
-class Durable:
-    """What is kept of runs. Alive whether or not there is a store; without one nothing of it does anything."""
+def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
+    """Build a daemon for ``config``. Call this on the event loop that will run the daemon.
 
-    def __init__(
-        self,
-        *,
-        keeper: StateClient,
-        host: Host,
-        launcher: Launcher,
-        scheduler: Scheduler,
-        cluster: ClusterManager,
-        claims: LateClaimer,
-        counts: Counts,
-        clock: Clock,
-        log: logging.Logger,
-        config: Callable[[], Config],
-        environ: Mapping[str, str],
-        recalled: Callable[[str, Sequence[RunRecord]], None],
-        table: ProcessTable,
-        hostname: str,
-        pid: int,
-    ) -> None:
-        self._keeper = keeper
-        self._clock = clock
+    Components get their collaborators as constructor arguments. Where two need each other, the earlier one gets a
+    lambda that refers to the later one, so a constructor must not call the functions that it is given.
+    Every component exists in every daemon. It stays idle while the configuration lacks its section.
+    """
+    seams, log, hostname = deps.seams, deps.log, deps.hostname
+    clock, ids, rng, threads = seams.clock, seams.ids, seams.rng, seams.threads
+    tasks, run_tasks = anyio.create_task_group(), anyio.create_task_group()
 
-        known: list[tuple[Config, Mapping[str, Job]]] = []
+    def node() -> str:
+        return daemon.node
 
-        def jobs() -> Mapping[str, Job]:
-            # Not the scheduler's: what is looked up at the start comes before it has them.
-            current = config()
-            if not known or known[0][0] is not current:
-                known[:] = [(current, MappingProxyType({job.name: job for job in current.jobs}))]
-            return known[0][1]
+    def jobs() -> Mapping[str, Job]:
+        return daemon.jobs
 
-        self.history = RunHistory(
-            keeper=keeper,
-            launcher=launcher,
-            clock=clock,
-            jobs=jobs,
-            log=log,
-            recalled=recalled,
-        )
-        self.inflight = InFlight(
-            keeper=keeper,
-            launcher=launcher,
-            history=self.history,
-            table=table,
-            clock=clock,
-            ids=host.ids,
-            jobs=jobs,
-            hostname=hostname,
-            pid=pid,
-            log=log,
-        )
-        scheduler.after_success = self.history.after_success
-        self.pauses = Pauses(keeper=keeper, scheduler=scheduler, clock=clock)
-        self.missed = MissedRuns(
-            keeper=keeper,
-            scheduler=scheduler,
-            cluster=cluster,
-            launcher=launcher,
-            history=self.history,
-            claimer=claims,
-            clock=clock,
-            log=log,
-        )
-        self.counters = Counters(keeper=keeper, counts=counts, clock=clock, node=lambda: launcher.node)
-        self.manifests = Manifests(keeper=keeper, config=config, clock=clock, node=lambda: launcher.node)
-        self.collector = Collector(keeper=keeper, clock=clock, rng=host.rng, log=log)
-        self.archive = Archive(keeper=keeper, host=host, config=config, environ=environ)
-        launcher.listeners += (self.archive, self.inflight)
+    # The host, and the backends that plugins provide.
+    metrics: MetricsCollector = MetricsCollector(
+        clock=clock,
+        transitions=lambda: (cluster.leader_transitions, cluster.quorum_transitions),
+        delivered=lambda: reports.counts,
+    )
+    bus, output = EventBus(log, on_emit=metrics.record_event), RecentOutput()
+    host = DaemonHost(seams=seams, log=log, bus=bus, hub=output, daemon=lambda: access)
+    state = StateClient(make=deps.make_store, host=host, clock=clock, rng=rng, log=log)
+    cluster: ClusterManager = ClusterManager(
+        make=deps.make_election, host=host, bus=bus, clock=clock, log=log, job_set_id=lambda: daemon.config.job_set_id
+    )
 
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group the work is done in; once, before the first run."""
-        self.archive.bind(tasks)
-        self.inflight.bind(tasks)
-        tasks.start_soon(self.history.run)
-        tasks.start_soon(self.pauses.run)
-        tasks.start_soon(self.counters.run)
-        tasks.start_soon(self.manifests.run)
-        tasks.start_soon(self.collector.run)
+    # Starting runs.
+    resources = ResourceMonitor(tasks=tasks, clock=clock, threads=threads, log=log)
+    launcher = Launcher(
+        tasks=run_tasks,
+        execute=deps.make_execute(host, output, node),
+        clock=clock,
+        ids=ids,
+        bus=bus,
+        hub=output,
+        log=log,
+        node=node,
+        decisions=DecisionRing(),
+        observers=lambda: observers,
+        slots=lambda: slots,
+        tracer=deps.tracer,
+        add_usage=resources.complete,
+    )
+    scheduler = Scheduler(
+        clock=clock,
+        cluster=cluster,
+        launcher=launcher,
+        log=log,
+        claimer=lambda: claims,
+        paused_since=lambda job, at: pauses.paused_since(job, at),
+        after_success=lambda job: history.after_success(job),
+    )
+    claims: ClaimsDriver = ClaimsDriver(
+        clock=clock,
+        ids=ids,
+        gate=scheduler,
+        cluster=cluster,
+        launcher=launcher,
+        log=log,
+        on_append=metrics.record_append,
+        on_retry_refused=lambda job: retries.refused(job),
+        on_retry_spent=lambda job: retries.spent(job),
+    )
+    guard = LeaseGuard(clock=clock, gate=scheduler, cluster=cluster, launcher=launcher, log=log)
 
-    async def boot(self) -> None:
-        """What was before this start, as far as the first decisions need it; not for long."""
-        end = self._clock.now().boot + BOOT_WAIT
-        if await self._keeper.settled(BOOT_WAIT):
-            await self.pauses.settled(end - self._clock.now().boot)
-            await self.history.settled(end - self._clock.now().boot)
-            await self.inflight.settled(end - self._clock.now().boot)
+    # Monitoring.
+    reports: Reports = Reports(
+        tasks=tasks,
+        notifiers=deps.plugins.notifiers,
+        make=deps.make_notifier,
+        host=host,
+        bus=bus,
+        log=log,
+        hostname=hostname,
+        stopping=lambda: launcher.stopping,
+        on_report=metrics.record_report,
+    )
+    lateness = LatenessWatch(
+        clock=clock, scheduler=scheduler, cluster=cluster, launcher=launcher, log=log, reports=reports
+    )
+    statsd, check_ins = Statsd(tasks=tasks, host=host), CheckIns(tasks=tasks, host=host)
 
-    async def finish(self) -> None:
-        """The last runs are over: what there is to be kept goes to the store."""
-        with anyio.move_on_after(LAST_OUTPUT_TIMEOUT, shield=True):
-            await self.archive.idle()
-        self.counters.snapshot()
-        await self._keeper.finish()
+    # Durable state.
+    history: RunHistory = RunHistory(
+        state=state, launcher=launcher, clock=clock, jobs=jobs, log=log, on_restored=lateness.restore
+    )
+    in_flight = InFlight(
+        tasks=tasks,
+        state=state,
+        launcher=launcher,
+        history=history,
+        table=deps.table,
+        clock=clock,
+        ids=ids,
+        jobs=jobs,
+        hostname=hostname,
+        pid=deps.pid,
+        log=log,
+    )
+    pauses: Pauses = Pauses(state=state, scheduler=scheduler, clock=clock)
+    missed = MissedRuns(
+        state=state,
+        scheduler=scheduler,
+        cluster=cluster,
+        launcher=launcher,
+        history=history,
+        claimer=claims,
+        clock=clock,
+        log=log,
+    )
+    counters = Counters(state=state, counts=metrics, clock=clock, node=node)
+    manifests = Manifests(state=state, config=lambda: daemon.config, clock=clock, node=node)
+    collector = GarbageCollector(state=state, clock=clock, rng=rng, log=log)
+    archive = Archive(tasks=tasks, state=state, host=host, config=lambda: daemon.config, environ=deps.environ)
+    markers = BootMarkers(
+        state=state, clock=clock, fs=seams.fs, threads=threads, node=node, survives=in_flight.survives
+    )
+    reboot = RebootJobs(clock=clock, scheduler=scheduler, cluster=cluster, launcher=launcher, log=log, markers=markers)
+    background = BackgroundTasks(tasks)
+    leases = StoreLeases(find=state.lease, clock=clock, ids=ids, log=log, node=node)
+    slots: Slots = Slots(
+        tasks=tasks,
+        state=state,
+        leases=leases,
+        runs=launcher,
+        background=background,
+        clock=clock,
+        log=log,
+        node=node,
+        on_takeover=in_flight.on_slot_takeover,
+    )
+
+    # Retries.
+    retry_log = RetryLog(
+        state=state, cluster=cluster, jobs=lambda: scheduler.jobs, clock=clock, ids=ids, log=log, node=node
+    )
+    saved = SavedRetries(retry_log=retry_log, retries=lambda: retries, background=background, clock=clock)
+    retries: Retries = Retries(
+        clock=clock,
+        scheduler=scheduler,
+        cluster=cluster,
+        launcher=launcher,
+        log=log,
+        reports=reports,
+        claimer=claims,
+        saved=saved,
+    )
+    context = ScanContext(scheduler, cluster, retries, history.last, markers.boot_id)
+    scan = RetryScan(retry_log=retry_log, saved=saved, context=context, rng=rng, log=log)
+
+    # The launcher notifies these in order: first those that decide what runs, then those that report and store.
+    observers: Sequence[RunObserver] = [
+        *(claims, guard, retries, missed),
+        *(lateness, statsd, check_ins, resources, history, archive, in_flight),
+    ]
+    components = Components(
+        bus=bus,
+        host=host,
+        state=state,
+        cluster=cluster,
+        launcher=launcher,
+        scheduler=scheduler,
+        claims=claims,
+        guard=guard,
+        reboot=reboot,
+        retries=retries,
+        in_flight=in_flight,
+        slots=slots,
+        reports=reports,
+        lateness=lateness,
+        metrics=metrics,
+        resources=resources,
+        services=Services(tasks=tasks, providers=deps.plugins.services, make=deps.make_service, host=host, log=log),
+        reloader=Reloader(first=first, load=deps.load, clock=clock, threads=threads, log=log),
+        service_tasks=tasks,
+        run_tasks=run_tasks,
+        service_loops=[
+            part.run for part in (in_flight, history, pauses, counters, manifests, collector, reports, state, metrics)
+        ],
+        scheduling_loops=[claims.run, reboot.run, retries.run, scan.run, lateness.run, missed.run],
+        restore_steps=[pauses.wait_restored, history.wait_restored, in_flight.wait_restored],
+        flush_steps=[part.finish for part in (statsd, check_ins, reports, background, archive, counters, state)],
+        on_leadership_change=[claims.wake, guard.wake, reboot.wake, scan.wake],
+    )
+    daemon: Daemon = Daemon(config, deps, components)
+    commands = Commands(
+        scheduler=scheduler,
+        launcher=launcher,
+        log=log,
+        shutdown=daemon.request_stop,
+        set_pause=pauses.set,
+        cancel_retry=retries.cancel,
+    )
+    access: DaemonAccess = DaemonAccess(
+        daemon.snapshot, commands.do, launcher.decisions, history.runs, state.names, claims.get_window
+    )
+    return daemon

@@ -1,4 +1,4 @@
-"""Commands from outside: start, cancel, pause, resume, stop. Each is logged with who asked."""
+"""Executes operator commands (start, cancel, pause, resume, shut down) and logs who gave each one."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _MANUAL = Decision(Verdict.RUN, Reason.MANUAL)
 
 
 class Commands:
-    """Carries out commands on the running daemon."""
+    """Executes commands on the running daemon."""
 
     def __init__(
         self,
@@ -48,8 +48,8 @@ class Commands:
         self._cancel_retry = cancel_retry
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
-        """Carry out ``command`` for ``by``."""
-        outcome = self._shut_down() if isinstance(command, Shutdown) else self._on_job(command)
+        """Execute ``command`` on behalf of ``by``."""
+        outcome = self._shut_down() if isinstance(command, Shutdown) else self._apply_to_job(command)
         self._log.info("%s by %s (%s): %s", command, by.label, by.channel, outcome)
         return outcome
 
@@ -57,11 +57,11 @@ class Commands:
         self._shutdown()
         return Done()
 
-    def _on_job(self, command: StartRun | CancelRun | Pause | Resume) -> CommandOutcome:
+    def _apply_to_job(self, command: StartRun | CancelRun | Pause | Resume) -> CommandOutcome:
         job = self._scheduler.jobs.get(command.job)
         if job is None:
             return NoSuchJob(command.job)
-        # What ended and is only told later is over for whoever asks now.
+        # Record deferred run ends first, so that the command sees those runs as finished.
         self._launcher.ends.settle(job.name)
         match command:
             case StartRun():
@@ -76,7 +76,7 @@ class Commands:
                 return Done()
 
     def _start(self, job: Job) -> CommandOutcome:
-        """A manual start: never gated by the cluster, but by the job's own rules (reference 11)."""
+        """Start a run by hand. The job's own rules apply, but leadership is not required."""
         if not job.options.enabled:
             return Refused("the job is disabled")
         if self._launcher.stopping:
@@ -91,9 +91,9 @@ class Commands:
         return Done(started)
 
     def _cancel(self, name: str) -> CommandOutcome:
-        """End what lives and what waits to be tried again."""
-        waited, count = self._cancel_retry(name), self._launcher.cancel(name)
-        return Done(count) if count or waited else Refused("the job is not running")
+        """Cancel the job's active runs and its pending retry."""
+        had_retry, count = self._cancel_retry(name), self._launcher.cancel(name)
+        return Done(count) if count or had_retry else Refused("the job is not running")
 
     def _recheck_manual(self) -> Decision:
         return Decision(Verdict.SKIP, Reason.STOPPING) if self._launcher.stopping else _MANUAL

@@ -1,469 +1,246 @@
-"""The daemon: one task tree, readable from top to bottom, around the pure core.
+"""The daemon's life cycle: start, reload and shutdown.
 
-Lifetimes nest as services > runs > election > scheduler. Stopping goes the other way: start nothing more, let go of
-leadership at once so that a successor need not wait for a long job, let the runs end, stop the services.
+Lifetimes nest as services > runs > election > scheduler, and a shutdown ends them from the inside out. Leadership is
+released before the runs have ended, so a long job does not delay the next leader.
 """
 
 from __future__ import annotations
 
-import logging
 import signal
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from types import MappingProxyType
 
 import anyio
-from msgspec import Struct, field
+from anyio.abc import TaskGroup
 
 from cronstable import __version__
-from cronstable.claims.lazy_driver import LazyClaimsDriver
 from cronstable.config import Config, LoadResult
-from cronstable.daemon.assembly import Durable
-from cronstable.daemon.commands import Commands
-from cronstable.daemon.host import DaemonHost, Seams
-from cronstable.daemon.reload import Reloader
-from cronstable.daemon.run_listeners import Companions
-from cronstable.daemon.services import MakeService, Services
-from cronstable.election.manager import ClusterManager, MakeElection
+from cronstable.daemon.components import Components, Dependencies
 from cronstable.model.clock import Seconds
-from cronstable.model.decision import DecisionRing
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.finding import Severity
-from cronstable.monitoring.lateness import LatenessWatch
-from cronstable.monitoring.metrics import MetricsCollector
-from cronstable.monitoring.reports import MakeNotifier, Reports
+from cronstable.model.job import Job
 from cronstable.plugin.contract.host import HostSnapshot
-from cronstable.plugin.manager import Plugins
-from cronstable.process.process_table import ProcessTable, ProcTable
-from cronstable.process.reaper import Reaper
-from cronstable.retry.retries import Retries
-from cronstable.runs.launcher import Execute, Launcher, Tracer
-from cronstable.runs.lease_guard import LeaseGuard
-from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.task_group import light_task_group
-from cronstable.scheduler.reboot import RebootJobs
-from cronstable.scheduler.scheduler import Scheduler
-from cronstable.state.client import MakeStore, StateClient
-from cronstable.system.event_bus import EventBus
 
-if TYPE_CHECKING:
-    from cronstable.claims.driver import ClaimsDriver
-    from cronstable.daemon.coordination import SharedWork
-
-DRAIN_NOTICE: Seconds = 30.0
-FORCED_DRAIN: Seconds = 10.0
-"""After the second signal: how long killed runs may take to be gone before the daemon exits regardless."""
-
-
-class Parts(Struct, frozen=True):
-    """What the daemon is put together from; the command line gives the real ones.
-
-    ``shutdown_grace``: how long a stop waits for runs before it ends them; None waits for as long as they take.
-    ``environ``, ``pid``: of the daemon itself.
-    """
-
-    seams: Seams
-    plugins: Plugins
-    make_election: MakeElection
-    make_service: MakeService
-    make_notifier: MakeNotifier
-    make_store: MakeStore
-    make_execute: Callable[[DaemonHost, RecentOutput, Callable[[], str]], Execute]
-    load: Callable[[], LoadResult]
-    hostname: str
-    log: logging.Logger
-    configure_logging: Callable[[Mapping[str, object] | None], None]
-    reaper: Reaper | None = None
-    tracer: Tracer | None = None
-    shutdown_grace: Seconds | None = None
-    environ: Mapping[str, str] = field(default_factory=dict)
-    table: ProcessTable = field(default_factory=ProcTable)
-    pid: int = 0
+RESTORE_TIMEOUT: Seconds = 5.0
+"""How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
+DRAIN_LOG_INTERVAL: Seconds = 30.0
+FORCED_DRAIN_TIMEOUT: Seconds = 10.0
+"""How long the daemon waits for killed runs after the second stop signal."""
 
 
 class Daemon:
-    """One running daemon. ``run`` returns the exit code."""
+    """Starts, reloads and stops the components that ``assemble`` has connected."""
 
-    def __init__(self, first: LoadResult, config: Config, parts: Parts) -> None:
-        self._parts = parts
-        self._log = parts.log
-        self._config = config
+    def __init__(self, config: Config, deps: Dependencies, parts: Components) -> None:
+        self.parts = parts
+        self._deps = deps
+        self._log = deps.log
+        self._clock = deps.seams.clock
+        self._started_at = self._clock.now().wall
         self._stop = anyio.Event()
         self._forced = False
         self._stop_asked_at = 0.0
         self._drain_wait = anyio.CancelScope()
         self._ready = False
-        clock = parts.seams.clock
-        self._clock = clock
-        self._started_at = clock.now().wall
-        self.bus = EventBus(parts.log)
-        hub = RecentOutput()
-        self.host = DaemonHost(seams=parts.seams, log=parts.log, bus=self.bus, hub=hub)
-        self.state = StateClient(make=parts.make_store, host=self.host, clock=clock, rng=parts.seams.rng, log=parts.log)
-        self.state.configure(config.state)
-        self.cluster = ClusterManager(
-            make=parts.make_election,
-            host=self.host,
-            bus=self.bus,
-            clock=clock,
-            log=parts.log,
-            job_set_id=lambda: self._config.job_set_id,
-        )
-        self.launcher = Launcher(
-            execute=parts.make_execute(self.host, hub, lambda: self.node),
-            clock=clock,
-            ids=parts.seams.ids,
-            bus=self.bus,
-            hub=hub,
-            log=parts.log,
-            node=self.node,
-            decisions=DecisionRing(),
-        )
-        self.scheduler = Scheduler(clock=clock, cluster=self.cluster, launcher=self.launcher, log=parts.log)
-        self.claims = LazyClaimsDriver(clock, self.cluster, self._make_claims)
-        self.scheduler.claimer = self.claims
-        self.guard = LeaseGuard(
-            clock=clock, gate=self.scheduler, cluster=self.cluster, launcher=self.launcher, log=parts.log
-        )
-        self.reboot = RebootJobs(
-            clock=clock, scheduler=self.scheduler, cluster=self.cluster, launcher=self.launcher, log=parts.log
-        )
-        self.reports = Reports(
-            notifiers=parts.plugins.notifiers,
-            make=parts.make_notifier,
-            host=self.host,
-            bus=self.bus,
-            log=parts.log,
-            hostname=parts.hostname,
-            stopping=lambda: self.launcher.stopping,
-        )
-        self.reports.configure(config.sections.get("notify"))
-        self.retries = Retries(
-            clock=clock,
-            scheduler=self.scheduler,
-            cluster=self.cluster,
-            launcher=self.launcher,
-            log=parts.log,
-            reports=self.reports,
-        )
-        self.lateness = LatenessWatch(
-            clock=clock,
-            scheduler=self.scheduler,
-            cluster=self.cluster,
-            launcher=self.launcher,
-            log=parts.log,
-            reports=self.reports,
-        )
-        self.tally = MetricsCollector(
-            clock=clock,
-            transitions=lambda: (self.cluster.leader_transitions, self.cluster.quorum_transitions),
-            delivered=lambda: self.reports.counts,
-        )
-        self.bus.counts = self.tally.heard
-        self.reports.heard = self.tally.reported
-        self.retries.claimer = self.claims
-        self.launcher.admission = self.retries
-        self.launcher.tracer = parts.tracer
-        self.launcher.listeners += (self.claims, self.guard, self.retries, self.lateness)
-        self.companions = Companions(self.host)
-        self.companions.attach(self.launcher)
-        self.durable = Durable(
-            keeper=self.state,
-            host=self.host,
-            launcher=self.launcher,
-            scheduler=self.scheduler,
-            cluster=self.cluster,
-            claims=self.claims,
-            counts=self.tally,
-            clock=clock,
-            log=parts.log,
-            config=lambda: self._config,
-            environ=parts.environ,
-            recalled=self.lateness.recalled,
-            table=parts.table,
-            hostname=parts.hostname,
-            pid=parts.pid,
-        )
-        self.durable.inflight.on_adopted = self.guard.adopted
-        self.durable.inflight.on_gone = self.guard.gone
-        self.shared: SharedWork | None = None
-        self._shares = anyio.Event()
-        self._lasting: anyio.abc.TaskGroup | None = None
-        self._share()
-        self.services = Services(
-            providers=parts.plugins.services, make=parts.make_service, host=self.host, log=parts.log
-        )
-        self.reloader = Reloader(first=first, load=parts.load, clock=clock, threads=parts.seams.threads, log=parts.log)
-        commands = Commands(
-            scheduler=self.scheduler,
-            launcher=self.launcher,
-            log=parts.log,
-            shutdown=self.request_stop,
-            set_pause=self.durable.pauses.set,
-            cancel_retry=self.retries.cancel,
-        )
-        self.host.connect(
-            self.snapshot,
-            commands.do,
-            self.launcher.decisions,
-            self.durable.history.runs,
-            self.state.names,
-            self._window,
-        )
+        self._set_config(config)
 
-    def _window(self, job: str) -> Seconds:
-        known = self.scheduler.jobs.get(job)
-        return 0.0 if known is None else self.claims.window_of(known)
-
-    def _make_claims(self) -> ClaimsDriver:
-        # Here and not at the start: most daemons have no backend with a claim log, and this is a megabyte of modules.
-        from cronstable.claims.driver import ClaimsDriver
-
-        driver = ClaimsDriver(
-            clock=self._clock,
-            ids=self._parts.seams.ids,
-            gate=self.scheduler,
-            cluster=self.cluster,
-            launcher=self.launcher,
-            log=self._log,
-        )
-        driver.appended = self.tally.claimed
-        driver.retry_refused = self.retries.refused
-        driver.retry_spent = self.retries.spent
-        return driver
-
-    def _share(self) -> None:
-        """From the first configuration on that has a store: what runs have in common with those of other nodes."""
-        if self.shared is None and self._config.state is not None:
-            # Here and not at the start, as for the claims: without a store nothing of it does anything.
-            from cronstable.daemon.coordination import SharedWork
-
-            self.shared = SharedWork(
-                keeper=self.state,
-                durable=self.durable,
-                seams=self._parts.seams,
-                cluster=self.cluster,
-                scheduler=self.scheduler,
-                launcher=self.launcher,
-                retries=self.retries,
-                reboot=self.reboot,
-                log=self._log,
-                node=lambda: self.node,
-            )
-            if self._lasting is not None:
-                self.shared.bind(self._lasting)
-            self._shares.set()
+    def _set_config(self, config: Config) -> None:
+        self.config = config
+        # The state components need the jobs before the scheduler has loaded them.
+        self.jobs: Mapping[str, Job] = MappingProxyType({job.name: job for job in config.jobs})
+        self.parts.state.configure(config.state)
 
     @property
     def node(self) -> str:
-        """This node's name, by the cluster section in force."""
-        cluster = self.cluster.wanted or self._config.cluster
-        return cluster.node_name if cluster is not None else self._parts.hostname
-
-    # -- the tree -----------------------------------------------------------------------------------------------------
+        """This node's name in the active cluster section, or else the host name."""
+        cluster = self.parts.cluster.wanted or self.config.cluster
+        return cluster.node_name if cluster is not None else self._deps.hostname
 
     async def run(self) -> int:
-        """Serve until told to stop; 0 after an orderly end."""
-        async with anyio.create_task_group() as services:
-            self.services.bind(services)
-            self.reports.bind(services)
-            self.companions.bind(services)
-            self.durable.bind(services)
-            self._lasting = services
-            if self.shared is not None:
-                self.shared.bind(services)
-            services.start_soon(self.reports.follow)
-            services.start_soon(self._signals)
-            services.start_soon(self.state.run)
-            services.start_soon(self.tally.run)
-            if self._parts.reaper is not None:
-                services.start_soon(self._parts.reaper.run_where_needed)
-            await self.services.reconcile(self._config.settings)
-            async with light_task_group() as runs:
-                self.launcher.bind(runs)
+        """Serve until a stop is requested, and return the exit code."""
+        parts = self.parts
+        parts.reports.configure(self.config.sections.get("notify"))
+        async with parts.service_tasks as services:
+            for loop in (*parts.service_loops, self._handle_signals):
+                services.start_soon(loop)
+            if self._deps.reaper is not None:
+                services.start_soon(self._deps.reaper.run_where_needed)
+            await parts.services.reconcile(self.config.settings)
+            async with parts.run_tasks as runs:
                 async with anyio.create_task_group() as handover:
-                    # A store that does not answer must not take the runs' share of what a supervisor allows for a stop.
+                    # Runs drain while the election stops, so a hung store does not use up their shutdown time.
                     async with anyio.create_task_group() as drain:
                         async with anyio.create_task_group() as election:
-                            self.cluster.bind(election)
+                            parts.cluster.bind(election)
                             await self._schedule(election)
                             drain.start_soon(self._drain, runs.cancel_scope)
-                            await self.claims.stop()
-                            await self.guard.let_go()
-                            await self.cluster.stop("the daemon is stopping")
+                            await self._prepare_release()
+                            await parts.cluster.stop("the daemon is stopping")
                             election.cancel_scope.cancel()
-                        handover.start_soon(self.claims.drain)
+                        handover.start_soon(parts.claims.drain)
                     handover.cancel_scope.cancel()
-                await self.claims.leave()
-            await self.companions.finish()
-            await self.reports.finish()
-            if self.shared is not None:
-                await self.shared.finish()
-            await self.durable.finish()
+                await parts.claims.leave()
+            for flush in parts.flush_steps:
+                await flush()
             services.cancel_scope.cancel()
         self._log.info("stopped")
         return 0
 
-    async def _schedule(self, election: anyio.abc.TaskGroup) -> None:
-        """Elect, then schedule, until told to stop."""
-        self.scheduler.load(self._config.jobs)
-        self.tally.configure(self._config.sections.get("web"), self.scheduler.jobs)
+    async def _schedule(self, election: TaskGroup) -> None:
+        """Start the election, then schedule jobs until a stop is requested."""
+        parts = self.parts
+        parts.scheduler.load(self.config.jobs)
+        parts.metrics.configure(self.config.sections.get("web"), parts.scheduler.jobs)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._cancel_when_stopped, tasks.cancel_scope)
-            self._log.info("job set %s, %d jobs, node %s", self._config.job_set_id, len(self._config.jobs), self.node)
-            await self.cluster.reconcile(self._config.cluster)
-            await self.reloader.prime()
-            await self.durable.boot()
+            self._log.info("job set %s, %d jobs, node %s", self.config.job_set_id, len(self.config.jobs), self.node)
+            await parts.cluster.reconcile(self.config.cluster)
+            await parts.reloader.prime()
+            await self._wait_for_state()
             self._ready = True
-            self.reboot.boot(self.scheduler.jobs)
+            parts.reboot.boot(parts.scheduler.jobs)
             election.start_soon(self._follow_cluster)
-            election.start_soon(self.guard.run)
-            tasks.start_soon(self.claims.run)
-            tasks.start_soon(self.reboot.run)
-            tasks.start_soon(self.retries.run)
-            tasks.start_soon(self._run_shared)
-            tasks.start_soon(self.lateness.run)
-            tasks.start_soon(self.durable.missed.run)
-            tasks.start_soon(self._reload)
-            await self.scheduler.run()
+            election.start_soon(parts.guard.run)
+            for loop in (*parts.scheduling_loops, self._reload):
+                tasks.start_soon(loop)
+            await parts.scheduler.run()
             tasks.cancel_scope.cancel()
+
+    async def _wait_for_state(self) -> None:
+        with anyio.move_on_after(RESTORE_TIMEOUT):
+            if await self.parts.state.settled(RESTORE_TIMEOUT):
+                for wait in self.parts.restore_steps:
+                    await wait()
 
     async def _cancel_when_stopped(self, scope: anyio.CancelScope) -> None:
         await self._stop.wait()
         scope.cancel()
 
     async def _follow_cluster(self) -> None:
-        """A change of leadership may make a waiting @reboot job ours."""
-        async for _ in self.bus.subscribe(LeaderChanged, QuorumChanged):
-            self.claims.wake()
-            self.guard.wake()
-            self.reboot.wake()
-            if self.shared is not None:
-                self.shared.wake()
-
-    async def _run_shared(self) -> None:
-        await self._shares.wait()
-        if self.shared is not None:
-            await self.shared.run()
+        async for _ in self.parts.bus.subscribe(LeaderChanged, QuorumChanged):
+            for wake in self.parts.on_leadership_change:
+                wake()
 
     # -- stopping -----------------------------------------------------------------------------------------------------
 
     def request_stop(self) -> None:
-        """Stop in order; asked a second time, end the runs as well."""
-        if self.launcher.stopping:
-            self._log.warning("told to stop again: ending %d runs", self.launcher.busy)
+        """Begin a graceful shutdown. A second call also ends the running jobs."""
+        if self.parts.launcher.stopping:
+            self._log.warning("told to stop again: ending %d runs", self.parts.launcher.busy)
             self._end_runs()
-            self.cluster.hurry()
+            self.parts.cluster.hurry()
             return
-        # What ended before is told as it was then: a failure of that time is reported, and tried again by whoever may.
-        self.launcher.ends.release()
-        self._log.info("stopping: no new runs, %d to finish", self.launcher.busy)
+        # Record runs that have already ended first, so that their failures are still reported and retried.
+        self.parts.launcher.ends.release()
+        self._log.info("stopping: no new runs, %d to finish", self.parts.launcher.busy)
         self._stop_asked_at = self._clock.now().boot
-        self.launcher.stopping = True
-        self.retries.stop()
-        self.durable.inflight.let_go(self.guard.must_end_before_release)
+        self.parts.launcher.stopping = True
+        self.parts.retries.stop()
+        self.parts.in_flight.release_adopted(self.parts.guard.must_end_before_release)
         self._stop.set()
-        self.scheduler.wake()
+        self.parts.scheduler.wake()
 
     def _end_runs(self) -> None:
-        self.launcher.force()
+        self.parts.launcher.force()
         self._forced = True
         self._drain_wait.cancel()
 
     async def _drain(self, runs: anyio.CancelScope) -> None:
-        """Wait for the runs to end, and say now and then what is waited for; not for long once told twice to stop."""
-        grace = self._parts.shutdown_grace
+        """Wait for the runs to end, and log regularly which ones remain. A second stop request shortens the wait."""
+        grace = self._deps.shutdown_grace
         end = float("inf") if grace is None else self._stop_asked_at + grace
-        while self.launcher.busy:
+        while self.parts.launcher.busy:
             forced = self._forced
-            patience = FORCED_DRAIN if forced else min(DRAIN_NOTICE, max(0.0, end - self._clock.now().boot))
-            with anyio.move_on_after(patience) as self._drain_wait:
-                await self.launcher.idle()
-            if not self.launcher.busy:
+            timeout = (
+                FORCED_DRAIN_TIMEOUT if forced else min(DRAIN_LOG_INTERVAL, max(0.0, end - self._clock.now().boot))
+            )
+            with anyio.move_on_after(timeout) as self._drain_wait:
+                await self.parts.launcher.idle()
+            if not self.parts.launcher.busy:
                 return
-            waiting = ", ".join(sorted(self.launcher.live())[:5])
+            waiting = ", ".join(sorted(self.parts.launcher.live())[:5])
             if forced:
-                self._log.error("giving up on %d runs that did not end (%s)", self.launcher.busy, waiting)
+                self._log.error("giving up on %d runs that did not end (%s)", self.parts.launcher.busy, waiting)
                 runs.cancel()
                 return
             if self._clock.now().boot >= end:
-                self._log.warning("the time to stop is over: ending %d runs (%s)", self.launcher.busy, waiting)
+                self._log.warning("the time to stop is over: ending %d runs (%s)", self.parts.launcher.busy, waiting)
                 self._end_runs()
                 continue
-            self._log.info("waiting for %d runs to end (%s)", self.launcher.busy, waiting)
+            self._log.info("waiting for %d runs to end (%s)", self.parts.launcher.busy, waiting)
 
-    async def _signals(self) -> None:
+    async def _handle_signals(self) -> None:
         with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as received:
             async for number in received:
                 if number == signal.SIGHUP:
                     self._log.info("SIGHUP: reading the configuration again")
-                    self.reloader.force()
+                    self.parts.reloader.force()
                 else:
                     self.request_stop()
 
     # -- reloading ----------------------------------------------------------------------------------------------------
 
     async def _reload(self) -> None:
-        """Once a minute, or when asked: a changed configuration, or else another try at what did not start."""
+        """Check for a changed configuration once a minute and on SIGHUP."""
         while True:
-            result = await self.reloader.next_look()
+            result = await self.parts.reloader.wait_and_check()
             if result is not None and result.config is not None:
                 await self._apply(result, result.config)
                 continue
-            if not self.reloader.health.ok:
-                self._say_reloaded()
-            await self._housekeeping()
+            if not self.parts.reloader.health.ok:
+                self._emit_reloaded()
+            await self._retry_failed_starts()
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
-        """Put a new configuration into force. The cluster goes first: a gate must never be open by accident."""
-        before, self._config = self._config, config
-        self.state.configure(config.state)
-        self._share()
+        """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""
+        before = self.config
+        self._set_config(config)
         for finding in result.findings:
             if finding.severity is Severity.ADVISORY:
                 self._log.warning("%s: %s", finding.file, finding.message)
         await self._reconcile_cluster(config)
-        self.scheduler.load(config.jobs)
-        self.claims.load()
-        self.reports.configure(config.sections.get("notify"))
-        self.tally.configure(config.sections.get("web"), self.scheduler.jobs)
-        self.retries.reloaded()
-        await self.services.reconcile(config.settings)
-        self._parts.configure_logging(config.logging)
+        self.parts.scheduler.load(config.jobs)
+        self.parts.claims.load()
+        self.parts.reports.configure(config.sections.get("notify"))
+        self.parts.metrics.configure(config.sections.get("web"), self.parts.scheduler.jobs)
+        self.parts.retries.reloaded()
+        await self.parts.services.reconcile(config.settings)
+        self._deps.configure_logging(config.logging)
         if config.job_set_id != before.job_set_id:
             self._log.info("reloaded: job set %s, %d jobs", config.job_set_id, len(config.jobs))
         else:
             self._log.info("reloaded: the job set is unchanged")
-        self._say_reloaded()
-        self.reboot.wake()
+        self._emit_reloaded()
+        self.parts.reboot.wake()
 
-    def _say_reloaded(self) -> None:
-        health = self.reloader.health
-        self.bus.emit(Reloaded(health.ok, health.error, self._config.job_set_id, health.at))
+    def _emit_reloaded(self) -> None:
+        health = self.parts.reloader.health
+        self.parts.bus.emit(Reloaded(health.ok, health.error, self.config.job_set_id, health.at))
 
-    async def _housekeeping(self) -> None:
-        """What did not start is tried again, once a minute."""
-        before = self.cluster.postponed
-        await self._reconcile_cluster(self._config)
-        await self.services.reconcile(self._config.settings)
-        if before is not None and self.cluster.postponed is None:
-            self._say_reloaded()
+    async def _retry_failed_starts(self) -> None:
+        """Try again to start an election or service that failed to start."""
+        before = self.parts.cluster.postponed
+        await self._reconcile_cluster(self.config)
+        await self.parts.services.reconcile(self.config.settings)
+        if before is not None and self.parts.cluster.postponed is None:
+            self._emit_reloaded()
 
     async def _reconcile_cluster(self, config: Config) -> None:
-        await self.cluster.reconcile(config.cluster, self._let_go)
-        self.launcher.node = self.node
-        self.reloader.postpone(self.cluster.postponed)
+        await self.parts.cluster.reconcile(config.cluster, self._prepare_release)
+        self.parts.reloader.postpone(self.parts.cluster.postponed)
 
-    async def _let_go(self) -> None:
-        """An election is about to be stopped: nothing is claimed under it any more, and no run may outlive it."""
-        await self.claims.stop()
-        await self.guard.let_go()
+    async def _prepare_release(self) -> None:
+        """Stop claiming, and end the runs that must not outlive the lease."""
+        await self.parts.claims.stop()
+        await self.parts.guard.end_runs_before_release()
 
-    # -- looking ------------------------------------------------------------------------------------------------------
+    # -- queries ------------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> HostSnapshot:
-        """The daemon at this instant."""
+        """Return the current state of the daemon."""
         try:
-            view, error = self.cluster.view(), self.cluster.error
+            view, error = self.parts.cluster.view(), self.parts.cluster.error
         except Exception as failure:  # noqa: BLE001 - a plugin's view must not take the API down
             view, error = None, f"the view failed: {type(failure).__name__}"
         return HostSnapshot(
@@ -471,30 +248,30 @@ class Daemon:
             node_name=self.node,
             at=self._clock.now().wall,
             started_at=self._started_at,
-            jobs=self.scheduler.jobs,
-            live=self.launcher.live(),
-            next_fires=self.scheduler.next_fires(),
-            history=self.launcher.history(),
-            last_runs=self.launcher.last_runs(),
-            days=self.launcher.days(),
-            job_set_id=self._config.job_set_id,
-            reload=self.reloader.health,
-            cluster_configured=self.cluster.configured,
-            election_configured=self.cluster.elects,
+            jobs=self.parts.scheduler.jobs,
+            live=self.parts.launcher.live(),
+            next_fires=self.parts.scheduler.next_fires(),
+            history=self.parts.launcher.history(),
+            last_runs=self.parts.launcher.last_runs(),
+            days=self.parts.launcher.days(),
+            job_set_id=self.config.job_set_id,
+            reload=self.parts.reloader.health,
+            cluster_configured=self.parts.cluster.configured,
+            election_configured=self.parts.cluster.elects,
             cluster=view,
             cluster_error=error,
-            fleet=next(iter(self.host.fleet.values()), None),
-            reboot_pending=self.reboot.pending,
-            reboot_ran=self.reboot.ran,
-            paused=self.scheduler.pauses,
-            retries=self.retries.pending,
-            late=self.lateness.late,
-            resources=self.companions.resources(),
-            queued=self.launcher.queued,
+            fleet=next(iter(self.parts.host.fleet.values()), None),
+            reboot_pending=self.parts.reboot.pending,
+            reboot_ran=self.parts.reboot.ran,
+            paused=self.parts.scheduler.pauses,
+            retries=self.parts.retries.pending,
+            late=self.parts.lateness.late,
+            resources=self.parts.resources.live(),
+            queued=self.parts.launcher.queued,
             ready=self._ready,
-            stopping=self.launcher.stopping,
-            state=self.state.status(),
-            slots=self.shared.slots.view() if self.shared is not None else {},
-            tally=self.tally.view(),
-            certificates=self.host.expiries,
+            stopping=self.parts.launcher.stopping,
+            state=self.parts.state.status(),
+            slots=self.parts.slots.view(),
+            tally=self.parts.metrics.view(),
+            certificates=self.parts.host.expiries,
         )

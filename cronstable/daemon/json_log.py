@@ -1,4 +1,4 @@
-"""The daemon's log and the output of jobs as one JSON object a line, for collectors that want no text."""
+"""Formats the daemon's log and the output of jobs as JSON Lines."""
 
 from __future__ import annotations
 
@@ -9,17 +9,16 @@ from datetime import UTC, datetime
 from cronstable.runs.capture import LineBatch
 
 
-def _time(wall: float) -> str:
+def _format_time(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 class JsonFormatter(logging.Formatter):
-    """``time`` (UTC), ``level``, ``logger``, ``message``, and ``exception`` where there is one."""
+    """Formats a log record as one line of JSON, with its time in UTC."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line."""
         entry = {
-            "time": _time(record.created),
+            "time": _format_time(record.created),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": record.getMessage(),
@@ -30,9 +29,9 @@ class JsonFormatter(logging.Formatter):
 
 
 def json_lines(batch: LineBatch) -> str:
-    """A batch of output: ``time``, ``job``, ``run_id``, ``attempt``, ``stream``, ``number``, ``line``; no prefix."""
+    """Format each line of job output as one line of JSON. ``streamPrefix`` is not applied."""
     head = {
-        "time": _time(batch.at),
+        "time": _format_time(batch.at),
         "job": batch.key.job,
         "run_id": batch.key.run_id,
         "attempt": batch.key.attempt,

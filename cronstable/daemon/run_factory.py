@@ -1,4 +1,4 @@
-"""From a launch to the runner: the job's variables, and where the lines of its output go."""
+"""Connects the launcher to the runner: adds the occurrence's variables and routes the job's output."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from cronstable.runs.runner import RunRequest, RunTools, run_job
 from cronstable.system.console import Console
 
 STDOUT_TIMEOUT: Seconds = 1.0
-"""How long a job is held back while nobody reads the daemon's stdout, before its lines are dropped instead."""
+"""How long a job is slowed down while the daemon's stdout is blocked. After that, its lines are dropped."""
 STDOUT_POLL_INTERVAL: Seconds = 0.02
 
 DEPLOYMENT = "default"
 
 
 class Lines:
-    """Implements the runner's ``LineSink``: the daemon's stdout, and whoever reads along."""
+    """A ``LineSink`` that writes job output to the daemon's stdout and to the live log."""
 
     def __init__(
         self, console: Console, hub: RecentOutput, clock: Clock, render: Callable[[LineBatch], str] = LineBatch.logged
@@ -32,25 +32,24 @@ class Lines:
         self._render = render
         self._hub = hub
         self._clock = clock
-        self._patience_is_over = False
+        self._timed_out = False
 
     def write(self, batch: LineBatch) -> None:
-        """Pass a batch on."""
         self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
         self._hub.extend(batch.key.run_id, batch)
 
     async def ready(self) -> None:
-        """Hold a flooding job back while stdout is congested, but never for long.
+        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested.
 
-        Patience is one for all jobs and batches until somebody reads again: spent anew on each batch, it would let a
-        reader that never reads slow a long output down to a crawl.
+        After one timeout, no job waits again until stdout recovers. A timeout per batch would slow a long output to a
+        crawl when stdout is never read.
         """
         deadline = self._clock.now().boot + STDOUT_TIMEOUT
-        while self._console.congested and not self._patience_is_over:
+        while self._console.congested and not self._timed_out:
             await self._clock.sleep(STDOUT_POLL_INTERVAL)
-            self._patience_is_over = self._clock.now().boot >= deadline
+            self._timed_out = self._clock.now().boot >= deadline
         if not self._console.congested:
-            self._patience_is_over = False
+            self._timed_out = False
 
 
 def make_execute(
@@ -59,9 +58,9 @@ def make_execute(
     environ: Mapping[str, str],
     render: Callable[[LineBatch], str] = LineBatch.logged,
 ) -> Callable[[DaemonHost, RecentOutput, Callable[[], str]], Execute]:
-    """How the daemon carries out runs, given its stdout, its spawner, its own environment and the form of its log.
+    """Return a factory for the function that executes one run.
 
-    The node's name is asked for at each run: a reload may change it.
+    The node name is read for each run, because a reload may change it.
     """
 
     def build(host: DaemonHost, hub: RecentOutput, node: Callable[[], str]) -> Execute:

@@ -1,4 +1,4 @@
-"""Services: the web API and other companions; each restarts when its section changes and can fail alone."""
+"""Supervises services such as the web API. Each restarts when its section changes, and fails independently."""
 
 from __future__ import annotations
 
@@ -14,24 +14,25 @@ from cronstable.plugin.contract.host import Host, Service
 from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.manager import Provided
 
-START_DEADLINE: Seconds = 30.0
-STOP_DEADLINE: Seconds = 5.0
+START_TIMEOUT: Seconds = 30.0
+STOP_TIMEOUT: Seconds = 5.0
 
 MakeService = Callable[[Provided[ServiceProvider], object, Host], Service]
 
 
-class _Running(Struct, eq=False):
+class _RunningService(Struct, eq=False):
     settings: object
     scope: anyio.CancelScope
     ended: anyio.Event
 
 
 class Services:
-    """Keeps one task per configured service. A service that fails is logged and tried again at the next pass."""
+    """Keeps one task per configured service. A failed service is logged, and the next ``reconcile`` restarts it."""
 
     def __init__(
         self,
         *,
+        tasks: TaskGroup,
         providers: Mapping[str, Provided[ServiceProvider]],
         make: MakeService,
         host: Host,
@@ -41,24 +42,20 @@ class Services:
         self._make = make
         self._host = host
         self._log = log
-        self._tasks: TaskGroup | None = None
-        self._running: dict[str, _Running] = {}
-
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group services live in."""
         self._tasks = tasks
+        self._running: dict[str, _RunningService] = {}
 
     async def reconcile(self, settings: Mapping[str, object]) -> None:
         """Start, stop and restart services so that they match ``settings`` (section name to parsed settings)."""
-        wanted = self._wanted(settings)
+        wanted = self._select_enabled(settings)
         for name in [n for n, r in self._running.items() if n not in wanted or r.settings != wanted[n]]:
             await self._stop(name)
         for name, value in wanted.items():
             if name not in self._running:
                 await self._start(name, value)
 
-    def _wanted(self, settings: Mapping[str, object]) -> dict[str, object]:
-        """Settings by service: those whose section is configured, and those that need none."""
+    def _select_enabled(self, settings: Mapping[str, object]) -> dict[str, object]:
+        """Return the settings of each service whose section is configured or that needs no section."""
         wanted: dict[str, object] = {}
         for name, provided in self._providers.items():
             section = provided.descriptor.section
@@ -67,15 +64,14 @@ class Services:
         return wanted
 
     async def _start(self, name: str, settings: object) -> None:
-        assert self._tasks is not None, "bind() comes first"
-        running = _Running(settings, anyio.CancelScope(), anyio.Event())
-        with anyio.move_on_after(START_DEADLINE) as late:
+        running = _RunningService(settings, anyio.CancelScope(), anyio.Event())
+        with anyio.move_on_after(START_TIMEOUT) as late:
             await self._tasks.start(self._run, name, running)
         if late.cancelled_caught:
             running.scope.cancel()
-            self._log.error("service %s: not ready within %g s; tried again at the next pass", name, START_DEADLINE)
+            self._log.error("service %s: not ready within %g s; tried again at the next pass", name, START_TIMEOUT)
 
-    async def _run(self, name: str, running: _Running, *, task_status: anyio.abc.TaskStatus[None]) -> None:
+    async def _run(self, name: str, running: _RunningService, *, task_status: anyio.abc.TaskStatus[None]) -> None:
         self._running[name] = running
         ready = False
 
@@ -102,7 +98,7 @@ class Services:
     async def _stop(self, name: str) -> None:
         running = self._running.pop(name)
         running.scope.cancel()
-        with anyio.move_on_after(STOP_DEADLINE) as late:
+        with anyio.move_on_after(STOP_TIMEOUT) as late:
             await running.ended.wait()
         if late.cancelled_caught:
-            self._log.warning("service %s did not stop within %g s", name, STOP_DEADLINE)
+            self._log.warning("service %s did not stop within %g s", name, STOP_TIMEOUT)

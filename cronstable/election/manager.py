@@ -1,4 +1,4 @@
-"""The cluster manager: builds the configured election, replaces it on reload, and accounts for every transition."""
+"""Runs the configured election, replaces it on reload, and publishes changes of leadership and quorum."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ from cronstable.plugin.contract.lease_store import Claimant, Claims
 from cronstable.system.event_bus import EventBus
 
 STOP_DEADLINE: Seconds = 15.0
-"""How long a stopping election may take to let go of leadership before it is abandoned."""
+"""How long a stopping election may take to release leadership before it is abandoned."""
 START_DEADLINE: Seconds = 60.0
-REHEARSAL_DEADLINE: Seconds = 30.0
+FILE_CHECK_TIMEOUT: Seconds = 30.0
 """How long an election may take to load the files that an edited section names."""
 POLL: Seconds = 0.25
-"""How often the view of an election that does not announce changes is looked at."""
+"""How often the view of an election is polled for changes."""
 
 ANNOUNCED_POLL: Seconds = 5.0
-"""The same for one that announces every change there can be, in case it forgets one."""
+"""The fallback poll interval for an election that announces all its changes."""
 
 MakeElection = Callable[[ClusterConfig, ElectionContext, Host], Election]
 
@@ -48,7 +48,7 @@ class StartFailed(Exception):
     """The election backend could not be started; the message is for the operator."""
 
 
-class _Running(Struct, eq=False):
+class _RunningElection(Struct, eq=False):
     """One election and the task that runs it."""
 
     config: ClusterConfig
@@ -58,14 +58,14 @@ class _Running(Struct, eq=False):
     is_leader: bool = False
     quorate: bool = False
     leaseless: bool = False
-    complaints: set[str] = field(default_factory=set)
+    logged_bugs: set[str] = field(default_factory=set)
 
 
 class ClusterManager:
     """Holds at most one running election.
 
-    The intent to elect is recorded before a start is tried, so that a failed start leaves the gate closed
-    (reference 3.7). All methods belong to the daemon's event loop.
+    The configuration is recorded before the election starts, so Leader jobs stay blocked if the start fails. Call all
+    methods on the daemon's event loop.
     """
 
     def __init__(
@@ -85,9 +85,9 @@ class ClusterManager:
         self._log = log
         self._job_set_id = job_set_id
         self._tasks: TaskGroup | None = None
-        self._running: _Running | None = None
-        self._starting: _Running | None = None
-        self._leaving: _Running | None = None
+        self._running: _RunningElection | None = None
+        self._starting: _RunningElection | None = None
+        self._leaving: _RunningElection | None = None
         self._wanted: ClusterConfig | None = None
         self._error: str | None = None
         self._postponed: str | None = None
@@ -97,82 +97,82 @@ class ClusterManager:
 
     @property
     def configured(self) -> bool:
-        """The configuration has a cluster section."""
+        """True if the configuration has a cluster section."""
         return self._wanted is not None
 
     @property
     def elects(self) -> bool:
-        """The configuration asks for leader election."""
+        """True if the configuration enables leader election."""
         return self._wanted is not None and self._wanted.elect_leader
 
     @property
     def error(self) -> str | None:
-        """Why there is no running election although one is configured."""
+        """The reason why the configured election is not running, or None."""
         return self._error
 
     @property
     def postponed(self) -> str | None:
-        """Why an edited section is not in force yet, and the election of before still is."""
+        """The reason why an edited cluster section has not been applied yet, or None."""
         return self._postponed
 
     @property
     def wanted(self) -> ClusterConfig | None:
-        """The section in force, also when its election did not start."""
+        """The active cluster section, even if its election failed to start."""
         return self._wanted
 
     def view(self) -> ClusterView | None:
-        """The view of this instant; None when no election is running."""
+        """Return the current cluster view, or None if no election is running."""
         return self._running.election.view() if self._running is not None else None
 
     async def refresh(self) -> None:
-        """Let the running election look again, for at most ``connectTimeout`` seconds. Never raises."""
+        """Ask the election to refresh its view, for at most ``connectTimeout`` seconds. Never raises."""
         running = self._running
         if running is None or not isinstance(running.election, Refreshable):
             return
         try:
             with anyio.move_on_after(running.config.connect_timeout):
                 await running.election.refresh()
-        except Exception:  # noqa: BLE001 - a plugin's; the view says what it is worth
+        except Exception:  # noqa: BLE001 - after a plugin's error the view stays stale
             self._log.exception("cluster: the %s election did not look again", running.config.backend.name)
 
     @property
     def ledger(self) -> RebootLedger | None:
-        """The running election's memory of @reboot runs, where it has one."""
+        """The running election's record of @reboot runs, if it keeps one."""
         if self._running is not None and isinstance(self._running.election, RebootLedger):
             return self._running.election
         return None
 
     @property
     def claims(self) -> Claims | None:
-        """The claim log of the running election, where it has one."""
+        """The running election's claim log, if it has one."""
         if self._running is not None and isinstance(self._running.election, Claimant):
             return self._running.election.claims
         return None
 
     @property
     def catch_up(self) -> Mapping[str, Json]:
-        """The section ``cluster.catchUp`` that is in force."""
+        """The active ``cluster.catchUp`` section."""
         section = self._running.config.section.get("catchUp") if self._running is not None else None
         return section if isinstance(section, Mapping) else {}
 
     def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group elections live in; once, before the first ``reconcile``."""
+        """Set the task group that runs elections. Call this once, before the first ``reconcile``."""
         self._tasks = tasks
 
     async def reconcile(
         self, config: ClusterConfig | None, before_stop: Callable[[], Awaitable[None]] | None = None
     ) -> None:
-        """Make ``config`` the truth: keep, stop, start or rebuild the election.
+        """Keep, stop, start or rebuild the election to match ``config``.
 
-        A start that failed, and an edit whose files do not load, are tried again at the next call. ``before_stop`` is
-        awaited before an election is stopped. Never raises for a backend's failure.
+        The next call retries a failed start, or an edit whose files did not load. ``before_stop`` is awaited before an
+        election stops. A backend's failure is never raised.
         """
         if self._running is not None and config is not None and self.keeps(config):
             self._keep(self._running, config)
             self._postponed = None
             return
-        made = self._made(config) if self._running is not None and config is not None else None
-        if not await self._rehearsed(made):
+        election = self._create(config) if self._running is not None and config is not None else None
+        if not await self._check_files(election):
             return
         if self._running is not None:
             if before_stop is not None:
@@ -183,34 +183,34 @@ class ClusterManager:
         if config is None:
             return
         try:
-            await self._start(config, made if made is not None else self._made(config))
+            await self._start(config, election if election is not None else self._create(config))
         except StartFailed as error:
             self._error = str(error)
             self._log.error("cluster: the %s backend did not start: %s", config.backend.name, error)
 
     def keeps(self, config: ClusterConfig | None) -> bool:
-        """Whether ``reconcile`` would leave alone what runs now, if anything does."""
+        """Return True if ``reconcile(config)`` would not stop a running election."""
         if self._running is None:
             return True
         return config is not None and replace(config, beside=self._running.config.beside) == self._running.config
 
-    def _keep(self, running: _Running, config: ClusterConfig) -> None:
-        """The election goes on; what stands beside it in the section may have changed."""
+    def _keep(self, running: _RunningElection, config: ClusterConfig) -> None:
+        """Keep the election running, and pass it any changed service settings of the cluster section."""
         if running.config.beside != config.beside and isinstance(running.election, Adjustable):
             running.election.adjust(config.beside)
         running.config = self._wanted = config
 
-    async def _rehearsed(self, election: object) -> bool:
-        """Whether the files of an edited section load; a half-written certificate must not end what runs (13.23).
+    async def _check_files(self, election: object) -> bool:
+        """Return False if the new election cannot load its files.
 
-        One that has no files, or could not be made at all, goes on to its start.
+        This keeps a half-written certificate from ending the running election.
         """
         if not isinstance(election, Rehearsable):
             return True
         try:
-            with anyio.fail_after(REHEARSAL_DEADLINE):
+            with anyio.fail_after(FILE_CHECK_TIMEOUT):
                 await election.rehearse()
-        except Exception as error:  # noqa: BLE001 - a plugin's; whatever it is, the election of before is the better one
+        except Exception as error:  # noqa: BLE001 - after any plugin error, keep the running election
             why = f"the edited cluster section is not in force, the one before is: {str(error) or type(error).__name__}"
             if why != self._postponed:
                 self._log.warning("cluster: %s (it is tried again each minute)", why)
@@ -218,7 +218,7 @@ class ClusterManager:
             return False
         return True
 
-    def _made(self, config: ClusterConfig) -> Election | StartFailed:
+    def _create(self, config: ClusterConfig) -> Election | StartFailed:
         context = ElectionContext(
             backend=config.backend.name,
             node_name=config.node_name,
@@ -233,7 +233,7 @@ class ClusterManager:
         )
         try:
             return self._make(config, context, self._host)
-        except Exception as error:  # noqa: BLE001 - a plugin's factory; told when it is its turn to start
+        except Exception as error:  # noqa: BLE001 - a plugin factory's error is reported by _start
             failed = StartFailed(str(error) or type(error).__name__)
             failed.__cause__ = error
             return failed
@@ -242,7 +242,7 @@ class ClusterManager:
         assert self._tasks is not None, "bind() comes first"
         if isinstance(election, StartFailed):
             raise election
-        running = self._starting = _Running(config, election, anyio.CancelScope(), anyio.Event())
+        running = self._starting = _RunningElection(config, election, anyio.CancelScope(), anyio.Event())
         with anyio.move_on_after(START_DEADLINE):
             try:
                 await self._tasks.start(self._run, running)
@@ -255,8 +255,8 @@ class ClusterManager:
         running.scope.cancel()
         raise StartFailed(f"no first round within {START_DEADLINE:g} s")
 
-    async def _run(self, running: _Running, *, task_status: anyio.abc.TaskStatus[None]) -> None:
-        ready = _Ready(task_status)
+    async def _run(self, running: _RunningElection, *, task_status: anyio.abc.TaskStatus[None]) -> None:
+        ready = _ReadyStatus(task_status)
         try:
             with running.scope:
                 await running.election.run(self._host, task_status=ready)
@@ -271,8 +271,8 @@ class ClusterManager:
         finally:
             running.ended.set()
         if self._running is running and not running.scope.cancel_called:
-            # It ended by itself: leadership is over, and the next pass builds a new one.
-            self._account(running, leader=False, quorate=False, name=None, reason="the election ended")
+            # The election ended by itself. Leadership is lost, and the next reconcile starts a new one.
+            self._publish_changes(running, leader=False, quorate=False, name=None, reason="the election ended")
             self._running = None
             self._error = "the election ended unexpectedly; it is rebuilt within a minute"
 
@@ -289,55 +289,57 @@ class ClusterManager:
         if late.cancelled_caught:
             self._log.warning("cluster: the election did not stop within %g s", STOP_DEADLINE)
         self._leaving = None
-        self._account(running, leader=False, quorate=False, name=None, reason=reason)
+        self._publish_changes(running, leader=False, quorate=False, name=None, reason=reason)
 
     def hurry(self) -> None:
-        """Nobody is to wait for long for the end of the election any more. Never raises."""
+        """Ask the election to cut its shutdown short. Never raises."""
         for running in (self._starting, self._running, self._leaving):
             if running is not None and isinstance(running.election, Hasty):
                 try:
                     running.election.hurry()
-                except Exception as error:  # noqa: BLE001 - a plugin's bug; the end of the daemon goes on
-                    self._complain(running, "hurry() failed, so its end is waited for", error)
+                except Exception as error:  # noqa: BLE001 - a plugin's bug must not interrupt the shutdown
+                    self._log_bug_once(running, "hurry() failed, so its end is waited for", error)
 
-    async def _watch(self, running: _Running) -> None:
+    async def _watch(self, running: _RunningElection) -> None:
         """Turn changes of the view into events: at once where the election announces them, else by polling."""
         announces = isinstance(running.election, Observable)
         while self._running is running and not running.ended.is_set():
-            # A lease runs out without anybody announcing it; a view without one changes when it is announced.
+            # A lease can expire without an announcement, so its view is polled often.
             with anyio.move_on_after(ANNOUNCED_POLL if announces and running.leaseless else POLL):
                 if announces and isinstance(running.election, Observable):
                     try:
                         await running.election.wait_change()
-                    except Exception as error:  # noqa: BLE001 - as in _observe
-                        self._complain(running, "wait_change() failed, so its view is polled", error)
+                    except Exception as error:  # noqa: BLE001 - a plugin's bug must not stop the daemon
+                        self._log_bug_once(running, "wait_change() failed, so its view is polled", error)
                         announces = False
-                    # One that answers without waiting must not keep everybody else from running.
+                    # Yield, in case the plugin returns without ever waiting.
                     await anyio.lowlevel.checkpoint()
                 else:
                     await running.ended.wait()
             if self._running is running:
                 self._observe(running, "the view changed")
 
-    def _observe(self, running: _Running, reason: str) -> None:
+    def _observe(self, running: _RunningElection, reason: str) -> None:
         try:
             view = running.election.view()
         except Exception as error:  # noqa: BLE001 - a plugin's bug must cost leadership, never the daemon
-            self._complain(running, "view() failed, so this node does not lead", error)
-            self._account(running, leader=False, quorate=False, name=None, reason="the view failed")
+            self._log_bug_once(running, "view() failed, so this node does not lead", error)
+            self._publish_changes(running, leader=False, quorate=False, name=None, reason="the view failed")
             return
         running.leaseless = view.lease is None
         if view.stale:
-            # Doubt is no loss: one refresh says which it is, and until then the gate waits by itself.
+            # A stale view is not yet a loss of leadership. Jobs are deferred until it is refreshed.
             return
-        self._account(running, leader=view.is_leader, quorate=view.quorate, name=view.leader, reason=reason)
+        self._publish_changes(running, leader=view.is_leader, quorate=view.quorate, name=view.leader, reason=reason)
 
-    def _complain(self, running: _Running, what: str, error: Exception) -> None:
-        if what not in running.complaints:
-            running.complaints.add(what)
+    def _log_bug_once(self, running: _RunningElection, what: str, error: Exception) -> None:
+        if what not in running.logged_bugs:
+            running.logged_bugs.add(what)
             self._log.error("cluster: a bug in the %s election: %s", running.config.backend.name, what, exc_info=error)
 
-    def _account(self, running: _Running, *, leader: bool, quorate: bool, name: str | None, reason: str) -> None:
+    def _publish_changes(
+        self, running: _RunningElection, *, leader: bool, quorate: bool, name: str | None, reason: str
+    ) -> None:
         wall, node = self._clock.now().wall, running.config.node_name
         if quorate != running.quorate:
             running.quorate = quorate
@@ -350,15 +352,14 @@ class ClusterManager:
             self._bus.emit(LeaderChanged(leader, name, reason, wall, node))
 
 
-class _Ready:
-    """Remembers that ``started()`` was called, and forgives a second call."""
+class _ReadyStatus:
+    """A task status that records the call of ``started()`` and ignores further calls."""
 
     def __init__(self, status: anyio.abc.TaskStatus[None]) -> None:
         self._status = status
         self.done = False
 
     def started(self, value: None = None) -> None:
-        """The first round is over."""
         if not self.done:
             self.done = True
             self._status.started(value)

@@ -1,1 +1,1 @@
-"""What is measured and reported of runs."""
+"""Reports, check-ins, metrics, traces and SLA checks for runs."""

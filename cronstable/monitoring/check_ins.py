@@ -1,4 +1,4 @@
-"""``monitor``: check-ins of runs with a dead man's switch such as healthchecks, from the node that ran."""
+"""Implements ``monitor``: pings a service such as healthchecks when a run starts and ends."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Mapping
 from urllib.parse import urlsplit, urlunsplit
 
+from anyio.abc import TaskGroup
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
@@ -13,15 +14,17 @@ from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.secret import SecretSource
+from cronstable.runs.observer import RunObserver
 from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
 TIMEOUT: Seconds = 5.0
+SECRET_READ_TIMEOUT: Seconds = 10.0
 TAIL = 10_000
-"""Bytes of output that go with a check-in."""
+"""The most bytes of output sent with a check-in."""
 
 
 class Monitor(Struct, frozen=True):
-    """Where a job checks in, and with what."""
+    """A job's check-in URL and the signals to send to it."""
 
     url: SecretSource
     start: bool = True
@@ -31,7 +34,7 @@ class Monitor(Struct, frozen=True):
 
 
 def monitor_of(keys: Mapping[str, Json]) -> Monitor | None:
-    """The monitor among the remaining keys of a job (``JobOptions.raw``)."""
+    """Parse the ``monitor`` key of a job's raw options. Return None if it has no URL."""
     section = keys.get("monitor")
     if not isinstance(section, dict):
         return None
@@ -43,13 +46,13 @@ def monitor_of(keys: Mapping[str, Json]) -> Monitor | None:
 
 
 def run_uuid(run_id: str) -> str:
-    """The run id in the form of a UUID, which is what a switch pairs a start and an end by."""
+    """Derive a UUID from the run id. The service uses it to pair a start with its end."""
     digits = hashlib.sha256(run_id.encode()).hexdigest()
     return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:32]}"
 
 
 def address(url: str, signal: str, run_id: str) -> str:
-    """The address of a signal (empty: success): one step below the URL, the run as ``rid``; its query is kept."""
+    """Append the signal to the URL's path and the run's UUID to its query. An empty signal means success."""
     parts = urlsplit(url.strip())
     path = parts.path.rstrip("/") + (f"/{signal}" if signal else "")
     query = "&".join(text for text in (parts.query, f"rid={run_uuid(run_id)}") if text)
@@ -57,38 +60,40 @@ def address(url: str, signal: str, run_id: str) -> str:
 
 
 def tail(record: RunRecord) -> bytes:
-    """The reason of a failure and the end of what was captured."""
+    """Return the last bytes of a run's failure reason and captured output."""
     texts = [text for text in (record.fail_reason, record.stdout, record.stderr) if text]
     return "\n".join(texts).encode("utf-8", "replace")[-TAIL:]
 
 
-class CheckIns:
-    """Implements the launcher's ``RunListener``. A cancelled run checks in with nothing at its end."""
+class CheckIns(RunObserver):
+    """Sends the check-ins of runs. A cancelled run sends none at its end."""
 
-    def __init__(self, *, courier: DeliveryQueue, host: Host) -> None:
-        self._courier = courier
+    def __init__(self, *, tasks: TaskGroup, host: Host) -> None:
+        self._queue = DeliveryQueue("check-in", tasks=tasks, log=host.log, deadline=TIMEOUT + SECRET_READ_TIMEOUT)
         self._host = host
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """A run began."""
+    async def finish(self) -> None:
+        """Wait briefly for queued check-ins at shutdown."""
+        await self._queue.finish()
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
         monitor = monitor_of(job.options.raw)
         if monitor is not None and monitor.start:
-            self._post(job.name, monitor, "start", run.key.run_id, b"")
+            self._submit(job.name, monitor, "start", run.key.run_id, b"")
 
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """A run came to a verdict."""
+    def on_finished(self, job: Job, record: RunRecord) -> None:
         monitor = monitor_of(job.options.raw)
         if monitor is None or record.outcome not in (Outcome.SUCCESS, Outcome.FAILURE):
             return
         run_id = record.key.run_id
         if monitor.log:
-            self._post(job.name, monitor, "log", run_id, tail(record))
+            self._submit(job.name, monitor, "log", run_id, tail(record))
         if record.outcome is Outcome.SUCCESS and monitor.success:
-            self._post(job.name, monitor, "", run_id, b"")
+            self._submit(job.name, monitor, "", run_id, b"")
         if record.outcome is Outcome.FAILURE and monitor.fail:
-            self._post(job.name, monitor, "fail", run_id, tail(record))
+            self._submit(job.name, monitor, "fail", run_id, tail(record))
 
-    def _post(self, name: str, monitor: Monitor, signal: str, run_id: str, body: bytes) -> None:
+    def _submit(self, name: str, monitor: Monitor, signal: str, run_id: str, body: bytes) -> None:
         async def send() -> None:
             url = address(await monitor.url.reveal(self._host), signal, run_id)
             answer = await self._host.http.request(
@@ -97,4 +102,4 @@ class CheckIns:
             if answer.status >= 300:
                 raise Refusal(f"HTTP {answer.status}")
 
-        self._courier.post(name, send)
+        self._queue.submit(name, send)

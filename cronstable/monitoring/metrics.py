@@ -1,4 +1,4 @@
-"""Counts what happens when it happens: always on, plain numbers, nothing of a metrics library (reference 8)."""
+"""Counts runs, decisions and claims as plain numbers. The web service exports them to Prometheus."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 
 LOOK: Seconds = 5.0
-"""Between two looks at how late the event loop is: rare, because an idle daemon is to cost nothing."""
+"""How often the event loop's lag is sampled. The interval is long to keep an idle daemon cheap."""
 LOOKS = 12
-"""Looks that the worst one is of: a minute's."""
+"""The number of lag samples, one minute's worth, from which the maximum is reported."""
 
 
-class Delivered(Protocol):
-    """What became of the messages of one notifier."""
+class DeliveryCounts(Protocol):
+    """The delivery counts of one notifier."""
 
     sent: int
     failed: int
     dropped: int
 
 
-class _Job:
-    """One job's numbers, changed in place."""
+class _JobCounters:
+    """The mutable counters of one job."""
 
     __slots__ = (
         "breaches",
@@ -56,7 +56,7 @@ class _Job:
         self.cpu = [0.0, 0.0]
 
     def join(self, other: JobTally) -> None:
-        """Counts of before the start of this daemon."""
+        """Add counts that an earlier daemon stored."""
         for outcome in Outcome:
             self.outcomes[outcome] += getattr(other, outcome.value)
         self.retries += other.retries
@@ -88,9 +88,9 @@ class _Job:
 
 
 class MetricsCollector:
-    """Hears of everything synchronously: what waits in a queue can be dropped, and a count must not be.
+    """Collects the daemon's metrics. It receives events synchronously, because a queue could drop some.
 
-    ``transitions``: of leadership and of quorum so far; ``delivered``: by notifier.
+    ``transitions`` returns the numbers of leadership and quorum changes. ``delivered`` returns each notifier's counts.
     """
 
     def __init__(
@@ -98,13 +98,13 @@ class MetricsCollector:
         *,
         clock: Clock,
         transitions: Callable[[], tuple[int, int]] = lambda: (0, 0),
-        delivered: Callable[[], Mapping[str, Delivered]] = dict,
+        delivered: Callable[[], Mapping[str, DeliveryCounts]] = dict,
     ) -> None:
         self._clock = clock
         self._transitions = transitions
         self._delivered = delivered
         self._bounds = DURATION_BOUNDS
-        self._jobs: dict[str, _Job] = {}
+        self._jobs: dict[str, _JobCounters] = {}
         self._names: Collection[str] = ()
         self._decisions: dict[tuple[str, str, bool], int] = {}
         self._decision_delay = Observed(DELAY_BOUNDS)
@@ -112,16 +112,16 @@ class MetricsCollector:
         self._claims: dict[str, int] = {}
         self._catch_ups = 0
         self._lags: deque[Seconds] = deque(maxlen=LOOKS)
-        self._shown: dict[str, JobTally] = {}
+        self._job_views: dict[str, JobTally] = {}
         self._stale: set[str] = set()
-        self._jobs_shown: Mapping[str, JobTally] = MappingProxyType({})
+        self._jobs_view: Mapping[str, JobTally] = MappingProxyType({})
         self._last: tuple[object, Tally] | None = None
-        self._heard = 0
+        self._version = 0
 
     def configure(self, web: object, jobs: Collection[str]) -> None:
-        """Take over a configuration: the buckets of its section ``web``, and the jobs that are left.
+        """Apply the duration buckets of the ``web`` section, and drop the counters of removed jobs.
 
-        Other buckets mean that durations are counted anew; a job that is gone takes its numbers along.
+        Changing the buckets resets the duration histograms.
         """
         self._names = jobs
         bounds = duration_bounds(web)
@@ -134,60 +134,60 @@ class MetricsCollector:
             del self._jobs[name]
             self._stale.add(name)
 
-    # -- what happened ------------------------------------------------------------------------------------------------
+    # -- counting -----------------------------------------------------------------------------------------------------
 
-    def heard(self, event: Event) -> None:
-        """An event of the bus. Never waits, never raises."""
-        self._heard += 1
+    def record_event(self, event: Event) -> None:
+        """Count an event of the bus."""
+        self._version += 1
         if isinstance(event, RunFinished):
-            self._finished(event.record)
+            self._count_run(event.record)
         elif isinstance(event, Decided):
-            self._decided(event.record)
+            self._count_decision(event.record)
         elif isinstance(event, RunStarted):
             if event.run.key.trigger is Trigger.RETRY:
-                self._job(event.run.key.job).retries += 1
+                self._touch_job(event.run.key.job).retries += 1
             elif event.run.key.trigger is Trigger.CATCHUP:
                 self._catch_ups += 1
 
-    def reported(self, report: Report) -> None:
-        """A hook of a job fired, whether anybody is told or not."""
+    def record_report(self, report: Report) -> None:
+        """Count a permanent failure or an SLA breach."""
         if report.event == "onPermanentFailure":
-            self._job(report.job.name).permanent_failures += 1
+            self._touch_job(report.job.name).permanent_failures += 1
         elif report.event == "onLate" and report.facts is not None:
-            breaches = self._job(report.job.name).breaches
+            breaches = self._touch_job(report.job.name).breaches
             breaches[report.facts.check] = breaches.get(report.facts.check, 0) + 1
 
-    def claimed(self, took: Seconds, answer: str) -> None:
-        """A write to the claim log was answered, or was not: ``answer`` is the name of what came."""
-        self._heard += 1
-        self._claim_delay.add(took)
+    def record_append(self, duration: Seconds, answer: str) -> None:
+        """Count an append to the claim log, with its duration and the name of its result."""
+        self._version += 1
+        self._claim_delay.add(duration)
         self._claims[answer] = self._claims.get(answer, 0) + 1
 
     def restore(self, jobs: Mapping[str, JobTally]) -> None:
-        """Counts of before the start of this daemon are added to those since, for jobs that there still are."""
-        for name, tally in jobs.items():
+        """Add the counts that an earlier daemon stored, for the jobs that still exist."""
+        for name, counts in jobs.items():
             if name in self._names:
-                self._job(name).join(tally)
+                self._touch_job(name).join(counts)
 
     async def run(self) -> None:
-        """Look at how late the event loop is, until cancelled."""
+        """Sample the event loop's lag until cancelled."""
         now = self._clock.now()
         while True:
             before, pause = now, until_next(LOOK, now)
             await self._clock.sleep(pause)
             now = self._clock.now()
             self._lags.append(max(0.0, now.boot - before.boot - pause))
-            self._heard += 1
+            self._version += 1
 
-    def _job(self, name: str) -> _Job:
+    def _touch_job(self, name: str) -> _JobCounters:
         found = self._jobs.get(name)
         if found is None:
-            found = self._jobs[name] = _Job(self._bounds)
+            found = self._jobs[name] = _JobCounters(self._bounds)
         self._stale.add(name)
         return found
 
-    def _finished(self, record: RunRecord) -> None:
-        job = self._job(record.key.job)
+    def _count_run(self, record: RunRecord) -> None:
+        job = self._touch_job(record.key.job)
         job.outcomes[record.outcome] += 1
         if record.outcome is Outcome.SUCCESS:
             job.last_success = record.finished_at
@@ -202,38 +202,40 @@ class MetricsCollector:
             job.cpu[1] += record.resources.cpu_system
             job.peak_rss = max(job.peak_rss, record.resources.max_rss)
 
-    def _decided(self, record: DecisionRecord) -> None:
+    def _count_decision(self, record: DecisionRecord) -> None:
         decision, final = record.decision, not record.provisional
         key = (decision.verdict.value, decision.reason.value, final)
         self._decisions[key] = self._decisions.get(key, 0) + 1
         if decision.verdict is Verdict.SKIP and final:
-            self._job(record.job).outcomes[Outcome.SKIPPED] += 1
+            self._touch_job(record.job).outcomes[Outcome.SKIPPED] += 1
         if decision.verdict is Verdict.RUN and record.scheduled_at is not None:
             self._decision_delay.add(max(0.0, record.decided_at - record.scheduled_at))
 
-    # -- looking ------------------------------------------------------------------------------------------------------
+    # -- queries ------------------------------------------------------------------------------------------------------
 
     def view(self) -> Tally:
-        """All numbers as of now; the same object as the last time when nothing happened since."""
-        told = tuple((name, one.sent, one.failed, one.dropped) for name, one in self._delivered().items())
-        state = (self._heard, self._bounds, self._transitions(), told)
+        """Return the current metrics. The same object is returned until a number changes."""
+        delivered = tuple(
+            (name, counts.sent, counts.failed, counts.dropped) for name, counts in self._delivered().items()
+        )
+        state = (self._version, self._bounds, self._transitions(), delivered)
         if self._stale or self._last is None or self._last[0] != state:
-            self._last = (state, self._made(told))
+            self._last = (state, self._build_view(delivered))
         return self._last[1]
 
-    def _made(self, told: tuple[tuple[str, int, int, int], ...]) -> Tally:
+    def _build_view(self, delivered: tuple[tuple[str, int, int, int], ...]) -> Tally:
         if self._stale:
             for name in self._stale:
                 if name in self._jobs:
-                    self._shown[name] = self._jobs[name].value()
+                    self._job_views[name] = self._jobs[name].value()
                 else:
-                    self._shown.pop(name, None)
+                    self._job_views.pop(name, None)
             self._stale.clear()
-            self._jobs_shown = MappingProxyType(dict(self._shown))
+            self._jobs_view = MappingProxyType(dict(self._job_views))
         leader, quorum = self._transitions()
         return Tally(
             bounds=self._bounds,
-            jobs=self._jobs_shown,
+            jobs=self._jobs_view,
             decisions=MappingProxyType(dict(self._decisions)),
             decision_delay=self._decision_delay.value(),
             claim_delay=self._claim_delay.value(),
@@ -242,12 +244,12 @@ class MetricsCollector:
             loop_lag=(self._lags[-1], max(self._lags)) if self._lags else (0.0, 0.0),
             leader_transitions=leader,
             quorum_transitions=quorum,
-            notifiers=MappingProxyType({name: NotifierTally(*counts) for name, *counts in told}),
+            notifiers=MappingProxyType({name: NotifierTally(*counts) for name, *counts in delivered}),
         )
 
 
 def duration_bounds(web: object) -> tuple[Seconds, ...]:
-    """``web.metrics.durationBuckets`` of a checked section, or the usual ones."""
+    """Return ``web.metrics.durationBuckets``, or the default buckets if it is missing or invalid."""
     metrics: object = web.get("metrics") if isinstance(web, Mapping) else None
     buckets: Json | object = metrics.get("durationBuckets") if isinstance(metrics, Mapping) else None
     found = tuple(float(b) for b in buckets if isinstance(b, int | float)) if isinstance(buckets, list) else ()

@@ -1,8 +1,7 @@
-"""Reports: tells people how runs end and who leads, off the scheduling path (reference 2.3, 2.4, 9).
+"""Delivers reports about runs and leadership to notifiers, without delaying the scheduler.
 
-Each distinct section of a reporter is a *target* with a bounded queue and one task while there is something to say, so
-that an endpoint that hangs delays nobody else. Messages of one job to reporters of one kind keep their order even when
-their sections differ: the next is not begun before the last is delivered or given up.
+Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
+Messages from one job to one kind of notifier are delivered in order, even across targets.
 """
 
 from __future__ import annotations
@@ -32,46 +31,46 @@ from cronstable.plugin.manager import Provided
 from cronstable.system.event_bus import EventBus
 
 QUEUE: int = 1000
-"""Messages that wait for one target; more drop the oldest. A shared cause makes hundreds of jobs fail in one minute."""
+"""The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
 SEND_DEADLINE: Seconds = 60.0
-"""For one try of a notifier that does not bound itself."""
+"""The timeout of one send, for a notifier that declares no timeout of its own."""
 BOUNDED_EXTRA: Seconds = 5.0
-"""What a notifier that bounds itself is given beyond its word."""
-MAKE_DEADLINE: Seconds = 30.0
+"""The margin that is added to a notifier's own timeout."""
+CREATE_TIMEOUT: Seconds = 30.0
 ATTEMPTS: int = 3
 PAUSE: Seconds = 1.0
-"""Before the second try; four times as long before the third."""
+"""The delay before the second try. The delay before the third is four times as long."""
 LONGEST_PAUSE: Seconds = 30.0
-"""However long the other side asks us to wait."""
+"""The longest delay between tries, even if the receiver asks for more."""
 GRACE: Seconds = 5.0
-"""At the daemon's stop: how long what waits may still be delivered."""
+"""How long a stopping daemon keeps delivering queued messages."""
 
 MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
 Chain = tuple[str, str]
 
 
 class Counts(Struct):
-    """Of one notifier, since the daemon started. ``dropped``: given up without a try, the queue being full."""
+    """One notifier's delivery counts since the daemon started. A ``dropped`` message was never tried."""
 
     sent: int = 0
     failed: int = 0
     dropped: int = 0
 
 
-class _Entry(Struct, eq=False):
-    """A message on its way. ``chain``: what it keeps its order with."""
+class _QueuedMessage(Struct, eq=False):
+    """A queued message. Messages with the same ``chain`` are delivered in order."""
 
     message: Message
     chain: Chain
 
 
 class _Target(Struct, eq=False):
-    """One section and what waits for it."""
+    """One reporter section and its queue."""
 
     key: tuple[str, str]
     provided: Provided[NotifierBackend]
     settings: object
-    queue: deque[_Entry] = field(default_factory=deque)
+    queue: deque[_QueuedMessage] = field(default_factory=deque)
     wake: anyio.Event = field(default_factory=anyio.Event)
 
     @property
@@ -80,11 +79,15 @@ class _Target(Struct, eq=False):
 
 
 class Reports:
-    """The queues and who empties them. What says that something happened is a plain call: it never waits or raises."""
+    """Queues and delivers reports. Submitting a report neither blocks nor raises.
+
+    ``on_report`` is called for every job event, even if no reporter is configured for it.
+    """
 
     def __init__(
         self,
         *,
+        tasks: TaskGroup,
         notifiers: Mapping[str, Provided[NotifierBackend]],
         make: MakeNotifier,
         host: Host,
@@ -92,6 +95,7 @@ class Reports:
         log: logging.Logger,
         hostname: str,
         stopping: Callable[[], bool] = lambda: False,
+        on_report: Callable[[Report], None] = lambda report: None,
     ) -> None:
         self._notifiers = notifiers
         self._make = make
@@ -103,57 +107,51 @@ class Reports:
         self._hostname = hostname
         self._stopping = stopping
         self._notify: Mapping[str, Json] = MappingProxyType({})
-        self._tasks: TaskGroup | None = None
+        self._tasks = tasks
         self._targets: dict[tuple[str, str], _Target] = {}
-        self._chains: dict[Chain, deque[_Entry]] = {}
+        self._chains: dict[Chain, deque[_QueuedMessage]] = {}
         self._settings: dict[tuple[str, str], object] = {}
         self._idle = anyio.Event()
         self.counts: dict[str, Counts] = {name: Counts() for name in notifiers}
-        self.heard: Callable[[Report], None] | None = None
-        """Hears of every hook that fires, whether anybody is to be told or not."""
-
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group deliveries live in; once, before the first message."""
-        self._tasks = tasks
+        self._on_report = on_report
 
     def configure(self, notify: Mapping[str, Json] | None) -> None:
-        """Take over the ``notify`` section; at start and at each reload."""
+        """Apply the ``notify`` section, at the start and after each reload."""
         self._notify = notify or MappingProxyType({})
         self._settings.clear()
 
     @property
     def waiting(self) -> int:
-        """Messages that are not delivered yet, those under way included."""
+        """The number of messages that are queued or being sent."""
         return sum(len(chain) for chain in self._chains.values())
 
-    # -- what happened ------------------------------------------------------------------------------------------------
+    # -- submitting ---------------------------------------------------------------------------------------------------
 
     def run_over(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
-        """A run is over: whatever hooks follow from its outcome are told."""
+        """Report each event that follows from the outcome of a finished run."""
         for event in hooks_of(record.outcome, will_retry=will_retry, stopping=self._stopping()):
             self.report(Report(event, job, record, self._hostname))
 
     def gave_up(self, job: Job, record: RunRecord) -> None:
-        """Retries of a failed run end without another try: its failure is permanent after all."""
+        """Report a permanent failure for a run whose planned retry will not happen."""
         self.report(Report("onPermanentFailure", job, record, self._hostname))
 
     def report(self, report: Report) -> None:
-        """Tell whoever the job names for this event."""
+        """Queue a report for the reporters that the job configures for its event."""
         report = report if report.host else replace(report, host=self._hostname)
-        if self.heard is not None:
-            self.heard(report)
+        self._on_report(report)
         hook = report.job.options.raw.get(report.event)
         if isinstance(hook, Mapping):
-            self._tell(report, hook.get("report"), report.job.name, f"job {report.job.name}: {report.event}")
+            self._submit(report, hook.get("report"), report.job.name, f"job {report.job.name}: {report.event}")
 
     def announce(self, message: LeaderChange | QuorumLoss) -> None:
-        """Tell whoever the ``notify`` section names, if it names this event."""
+        """Queue a cluster event for the reporters in the ``notify`` section, if it selects the event."""
         event = "leader_change" if isinstance(message, LeaderChange) else "quorum_loss"
         events = self._notify.get("events")
         if not isinstance(events, list) or event in events:
-            self._tell(message, self._notify.get("report"), "", f"notify: {event}")
+            self._submit(message, self._notify.get("report"), "", f"notify: {event}")
 
-    async def follow(self) -> None:
+    async def run(self) -> None:
         """Announce each change of leadership and each loss of quorum, until cancelled."""
         async for event in self._bus.subscribe(LeaderChanged, QuorumChanged):
             if isinstance(event, LeaderChanged):
@@ -161,12 +159,12 @@ class Reports:
                     LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, self._hostname)
                 )
             elif isinstance(event, QuorumChanged) and not event.quorate and not self._stopping():
-                # A node that is told to stop loses no quorum, it leaves.
+                # Leaving the cluster at shutdown is not reported as a loss of quorum.
                 self.announce(QuorumLoss(event.node, event.at, event.reason, self._hostname))
 
     async def finish(self, grace: Seconds = GRACE) -> None:
-        """The daemon stops: what waits has ``grace`` seconds to be delivered; what is left is dropped."""
-        # Whoever follows the bus gets to see the last events first.
+        """Deliver queued messages for at most ``grace`` seconds at shutdown, then drop the rest."""
+        # Let the bus subscriber queue the last events first.
         await anyio.lowlevel.checkpoint()
         with anyio.move_on_after(grace):
             while self._targets:
@@ -177,22 +175,24 @@ class Reports:
                 self._drop(target, entry, "the daemon stops")
         for (_, name), chain in self._chains.items():
             for entry in chain:
-                self._count(name).failed += 1
-                self._log.warning("%s: %s may not have been told, the daemon stops", said(entry.message), name)
+                self._get_counts(name).failed += 1
+                self._log.warning(
+                    "%s: %s may not have been told, the daemon stops", _describe_message(entry.message), name
+                )
 
     # -- queues -------------------------------------------------------------------------------------------------------
 
-    def _tell(self, message: Message, sections: Json, subject: str, what: str) -> None:
+    def _submit(self, message: Message, sections: Json, subject: str, label: str) -> None:
         if not isinstance(sections, Mapping):
             return
         for name, section in sections.items():
             if isinstance(section, Mapping) and name in self._notifiers:
-                target = self._target(name, section, what)
+                target = self._open_target(name, section, label)
                 if target is not None:
-                    self._offer(target, _Entry(message, (subject, name)))
+                    self._enqueue(target, _QueuedMessage(message, (subject, name)))
 
-    def _target(self, name: str, section: Mapping[str, Json], what: str) -> _Target | None:
-        """The target of a section; None when it names nobody to tell."""
+    def _open_target(self, name: str, section: Mapping[str, Json], label: str) -> _Target | None:
+        """Return the target of a section, and start it if needed. Return None if the reporter is off or invalid."""
         key = (name, json.dumps(section, sort_keys=True, default=str))
         known = self._targets.get(key)
         if known is not None:
@@ -202,32 +202,33 @@ class Reports:
             try:
                 self._settings[key] = notifier_settings(provided.descriptor, section)
             except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
-                self._count(name).failed += 1
-                self._log.error("%s: %s could not be told: %s", what, name, _reason(error))
+                self._get_counts(name).failed += 1
+                self._log.error("%s: %s could not be told: %s", label, name, _describe_error(error))
                 return None
         settings = self._settings[key]
         if settings is None:
             return None
         target = self._targets[key] = _Target(key, provided, settings)
-        assert self._tasks is not None, "bind() comes first"
         self._tasks.start_soon(self._work, target)
         return target
 
-    def _offer(self, target: _Target, entry: _Entry) -> None:
+    def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
         if len(target.queue) >= QUEUE:
             self._drop(target, target.queue[0], f"{QUEUE} others wait")
         target.queue.append(entry)
         self._chains.setdefault(entry.chain, deque()).append(entry)
         target.wake.set()
 
-    def _drop(self, target: _Target, entry: _Entry, why: str) -> None:
+    def _drop(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
         target.queue.remove(entry)
-        self._over(entry)
-        counts = self._count(target.name)
+        self._mark_done(entry)
+        counts = self._get_counts(target.name)
         counts.dropped += 1
-        self._log.warning("%s: %s was not told, %s (%d dropped)", said(entry.message), target.name, why, counts.dropped)
+        self._log.warning(
+            "%s: %s was not told, %s (%d dropped)", _describe_message(entry.message), target.name, why, counts.dropped
+        )
 
-    def _over(self, entry: _Entry) -> None:
+    def _mark_done(self, entry: _QueuedMessage) -> None:
         chain = self._chains[entry.chain]
         chain.remove(entry)
         if not chain:
@@ -235,86 +236,86 @@ class Reports:
         for target in self._targets.values():
             target.wake.set()
 
-    def _count(self, name: str) -> Counts:
+    def _get_counts(self, name: str) -> Counts:
         return self.counts.setdefault(name, Counts())
 
     # -- deliveries ---------------------------------------------------------------------------------------------------
 
     async def _work(self, target: _Target) -> None:
-        """Deliver what waits for a target, then end: nothing is kept of it, so a reload has nothing to replace."""
+        """Deliver a target's queue, then discard the target. A reload therefore has no notifier to replace."""
         try:
             notifier: Notifier | None = None
             while target.queue:
-                entry = next((one for one in target.queue if self._chains[one.chain][0] is one), None)
+                entry = next((queued for queued in target.queue if self._chains[queued.chain][0] is queued), None)
                 if entry is None:
                     await target.wake.wait()
                     target.wake = anyio.Event()
                     continue
                 target.queue.remove(entry)
                 try:
-                    notifier = notifier or await self._made(target, entry.message)
+                    notifier = notifier or await self._create_notifier(target, entry.message)
                     if notifier is not None:
                         await self._deliver(target, notifier, entry.message)
                 finally:
-                    self._over(entry)
+                    self._mark_done(entry)
         finally:
             del self._targets[target.key]
             self._idle.set()
 
-    async def _made(self, target: _Target, message: Message) -> Notifier | None:
-        """The notifier, made in a thread: its imports can take longer than the loop may stand still."""
+    async def _create_notifier(self, target: _Target, message: Message) -> Notifier | None:
+        """Create the target's notifier in a thread, because its imports could block the event loop."""
         try:
             return await self._host.threads.run(
-                lambda: self._make(target.provided, target.settings, self._host), timeout=MAKE_DEADLINE, lane="notify"
+                lambda: self._make(target.provided, target.settings, self._host), timeout=CREATE_TIMEOUT, lane="notify"
             )
         except Exception as error:  # noqa: BLE001 - the factory comes from a plugin
-            self._failed(target, message, _reason(error))
+            self._record_failure(target, message, _describe_error(error))
             return None
 
     async def _deliver(self, target: _Target, notifier: Notifier, message: Message) -> None:
         try:
             deadline = notifier.longest_send + BOUNDED_EXTRA if isinstance(notifier, Bounded) else SEND_DEADLINE
         except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-            self._failed(target, message, _reason(error))
+            self._record_failure(target, message, _describe_error(error))
             return
         for attempt in range(1, ATTEMPTS + 1):
-            reason, pause = await self._try(notifier, message, deadline, attempt)
+            reason, pause = await self._send_once(notifier, message, deadline, attempt)
             if reason is None:
-                self._count(target.name).sent += 1
+                self._get_counts(target.name).sent += 1
                 return
             if pause is None or attempt == ATTEMPTS:
-                self._failed(target, message, reason)
+                self._record_failure(target, message, reason)
                 return
-            self._log.info("%s: %s: %s; tried again in %.1f s", said(message), target.name, reason, pause)
+            self._log.info("%s: %s: %s; tried again in %.1f s", _describe_message(message), target.name, reason, pause)
             await self._clock.sleep(pause)
 
-    async def _try(
+    async def _send_once(
         self, notifier: Notifier, message: Message, deadline: Seconds, attempt: int
     ) -> tuple[str | None, Seconds | None]:
-        """What went wrong, None when nothing did, and how long to wait before it can go better, None for never."""
-        usual = PAUSE * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
+        """Send once. Return the error (None on success) and the delay before a retry (None for no retry)."""
+        backoff = PAUSE * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:
             try:
                 await notifier.send(message)
                 return None, None
             except NotDelivered as error:
-                asked = usual if error.after is None else min(max(error.after, usual), LONGEST_PAUSE)
-                return _reason(error), asked if error.retry else None
+                delay = backoff if error.after is None else min(max(error.after, backoff), LONGEST_PAUSE)
+                return _describe_error(error), delay if error.retry else None
             except OSError as error:
-                return _reason(error), usual
+                return _describe_error(error), backoff
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-                return _reason(error), None
+                return _describe_error(error), None
         assert limit.cancelled_caught
         return f"no end within {deadline:g} s", None
 
-    def _failed(self, target: _Target, message: Message, reason: str) -> None:
-        counts = self._count(target.name)
+    def _record_failure(self, target: _Target, message: Message, reason: str) -> None:
+        counts = self._get_counts(target.name)
         counts.failed += 1
-        self._log.error("%s: %s could not be told: %s", said(message), target.name, reason)
+        self._log.error("%s: %s could not be told: %s", _describe_message(message), target.name, reason)
 
 
-def said(message: Message) -> str:
-    """What a message is about, for the log."""
+def _describe_message(message: Message) -> str:
+    """Return the subject of a message for a log line."""
     match message:
         case Report():
             return f"job {message.job.name}: {message.event}"
@@ -324,8 +325,8 @@ def said(message: Message) -> str:
             return "notify: quorum_loss"
 
 
-def _reason(error: Exception) -> str:
-    """What the log may say of a failure: any other exception may quote the address or the secret that it was given."""
+def _describe_error(error: Exception) -> str:
+    """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
     if isinstance(error, NotDelivered | InvalidSettings | OSError):
         return str(error) or type(error).__name__
     return f"{type(error).__name__} in the notifier"

@@ -1,4 +1,4 @@
-"""``monitorResources``: samples the processor and memory use of runs, off the loop (reference 2; display only)."""
+"""Implements ``monitorResources``: samples the CPU and memory use of runs. It enforces no limit."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Resources, ResourceSample, RunRecord
 from cronstable.plugin.contract.system import Threads
+from cronstable.runs.observer import RunObserver
 
-SAMPLE_DEADLINE: Seconds = 5.0
+SAMPLE_TIMEOUT: Seconds = 5.0
 
 
 class Usage(Struct, frozen=True):
-    """A process tree at one instant: processor seconds so far, and bytes of memory now."""
+    """The CPU seconds used so far and the current resident bytes of a process tree."""
 
     cpu_user: Seconds
     cpu_system: Seconds
@@ -30,18 +31,18 @@ class Usage(Struct, frozen=True):
 
 
 Sampler: TypeAlias = Callable[[int], "Usage | None"]
-"""The usage of the tree below a process; None when it is gone. Blocking."""
+"""A blocking function that returns the usage of a process tree, or None if the process is gone."""
 
 
 class Monitoring(Struct, frozen=True):
-    """How a job is sampled: every ``interval`` seconds, the last ``history`` samples kept."""
+    """A job's sampling interval in seconds, and the number of samples to keep."""
 
     interval: Seconds = 1.0
     history: int = 120
 
 
 def monitoring_of(keys: Mapping[str, Json]) -> Monitoring | None:
-    """The setting among the remaining keys of a job (``JobOptions.raw``); None when it is off."""
+    """Parse the ``monitorResources`` key of a job's raw options. Return None if sampling is off."""
     setting = keys.get("monitorResources")
     if setting is True:
         return Monitoring()
@@ -54,8 +55,8 @@ def monitoring_of(keys: Mapping[str, Json]) -> Monitoring | None:
 
 
 def sample_tree(pid: int) -> Usage | None:
-    """Ask the system about a process and all below it. Children that ended count through who waited for them."""
-    # Here and not above: psutil is loaded when a job is sampled, and by nobody else.
+    """Measure a process and its descendants. The CPU time of a reaped child counts for its parent."""
+    # Imported late, because most daemons never sample a job.
     import psutil
 
     try:
@@ -80,7 +81,7 @@ def sample_tree(pid: int) -> Usage | None:
     return Usage(user, system, rss) if found else None
 
 
-class _Watched(Struct):
+class _SampledRun(Struct):
     """A run that is sampled."""
 
     samples: deque[ResourceSample]
@@ -89,58 +90,52 @@ class _Watched(Struct):
     last: ResourceSample | None = None
 
 
-class ResourceMonitor:
-    """Implements the launcher's ``RunListener``, and completes records by what was sampled."""
+class ResourceMonitor(RunObserver):
+    """Samples active runs in a worker thread, and adds the totals to their records."""
 
-    def __init__(self, *, clock: Clock, threads: Threads, log: logging.Logger, sample: Sampler = sample_tree) -> None:
+    def __init__(
+        self, *, tasks: TaskGroup, clock: Clock, threads: Threads, log: logging.Logger, sample: Sampler = sample_tree
+    ) -> None:
         self._clock = clock
         self._threads = threads
         self._log = log
         self._sample = sample
-        self._tasks: TaskGroup | None = None
-        self._watched: dict[str, _Watched] = {}
-
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group sampling lives in; before that, nothing is sampled."""
         self._tasks = tasks
+        self._watched: dict[str, _SampledRun] = {}
 
     def live(self) -> Mapping[str, Resources]:
-        """What living runs used so far, by run id."""
+        """Return the usage of active runs so far, by run id."""
         return MappingProxyType({run_id: w.total for run_id, w in self._watched.items() if w.total is not None})
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """Begin to sample, if the job asks for it."""
+    def on_started(self, job: Job, run: LiveRun) -> None:
         monitoring = monitoring_of(job.options.raw)
-        if monitoring is not None and self._tasks is not None:
-            watched = self._watched[run.key.run_id] = _Watched(deque(maxlen=monitoring.history))
-            self._tasks.start_soon(self._follow, run, monitoring, watched)
-
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """``complete`` has come before."""
+        if monitoring is not None:
+            watched = self._watched[run.key.run_id] = _SampledRun(deque(maxlen=monitoring.history))
+            self._tasks.start_soon(self._sample_run, run, monitoring, watched)
 
     def complete(self, record: RunRecord) -> RunRecord:
-        """The record with what its run used; sampling ends."""
+        """Stop sampling a run, and return its record with the usage added."""
         watched = self._watched.pop(record.key.run_id, None)
         if watched is None:
             return record
         watched.scope.cancel()
         return replace(record, resources=watched.total)
 
-    async def _follow(self, run: LiveRun, monitoring: Monitoring, watched: _Watched) -> None:
+    async def _sample_run(self, run: LiveRun, monitoring: Monitoring, watched: _SampledRun) -> None:
         with watched.scope:
             while True:
                 try:
                     usage = await self._threads.run(
-                        lambda: self._sample(run.pid), timeout=SAMPLE_DEADLINE, lane="resources"
+                        lambda: self._sample(run.pid), timeout=SAMPLE_TIMEOUT, lane="resources"
                     )
-                except Exception as error:  # noqa: BLE001 - a look at a strange /proc must not end the daemon
+                except Exception as error:  # noqa: BLE001 - unexpected content in /proc must not stop the daemon
                     self._log.debug("run %s cannot be sampled: %s", run.key.run_id, type(error).__name__)
                     usage = None
                 if usage is not None:
                     self._add(watched, usage)
                 await self._clock.sleep(monitoring.interval)
 
-    def _add(self, watched: _Watched, usage: Usage) -> None:
+    def _add(self, watched: _SampledRun, usage: Usage) -> None:
         now = ResourceSample(self._clock.now().wall, usage.cpu_user + usage.cpu_system, usage.rss)
         watched.samples.append(now)
         before = watched.total or Resources()
@@ -148,7 +143,7 @@ class ResourceMonitor:
         percent = 0.0
         if last is not None and now.at > last.at:
             percent = max(0.0, 100 * (now.cpu - last.cpu) / (now.at - last.at))
-        # A child that ended unwaited takes its figures with it; the total does not go back for that.
+        # The CPU time of an unreaped child disappears when it exits. Keep the totals from falling.
         watched.total = Resources(
             cpu_user=max(before.cpu_user, usage.cpu_user),
             cpu_system=max(before.cpu_system, usage.cpu_system),

@@ -1,24 +1,26 @@
-"""``statsd``: figures of each run over UDP, best effort (reference 2)."""
+"""Implements ``statsd``: sends metrics of each run over UDP, best effort."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Mapping
 
+from anyio.abc import TaskGroup
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunRecord
-from cronstable.plugin.contract.system import Threads
+from cronstable.plugin.contract.host import Host
+from cronstable.runs.observer import RunObserver
 from cronstable.system.delivery_queue import DeliveryQueue
 
-DEADLINE: Seconds = 2.0
-"""For a name that has to be looked up; the datagram itself waits for nothing."""
+RESOLVE_TIMEOUT: Seconds = 2.0
+"""The timeout for resolving the host name. Sending the datagram never blocks."""
 
 
 class Target(Struct, frozen=True):
-    """Where the figures of a job go, and what they are called."""
+    """The statsd server and metric prefix of a job."""
 
     prefix: str
     host: str
@@ -26,7 +28,7 @@ class Target(Struct, frozen=True):
 
 
 def target_of(keys: Mapping[str, Json]) -> Target | None:
-    """The target among the remaining keys of a job (``JobOptions.raw``)."""
+    """Parse the ``statsd`` key of a job's raw options. Return None if it is missing."""
     statsd = keys.get("statsd")
     if not isinstance(statsd, dict):
         return None
@@ -37,49 +39,51 @@ def target_of(keys: Mapping[str, Json]) -> Target | None:
 
 
 def start_figures(prefix: str) -> bytes:
-    """The datagram of a start."""
+    """Build the datagram for the start of a run."""
     return f"{prefix}.start:1|g\n".encode()
 
 
 def end_figures(prefix: str, *, success: bool, duration: Seconds, used: Resources | None = None) -> bytes:
-    """The datagram of an end; ``duration`` in seconds, sent in milliseconds. ``used``: where that was sampled."""
+    """Build the datagram for the end of a run. Times are sent in milliseconds."""
     lines = [f"{prefix}.stop:1|g", f"{prefix}.success:{int(success)}|g", f"{prefix}.duration:{duration * 1000:.0f}|ms"]
     if used is not None:
         lines += [f"{prefix}.cpu:{used.cpu * 1000:.0f}|ms", f"{prefix}.max_rss:{used.max_rss}|g"]
     return "".join(f"{line}\n" for line in lines).encode()
 
 
-class Statsd:
-    """Implements the launcher's ``RunListener``."""
+class Statsd(RunObserver):
+    """Sends statsd metrics when runs start and end. A cancelled run counts as unsuccessful."""
 
-    def __init__(self, *, courier: DeliveryQueue, threads: Threads) -> None:
-        self._courier = courier
-        self._threads = threads
+    def __init__(self, *, tasks: TaskGroup, host: Host) -> None:
+        self._queue = DeliveryQueue("statsd metrics", tasks=tasks, log=host.log, deadline=RESOLVE_TIMEOUT + 1)
+        self._threads = host.threads
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """Say that the run began."""
+    async def finish(self) -> None:
+        """Wait briefly for queued datagrams at shutdown."""
+        await self._queue.finish(RESOLVE_TIMEOUT)
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
         target = target_of(job.options.raw)
         if target is not None:
-            self._post(job.name, target, start_figures(target.prefix))
+            self._submit(job.name, target, start_figures(target.prefix))
 
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """Say how it went. Cancelled runs end too, without success."""
+    def on_finished(self, job: Job, record: RunRecord) -> None:
         target = target_of(job.options.raw)
         if target is not None:
             success, duration = record.outcome is Outcome.SUCCESS, record.duration or 0.0
-            figures = end_figures(target.prefix, success=success, duration=duration, used=record.resources)
-            self._post(job.name, target, figures)
+            datagram = end_figures(target.prefix, success=success, duration=duration, used=record.resources)
+            self._submit(job.name, target, datagram)
 
-    def _post(self, name: str, target: Target, figures: bytes) -> None:
+    def _submit(self, name: str, target: Target, datagram: bytes) -> None:
         async def send() -> None:
-            await self._threads.run(lambda: _send(target, figures), timeout=DEADLINE, lane="statsd")
+            await self._threads.run(lambda: _send(target, datagram), timeout=RESOLVE_TIMEOUT, lane="statsd")
 
-        self._courier.post(name, send)
+        self._queue.submit(name, send)
 
 
-def _send(target: Target, figures: bytes) -> None:
+def _send(target: Target, datagram: bytes) -> None:
     found = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_DGRAM)
     family, kind, protocol, _, address = found[0]
     with socket.socket(family, kind, protocol) as udp:
         udp.setblocking(False)
-        udp.sendto(figures, address)
+        udp.sendto(datagram, address)

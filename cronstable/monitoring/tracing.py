@@ -1,7 +1,6 @@
-"""A span for each run, when the extra ``cronstable[otel]`` is installed and the environment names a collector.
+"""Exports an OpenTelemetry span for each run. It needs the extra ``cronstable[otel]``.
 
-The SDK exports from a thread of its own and reads its own settings (``OTEL_*``) from the environment. Nothing of it is
-imported before an endpoint is configured.
+The SDK reads its settings from ``OTEL_*`` and exports in its own thread. It is imported only if an endpoint is set.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ if TYPE_CHECKING:
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 FLUSH: Seconds = 5.0
-"""At the daemon's end: how long spans that are not exported yet are waited for."""
+"""How long a stopping daemon waits for spans to be exported."""
 
 
 def spans_of(environ: Mapping[str, str], log: logging.Logger) -> RunSpans | None:
-    """Spans as the environment asks for them; None without an endpoint, or without the extra (which is logged)."""
+    """Create the tracer. Return None if no endpoint is set, or with a warning if the SDK is missing."""
     configured = next((name for name in ENDPOINTS if environ.get(name)), None)
     if configured is None or environ.get("OTEL_SDK_DISABLED", "").lower() == "true":
         return None
@@ -59,7 +58,7 @@ class RunSpans:
         self._spans: dict[str, Span] = {}
 
     def begin(self, job: Job, key: RunKey) -> Mapping[str, str]:
-        """Start the span of a run; what its process needs to make spans below it."""
+        """Start the span of a run, and return the environment variables that carry its context."""
         from opentelemetry.trace import set_span_in_context
 
         span = self._tracer.start_span(
@@ -79,7 +78,7 @@ class RunSpans:
         return {name.upper(): value for name, value in carrier.items()}
 
     def end(self, key: RunKey, record: RunRecord | None) -> None:
-        """End the span with what came out; one of a run that never started ends without an outcome."""
+        """End the span of a run. A run that never started has no outcome attribute."""
         from opentelemetry.trace import StatusCode
 
         span = self._spans.pop(key.run_id, None)
@@ -94,8 +93,8 @@ class RunSpans:
         span.end()
 
     def close(self) -> None:
-        """Export what is left, for a short while."""
-        # In a thread that may be left behind: a collector that does not answer must not keep the daemon from exiting.
+        """Export the remaining spans, with a timeout."""
+        # Use a daemon thread, so that a hung collector cannot keep the process from exiting.
         flush = threading.Thread(target=self._provider.shutdown, name="cronstable-otel", daemon=True)
         flush.start()
         flush.join(FLUSH)

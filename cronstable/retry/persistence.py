@@ -1,10 +1,11 @@
-"""Retries that outlive their daemon: the ladders of this node, written down and taken out of the store again.
+"""Saves this node's pending retries in the state store, so that they survive a restart or move to another node.
 
-Every rule is in ``retry.rules.records`` and every step that must not be doubled in ``retry.rules.ownership``.
+``retry.rules.records`` defines the records. ``retry.rules.ownership`` ensures that only one node runs an attempt.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, assert_never
 
@@ -20,158 +21,183 @@ from cronstable.retry.rules.policy import RetrySequence
 from cronstable.retry.rules.records import Handoff, Pending, Place, Settled, Settling, in_microseconds
 from cronstable.system.background_tasks import BackgroundTasks
 
-SOON: Final[Seconds] = 5.0
-TRIES: Final = 6
-"""For writing down that nothing is left to do, while somebody else decides about it."""
+LOCK_RETRY_DELAY: Final[Seconds] = 5.0
+CLOSE_TRIES: Final = 6
+"""How often closing a retry is tried while another node holds its lock."""
 
 
-class Ladders(Protocol):
-    """What is used of the retries."""
+class AttemptListener(Protocol):
+    """The callbacks of ``Retries`` that receive the store's answer about a due attempt."""
 
-    def later(self, name: str) -> None: ...
-    def gone(self, name: str) -> None: ...
+    def defer_attempt(self, name: str) -> None: ...
+    def drop_attempt(self, name: str) -> None: ...
     def wake(self) -> None: ...
 
 
-class _Entry(Struct, eq=False):
-    """What this process waits for and has a record of. ``tries``: records of it that call the attempt launched."""
+class _SavedRetry(Struct, eq=False):
+    """A saved retry of this process. ``tries`` holds the "launched" records that were sent for it."""
 
-    mine: Pending
+    pending: Pending
     landed: bool = False
     tries: tuple[Settled, ...] = ()
-    asking: bool = False
+    taking: bool = False
     taken: bool = False
     put_back: bool = False
 
 
 class SavedRetries:
-    """Implements ``RetryMemory``. Without a ``state`` section it lets everything through and writes nothing."""
+    """Mirrors pending retries in the state store.
 
-    def __init__(self, *, door: RetryLog, ladders: Ladders, chores: BackgroundTasks, clock: Clock) -> None:
-        self._door = door
-        self._chores = chores
-        self._ladders = ladders
+    Without a store it allows every attempt and writes nothing. The public methods neither block nor raise.
+    """
+
+    def __init__(
+        self, *, retry_log: RetryLog, retries: Callable[[], AttemptListener], background: BackgroundTasks, clock: Clock
+    ) -> None:
+        self._retry_log = retry_log
+        self._background = background
+        self._retries = retries
         self._clock = clock
-        self._entries: dict[str, _Entry] = {}
-        self._made: dict[str, Settled] = {}
+        self._entries: dict[str, _SavedRetry] = {}
+        self._unconfirmed: dict[str, Settled] = {}
         self.boot_id: str | None = None
 
-    # -- what the ladders say -----------------------------------------------------------------------------------------
+    @property
+    def enabled(self) -> bool:
+        """True if a state store is configured."""
+        return self._retry_log.state.configured
 
-    def armed(self, job: Job, ladder: RetrySequence) -> None:
-        """Write down what is waited for, unless that stands already."""
-        wait = ladder.waiting
-        if wait is None or not self._door.keeper.configured:
+    def save(self, job: Job, sequence: RetrySequence) -> None:
+        """Save the attempt that the sequence waits for, unless it is already saved."""
+        wait = sequence.waiting
+        if wait is None or not self._retry_log.state.configured:
             return
         before = self._entries.get(job.name)
-        again = before if before is not None and _is_about(before.mine, wait.attempt, ladder.first.run_id) else None
-        if again is not None and not again.taken:
+        previous = (
+            before
+            if before is not None and _is_same_attempt(before.pending, wait.attempt, sequence.first.run_id)
+            else None
+        )
+        if previous is not None and not previous.taken:
             return
         now = self._clock.now()
         place = Place(
             wait.attempt,
-            ladder.first.run_id,
-            ladder.first.scheduled_at,
+            sequence.first.run_id,
+            sequence.first.scheduled_at,
             job_digest(job),
             in_microseconds(now.wall + max(0.0, wait.due - now.boot)),
-            in_microseconds(now.wall) if again is None else again.mine.place.armed_at,
+            in_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
         )
-        voids = () if again is None else voided(again.mine, again.tries)
-        if again is not None:
-            self._made.pop(job.name, None)
-        door = self._door
-        mine = Pending(place, door.node(), door.token(), door.wall(), boot_id=self.boot_id, voids=voids)
-        entry = self._entries[job.name] = _Entry(mine)
-        self._chores.start(partial(self._arm, job.name, entry))
+        voids = () if previous is None else voided(previous.pending, previous.tries)
+        if previous is not None:
+            self._unconfirmed.pop(job.name, None)
+        retry_log = self._retry_log
+        pending = Pending(
+            place, retry_log.node(), retry_log.token(), retry_log.wall(), boot_id=self.boot_id, voids=voids
+        )
+        entry = self._entries[job.name] = _SavedRetry(pending)
+        self._background.start(partial(self._write_pending, job.name, entry))
 
-    def over(self, name: str, why: Settling | None) -> None:
-        """Write down that nothing is waited for. An attempt that was taken and never made is put back at a stop."""
+    def close(self, name: str, why: Settling | None) -> None:
+        """Record why a job's retry is no longer pending.
+
+        ``why`` is None at shutdown. The retry then stays in the store, or is put back if it was taken but not started.
+        """
         entry = self._entries.pop(name, None)
         if entry is None:
             return
         if why is not None:
             if not entry.taken:
-                self._chores.start(partial(self._settle, name, entry, self._door.settled(why, entry.mine.place)))
+                self._background.start(
+                    partial(self._settle, name, entry, self._retry_log.settled(why, entry.pending.place))
+                )
         elif entry.taken:
             self._put_back(name, entry)
         else:
-            entry.put_back = entry.asking
+            entry.put_back = entry.taking
 
-    def _put_back(self, name: str, entry: _Entry) -> None:
-        voids = voided(entry.mine, entry.tries)
-        self._door.write(name, replace(entry.mine, token=self._door.token(), voids=voids))
+    def _put_back(self, name: str, entry: _SavedRetry) -> None:
+        voids = voided(entry.pending, entry.tries)
+        self._retry_log.write(name, replace(entry.pending, token=self._retry_log.token(), voids=voids))
 
-    def asking(self, name: str) -> bool:
-        """Whether the store is being asked about an attempt that is due."""
+    def is_taking(self, name: str) -> bool:
+        """Return True while the job's due attempt is being taken from the store."""
         entry = self._entries.get(name)
-        return entry is not None and entry.asking
+        return entry is not None and entry.taking
 
     def may_start(self, name: str) -> bool:
-        """Whether an attempt that is due is ours; else the store is asked, and the ladders hear of it."""
+        """Return True if this node has taken the due attempt. Otherwise start taking it in the background."""
         entry = self._entries.get(name)
-        if entry is None or entry.taken or not self._door.keeper.configured:
+        if entry is None or entry.taken or not self._retry_log.state.configured:
             return True
-        if not entry.asking:
-            entry.asking = True
-            self._chores.start(partial(self._take, name, entry))
+        if not entry.taking:
+            entry.taking = True
+            self._background.start(partial(self._take, name, entry))
         return False
 
-    def launched(self, name: str) -> None:
-        """The attempt has a process; the record has said so since before."""
+    def mark_launched(self, name: str) -> None:
+        """Forget an attempt whose process has started. The store already lists it as launched."""
         entry = self._entries.get(name)
         if entry is not None and entry.taken:
             del self._entries[name]
 
-    def hands_over(self, job: Job) -> bool:
-        """Leave the attempt to the node that owns the job now; False where it could not find it."""
+    def try_hand_over(self, job: Job) -> bool:
+        """Leave the attempt to the job's new owner. Return False if that node could not find it in the store."""
         entry = self._entries.get(job.name)
-        if entry is None or entry.asking or not self._door.moves(job.name):
+        if entry is None or entry.taking or not self._retry_log.moves(job.name):
             return False
         del self._entries[job.name]
-        door = self._door
-        record = Handoff(entry.mine.place, door.node(), door.token(), door.wall(), voided(entry.mine, entry.tries))
-        self._chores.start(partial(self._hand_over, job.name, entry, record))
+        retry_log = self._retry_log
+        record = Handoff(
+            entry.pending.place,
+            retry_log.node(),
+            retry_log.token(),
+            retry_log.wall(),
+            voided(entry.pending, entry.tries),
+        )
+        self._background.start(partial(self._hand_over, job.name, entry, record))
         return True
 
-    # -- what was found in the store ----------------------------------------------------------------------------------
+    # -- used by the retry scan ---------------------------------------------------------------------------------------
 
     def has(self, name: str) -> bool:
-        """Whether a record of this process stands there."""
+        """Return True if this process has saved a retry for the job."""
         return name in self._entries
 
-    def made(self, name: str) -> Settled | None:
-        """The last attempt of a job that was made without an answer of the store, as it should stand there."""
-        return self._made.get(name)
+    def get_unconfirmed(self, name: str) -> Settled | None:
+        """Return the "launched" record of the job's last attempt that started without the store's confirmation."""
+        return self._unconfirmed.get(name)
 
     def adopt(self, name: str, record: Pending) -> None:
-        """A record that stands in the store is this process's from now on."""
-        self._entries[name] = _Entry(record, landed=True)
+        """Take ownership of a retry that was found in the store."""
+        self._entries[name] = _SavedRetry(record, landed=True)
 
-    # -- one job at a time --------------------------------------------------------------------------------------------
+    # -- store operations, serialized per job -------------------------------------------------------------------------
 
-    async def _arm(self, name: str, entry: _Entry) -> None:
-        async with self._door.turn(name):
-            if self._door.keeper.lease(retry_stream(name)) is None:
-                # Not open: it is written when it is, if the daemon lives that long.
-                self._door.write(name, entry.mine)
+    async def _write_pending(self, name: str, entry: _SavedRetry) -> None:
+        async with self._retry_log.turn(name):
+            if self._retry_log.state.lease(retry_stream(name)) is None:
+                # The store is not open. Queue the write until it is.
+                self._retry_log.write(name, entry.pending)
             else:
-                entry.landed = await self._door.append(name, entry.mine)
+                entry.landed = await self._retry_log.append(name, entry.pending)
 
-    async def _take(self, name: str, entry: _Entry) -> None:
-        launched = self._door.settled(Settling.LAUNCHED, entry.mine.place)
+    async def _take(self, name: str, entry: _SavedRetry) -> None:
+        launched = self._retry_log.settled(Settling.LAUNCHED, entry.pending.place)
         written: list[Written] = []
-        async with self._door.turn(name):
+        async with self._retry_log.turn(name):
             if self._entries.get(name) is not entry:
                 return
-            closed = self._door.keeper.fail_closed
+            closed = self._retry_log.state.fail_closed
             move = (
-                take(entry.mine, launched, tries=entry.tries, landed=entry.landed, fail_closed=closed)
-                if self._door.moves(name)
+                take(entry.pending, launched, tries=entry.tries, landed=entry.landed, fail_closed=closed)
+                if self._retry_log.moves(name)
                 else take_alone(launched, fail_closed=closed)
             )
-            taken = await self._door.drive(name, move, written)
+            taken = await self._retry_log.drive(name, move, written)
             entry.tries = (*entry.tries, launched)
-            entry.asking = False
+            entry.taking = False
         if self._entries.get(name) is not entry:
             if entry.put_back and taken is Taken.GO:
                 self._put_back(name, entry)
@@ -180,36 +206,36 @@ class SavedRetries:
             case Taken.GO:
                 entry.taken = True
                 if Written.YES not in written:
-                    # It goes ahead without the store, which is to know as soon as it can.
-                    self._made[name] = launched
-                    self._door.write(name, launched)
-                self._ladders.wake()
+                    # The attempt starts without confirmation. Queue its record for when the store returns.
+                    self._unconfirmed[name] = launched
+                    self._retry_log.write(name, launched)
+                self._retries().wake()
             case Taken.LATER:
-                self._ladders.later(name)
+                self._retries().defer_attempt(name)
             case Taken.GONE:
                 del self._entries[name]
-                self._ladders.gone(name)
+                self._retries().drop_attempt(name)
             case _:
                 assert_never(taken)
 
-    async def _settle(self, name: str, entry: _Entry, record: Settled) -> None:
-        async with self._door.turn(name):
-            if not entry.landed or not self._door.moves(name):
-                await self._door.append(name, record)
+    async def _settle(self, name: str, entry: _SavedRetry, record: Settled) -> None:
+        async with self._retry_log.turn(name):
+            if not entry.landed or not self._retry_log.moves(name):
+                await self._retry_log.append(name, record)
                 return
-            for _ in range(TRIES):
+            for _ in range(CLOSE_TRIES):
                 written: list[Written] = []
-                await self._door.drive(name, hand_over(entry.mine, record, entry.tries), written)
-                tail = None if written else await self._door.tail(name)
-                if written or (tail is not None and tail.newest != entry.mine):
+                await self._retry_log.drive(name, hand_over(entry.pending, record, entry.tries), written)
+                tail = None if written else await self._retry_log.tail(name)
+                if written or (tail is not None and tail.newest != entry.pending):
                     return
-                # Somebody looks at it at this moment.
-                await self._clock.sleep(SOON)
+                # Another node holds the lock.
+                await self._clock.sleep(LOCK_RETRY_DELAY)
 
-    async def _hand_over(self, name: str, entry: _Entry, record: Handoff) -> None:
-        async with self._door.turn(name):
-            await self._door.drive(name, hand_over(entry.mine, record, entry.tries), [])
+    async def _hand_over(self, name: str, entry: _SavedRetry, record: Handoff) -> None:
+        async with self._retry_log.turn(name):
+            await self._retry_log.drive(name, hand_over(entry.pending, record, entry.tries), [])
 
 
-def _is_about(record: Pending, attempt: int, first_run_id: str) -> bool:
+def _is_same_attempt(record: Pending, attempt: int, first_run_id: str) -> bool:
     return (record.place.attempt, record.place.first_run_id) == (attempt, first_run_id)

@@ -1,4 +1,4 @@
-"""The records of retries as the daemon reaches them: one job at a time, through the state keeper."""
+"""Reads and appends the retry records of each job in the state store."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import anyio
 
 from cronstable.model.clock import Clock
 from cronstable.model.cluster_view import ClusterView
-from cronstable.model.job import ClusterPolicy, Job, Json
-from cronstable.plugin.contract.lease_store import Claims, LeaseStore
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
 from cronstable.retry.rules.ownership import (
     ASK_WITHIN,
@@ -37,36 +37,18 @@ from cronstable.retry.rules.records import (
     encode,
     in_microseconds,
 )
+from cronstable.state.client import StateClient
 from cronstable.state.locks import Busy, Lock, StoreLeases
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
-MANY: Final = 64
-"""Records kept of a job that each node runs for itself: their records stand in one stream."""
+SHARED_RECORDS_KEPT: Final = 64
+"""The number of records kept for a job that runs on every node. All nodes write to the same stream."""
 
 T = TypeVar("T")
 
 
-class Keeper(Protocol):
-    """What is used of the state keeper."""
-
-    @property
-    def configured(self) -> bool: ...
-    @property
-    def shared(self) -> bool: ...
-    @property
-    def fail_closed(self) -> bool: ...
-    async def opened(self, after: int = 0) -> int: ...
-    def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> None: ...
-    async def append(
-        self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None
-    ) -> bool: ...
-    async def read(self, stream: str, *, limit: int | None = None) -> Sequence[Mapping[str, Json]] | None: ...
-    async def streams(self, prefix: str = "") -> Sequence[str] | None: ...
-    def lease(self, name: str) -> LeaseStore | None: ...
-
-
 class Cluster(Protocol):
-    """What is used of the cluster manager."""
+    """The part of the cluster manager that saved retries use."""
 
     @property
     def elects(self) -> bool: ...
@@ -76,12 +58,12 @@ class Cluster(Protocol):
 
 
 class RetryLog:
-    """Reads and writes ``retries/<job>``, and knows which jobs' records other nodes look into."""
+    """Accesses the streams ``retries/<job>``, and knows which jobs' retries can move between nodes."""
 
     def __init__(
         self,
         *,
-        keeper: Keeper,
+        state: StateClient,
         cluster: Cluster,
         jobs: Callable[[], Mapping[str, Job]],
         clock: Clock,
@@ -89,91 +71,89 @@ class RetryLog:
         log: logging.Logger,
         node: Callable[[], str],
     ) -> None:
-        self.keeper = keeper
+        self.state = state
         self.node = node
         self._cluster = cluster
         self._jobs = jobs
         self._clock = clock
         self._ids = ids
-        self._leases = StoreLeases(find=keeper.lease, clock=clock, ids=ids, log=log, node=node)
-        self._turns: dict[str, anyio.Lock] = {}
+        self._leases = StoreLeases(find=state.lease, clock=clock, ids=ids, log=log, node=node)
+        self._locks: dict[str, anyio.Lock] = {}
 
     def turn(self, name: str) -> anyio.Lock:
-        """Held by whoever asks about a job: one at a time, in the order they came."""
-        return self._turns.setdefault(name, anyio.Lock())
-
-    # -- who may take over what ---------------------------------------------------------------------------------------
+        """Return the lock that serializes this process's store operations on one job."""
+        return self._locks.setdefault(name, anyio.Lock())
 
     @property
     def resumes(self) -> bool:
-        """Whether there are other nodes that could go on, and a word on which one should (reference 4.2)."""
+        """True if retries can move between nodes, which needs a shared store and a running election."""
         try:
-            return self.keeper.shared and self._cluster.elects and self._cluster.view() is not None
+            return self.state.shared and self._cluster.elects and self._cluster.view() is not None
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
             return False
 
     def is_movable(self, job: Job) -> bool:
-        """Whether attempts of ``job`` are for one node of several, whichever that is."""
+        """Return True if the configuration lets another node take over the retries of ``job``."""
         return (
-            self.keeper.shared
+            self.state.shared
             and self._cluster.elects
             and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
             and not job.schedule.reboot
         )
 
     def moves(self, name: str) -> bool:
-        """Whether attempts of a job can move now."""
+        """Return True if the job's retries can move to another node now."""
         job = self._jobs().get(name)
         return job is not None and self.resumes and self.is_movable(job)
 
     # -- records ------------------------------------------------------------------------------------------------------
 
     async def tail(self, name: str) -> Tail | None:
-        """The last records of a job; None when the store did not answer."""
-        rows = await self.keeper.read(retry_stream(name), limit=self._keep(name))
+        """Return the latest records of a job, or None if the store did not answer."""
+        rows = await self.state.read(retry_stream(name), limit=self._get_retention(name))
         return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
 
     async def newest(self, name: str) -> RetryRecord | None:
-        """The newest record, for a look in passing; None when there is none to be had."""
-        rows = await self.keeper.read(retry_stream(name), limit=1)
+        """Return the newest record of a job, or None if it is missing or cannot be read."""
+        rows = await self.state.read(retry_stream(name), limit=1)
         return decode(rows[-1]) if rows else None
 
     async def append(self, name: str, record: RetryRecord) -> bool:
-        """Add a record; False when it is not known to be there."""
+        """Append a record, and return True if the store confirmed it."""
         stream_name = retry_stream(name)
-        return await self.keeper.append(WriteKind.RETRY, stream_name, encode(record), keep=self._keep(name))
+        return await self.state.append(WriteKind.RETRY, stream_name, encode(record), keep=self._get_retention(name))
 
     def write(self, name: str, record: RetryRecord) -> None:
-        """Add a record some time soon."""
-        self.keeper.write(WriteKind.RETRY, retry_stream(name), encode(record), keep=self._keep(name))
+        """Queue a record without waiting for the store."""
+        self.state.write(WriteKind.RETRY, retry_stream(name), encode(record), keep=self._get_retention(name))
 
-    def _keep(self, name: str) -> int:
+    def _get_retention(self, name: str) -> int:
         job = self._jobs().get(name)
-        alone = job is not None and self.keeper.shared and not self.is_movable(job)
-        return MANY if alone else KEEP[WriteKind.RETRY]
+        alone = job is not None and self.state.shared and not self.is_movable(job)
+        return SHARED_RECORDS_KEPT if alone else KEEP[WriteKind.RETRY]
 
     def settled(self, reason: Settling, place: Place) -> Settled:
-        """A fresh record that nothing is left to do about an attempt."""
+        """Build a record that closes an attempt."""
         return Settled(reason, self.node(), self.token(), self.wall(), place.attempt, place.first_run_id)
 
     def token(self) -> str:
-        """What no other record has."""
+        """Return a unique token for a new record."""
         return self._ids.token(8)
 
     def wall(self) -> float:
-        """Now, in wall seconds, as precisely as records are."""
+        """Return the wall time, rounded to the precision of the records."""
         return in_microseconds(self._clock.now().wall)
 
     # -- moves --------------------------------------------------------------------------------------------------------
 
-    async def drive(self, name: str, move: Generator[Ask, Answered, T], written: list[Written]) -> T:
-        """Carry a move out. ``written``: gets the answer to each record that was sent."""
+    async def drive(self, name: str, operation: Generator[Ask, Answered, T], written: list[Written]) -> T:
+        """Run an ownership operation against the store. The result of each write is appended to ``written``."""
         held: Lock | None = None
         answer: Answered = None
         try:
-            ask = next(move)
+            request = next(operation)
             while True:
-                match ask:
+                match request:
                     case AskLock():
                         found = await self._leases.lock(stream("retry-claim", name), LOCK_TTL)
                         held = found if isinstance(found, Lock) else None
@@ -189,8 +169,8 @@ class RetryLog:
                         if held is not None:
                             await self._leases.unlock(held)
                     case _:
-                        assert_never(ask)
-                ask = move.send(answer)
+                        assert_never(request)
+                request = operation.send(answer)
         except StopIteration as end:
             result: T = end.value
             return result
@@ -202,16 +182,16 @@ class RetryLog:
 
 
 def retry_stream(name: str) -> str:
-    """Where the records of a job are."""
+    """Return the name of a job's retry stream."""
     return stream("retries", name)
 
 
 def newest_of(records: Iterable[RetryRecord], node: str) -> RetryRecord | None:
-    """The newest of what one node wrote, where each one runs the job for itself."""
+    """Return the newest record that ``node`` wrote."""
     own = [r for r in records if (r.from_host if isinstance(r, Handoff) else r.host) == node]
     return own[-1] if own else None
 
 
-def voided(mine: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
-    """What a record has to take back that puts an attempt up again after it was called launched."""
-    return (*mine.voids, *(one.token for one in tries))
+def voided(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
+    """Return the tokens of the "launched" records that must be revoked to make an attempt pending again."""
+    return (*pending.voids, *(record.token for record in tries))

@@ -1,4 +1,4 @@
-"""Captured output: bytes to lines, the few that are kept, and the log that sees them all."""
+"""Splits a job's output into lines, and keeps a bounded number of them for the run's record."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from cronstable.model.runs import Line, RunKey
 
 
 class LineBatch(Struct, frozen=True):
-    """Complete lines of one stream of one run, in order.
+    """Consecutive complete lines from one output stream of a run.
 
-    ``prefix``: the formatted ``streamPrefix``, to be put before each line in the log. ``first``: the number of the
-    first line, counted from 1 over both streams. ``at``: wall seconds. Batches, because jobs write millions of lines.
+    ``prefix`` is the formatted ``streamPrefix``. ``first`` is the first line's number, counted from 1 over both
+    streams. ``at`` is the wall time. Lines are batched because a job may write millions.
     """
 
     key: RunKey
@@ -26,30 +26,28 @@ class LineBatch(Struct, frozen=True):
     at: float
 
     def lines(self, last: int | None = None) -> Iterator[Line]:
-        """The same as single values; at most the ``last`` of them, for who would throw the others away."""
+        """Yield the numbered lines, or only the ``last`` so many."""
         skipped = 0 if last is None else max(0, len(self.texts) - last)
         texts = self.texts[skipped:] if skipped else self.texts
         return (Line(number, self.stream, text, self.at) for number, text in enumerate(texts, self.first + skipped))
 
     def logged(self) -> str:
-        """The text for the log: each line with its prefix and a newline."""
+        """Format the lines for the log, each with its prefix."""
         return self.prefix + f"\n{self.prefix}".join(self.texts) + "\n"
 
 
 class LineSink(Protocol):
-    """Where lines go as they come: the log, and whoever reads along."""
+    """The receiver of a run's output lines."""
 
     def write(self, batch: LineBatch) -> None:
-        """Take a batch. Must neither wait nor raise."""
-        ...
+        """Accept a batch without blocking or raising."""
 
     async def ready(self) -> None:
-        """Return when more may come. Until then the run is not read any further, and its pipe fills up."""
-        ...
+        """Wait until the sink can accept more. The run's pipe is not read meanwhile."""
 
 
 def format_prefix(template: str, job_name: str, stream_name: str) -> str:
-    """``streamPrefix`` for one stream; a template that cannot be formatted is taken literally."""
+    """Format ``streamPrefix`` for one stream. An invalid template is returned as it is."""
     try:
         return template.format(job_name=job_name, stream_name=stream_name)
     except (ValueError, LookupError, AttributeError, TypeError):
@@ -57,10 +55,10 @@ def format_prefix(template: str, job_name: str, stream_name: str) -> str:
 
 
 class StreamCapture:
-    """Splits one stream into lines and keeps the first and the last of them (``saveLimit``, ``maxLineLength``).
+    """Splits one stream into lines, and keeps the first and last lines up to ``saveLimit``.
 
-    Lines end in LF or CR LF; the length of a line is counted in bytes without its ending. Memory is bounded by the
-    lines kept, whatever the job writes: a line that outgrows ``max_line_length`` is dropped while it is still coming.
+    Lines end in LF or CR LF. Their length is counted in bytes, without the ending. A line is dropped as soon as it
+    exceeds ``maxLineLength``, so an endless line cannot fill the memory.
     """
 
     def __init__(self, save_limit: int, max_line_length: int) -> None:
@@ -77,11 +75,11 @@ class StreamCapture:
 
     @property
     def produced(self) -> int:
-        """Lines seen so far, also those that were not kept or were too long."""
+        """The number of lines so far, including dropped ones."""
         return self._split + self.overlong
 
     def feed(self, data: bytes) -> list[str]:
-        """Take bytes as they came; the lines that they complete."""
+        """Add bytes, and return the lines that they complete."""
         cut = data.rfind(b"\n") + 1
         if cut == 0:
             self._hold(data)
@@ -93,7 +91,7 @@ class StreamCapture:
         return self._take(block) if block else []
 
     def finish(self) -> list[str]:
-        """The stream is over; the last line, if it had no ending."""
+        """End the stream, and return its last line if that had no line ending."""
         if self._outgrown:
             self._outgrown = False
             self.overlong += 1
@@ -106,7 +104,7 @@ class StreamCapture:
         return lines
 
     def text(self) -> str:
-        """What was kept, with a marker line where lines are missing."""
+        """Return the kept lines, with a marker where lines were dropped."""
         dropped = self._split - len(self._head) - len(self._tail)
         marker = [f"[.... {dropped} lines discarded ...]"] if dropped else []
         kept = [*self._head, *marker, *self._tail]
@@ -142,7 +140,7 @@ class StreamCapture:
             block = self._without_overlong(block)
             if not block:
                 return []
-        # LF never is a part of a longer UTF-8 sequence, so a block of whole lines can be decoded at once.
+        # LF never occurs inside a UTF-8 sequence, so a block of whole lines can be decoded at once.
         text = block.decode("utf-8", "replace")
         if "\r" in text:
             text = text.replace("\r\n", "\n")

@@ -1,4 +1,4 @@
-"""What can wait while runs start: a start that waits is late, an end that waits is only told later."""
+"""Postpones the bookkeeping of finished runs during a burst of starts, so that it does not make other jobs late."""
 
 from __future__ import annotations
 
@@ -6,33 +6,33 @@ from collections.abc import Callable
 
 
 class DeferredEnds:
-    """Work about jobs, done at once, or held back for a moment and then done in the order in which it came."""
+    """Runs callbacks at once, or queues them per job while on hold."""
 
     def __init__(self) -> None:
-        self._holds = False
+        self._on_hold = False
         self._waiting: dict[str, list[Callable[[], None]]] = {}
 
     def do(self, job: str, work: Callable[[], None]) -> None:
-        """Do ``work``, now or once nothing is held back any more."""
-        if self._holds:
+        """Call ``work`` now, or after the current hold."""
+        if self._on_hold:
             self._waiting.setdefault(job, []).append(work)
         else:
             work()
 
     def hold(self) -> None:
-        """Hold back what comes. Whoever calls this calls ``release`` soon, whatever happens."""
-        self._holds = True
+        """Queue callbacks from now on. The caller must call ``release`` soon, also after an error."""
+        self._on_hold = True
 
     def release(self) -> None:
-        """Do all that was held back, and from now on everything at once."""
-        self._holds = False
+        """End the hold and run all queued callbacks."""
+        self._on_hold = False
         while self._waiting:
             self.settle(next(iter(self._waiting)))
 
     def settle(self, job: str) -> None:
-        """Do what was held back about one job: somebody is about to decide about it."""
+        """Run the queued callbacks of one job."""
         while waiting := self._waiting.get(job):
-            # One after the other: should one break, the rest is still there for the next who asks.
+            # Take one at a time, so that the rest stay queued if one raises.
             work = waiting.pop(0)
             if not waiting:
                 del self._waiting[job]

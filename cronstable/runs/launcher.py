@@ -1,4 +1,4 @@
-"""The launcher: everything between 'this may run' and the record of how it ended."""
+"""Takes a run from the decision to start it to the record of how it ended."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Protocol
 
 import anyio
+from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -21,84 +22,57 @@ from cronstable.model.last_run import LastRun, last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger, merge_rows, which_row
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.deferred_ends import DeferredEnds
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap
 from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest
-from cronstable.runs.task_group import Starter
 from cronstable.system.event_bus import EventBus
 
 HISTORY = 20
-"""Finished runs and skips remembered per job (reference 7.3)."""
+"""The number of finished runs and skips that are kept in memory per job."""
 REPLACE_GRACE: Seconds = 5.0
-"""Added to killTimeout: how long a replacement waits for its victims before it is given up."""
+"""How much longer than ``killTimeout`` a new run waits for the runs that it replaces."""
 
 Recheck = Callable[[], Decision]
 Execute = Callable[[RunRequest, Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
-"""Carry out one run: ask the permit right before the spawn (what it raises ends the run unspawned), report the process,
-and return the record when it is over."""
+"""Executes one run and returns its record.
+
+The arguments are the request, a callback for the started process, and a permission check. The check is called right
+before the spawn, and raises to prevent it.
+"""
 
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
-"""What every follower decides all the time: in the decision ring, but no row of history and no log line."""
-
-
-class RunListener(Protocol):
-    """Somebody whose business begins when a run does, or ends: retries, reports, check-ins. Called on the loop."""
-
-    def started(self, job: Job, run: LiveRun) -> None:
-        """The process was spawned. Must neither wait nor raise."""
-        ...
-
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """The record is final; ``job`` is the definition that ran, which a reload may have replaced. As above."""
-        ...
-
-
-class Admission(Protocol):
-    """Whoever must know of every run from the moment it is let in, spawned or not: the retries. Called on the loop."""
-
-    def admitted(self, job: Job, key: RunKey) -> None:
-        """A run was let in. Must neither wait nor raise."""
-        ...
-
-    def denied(self, job: Job, key: RunKey, decision: Decision) -> None:
-        """A run that was let in was stopped before its spawn. As above."""
-        ...
+"""The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
 
 
 class Tracer(Protocol):
-    """Makes a span of each run. Called on the loop."""
+    """Creates a tracing span for each run. The methods run on the event loop and never raise."""
 
     def begin(self, job: Job, key: RunKey) -> Mapping[str, str]:
-        """A run is about to be spawned; the variables that tell its process what it is a part of. Never raises."""
-        ...
+        """Open the span of a run, and return the environment variables that carry the trace context."""
 
     def end(self, key: RunKey, record: RunRecord | None) -> None:
-        """A run is over; None when it never started. For a run that was not begun as well. Never raises."""
-        ...
+        """Close the span of a run, if it has one. ``record`` is None if the run never started."""
 
 
-class Slotkeeper(Protocol):
-    """Whoever sees to it that runs of one job do not overlap between nodes. Called on the loop."""
+class SlotManager(Protocol):
+    """Prevents runs of one job from overlapping across nodes."""
 
     def wants(self, job: Job) -> bool:
-        """Whether runs of ``job`` have to enter at all; asked for each one."""
-        ...
+        """Return True if runs of ``job`` need a slot."""
 
     async def enter(self, job: Job, key: RunKey) -> Decision | None:
-        """A run is about to be spawned: None when it may be, else why not. May wait, and may be cancelled."""
-        ...
+        """Acquire the slot for a run. Return None on success, or the decision that refuses the run."""
 
     def adopt(self, job: Job, run_id: str) -> None:
-        """A run lives that a daemon before this one began."""
-        ...
+        """Reacquire the slot for a run that outlived an earlier daemon."""
 
     def leave(self, run_id: str) -> None:
-        """A run is over, or was not spawned after all; also called for those that did not enter."""
-        ...
+        """Release a run's share of its slot, if it has one."""
 
 
 class Denied(Exception):
-    """The permit to spawn was not given."""
+    """A run was refused right before its spawn."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -106,9 +80,9 @@ class Denied(Exception):
 
 
 class ActiveRun(Struct, eq=False):
-    """A run from the decision to start it until its record is final; it counts for overlap all that time.
+    """A run between its admission and its final record. It counts for the overlap policy during all that time.
 
-    ``ahead``: runs that have to be over first; they are waited for when it is ``queued``, else they are ended.
+    ``ahead`` lists the runs that must end first. A ``queued`` run waits for them, and any other run replaces them.
     """
 
     job: Job
@@ -121,45 +95,50 @@ class ActiveRun(Struct, eq=False):
     first_run_id: str | None = None
     variables: Mapping[str, str] = field(default_factory=dict)
     on_over: Callable[[Decision | None], None] | None = None
-    _landed: bool = False
-    _over: anyio.Event | None = None
+    _is_finished: bool = False
+    _finished: anyio.Event | None = None
 
-    def land(self) -> None:
-        """Its record is final, or there is none."""
-        self._landed = True
-        if self._over is not None:
-            self._over.set()
+    def mark_finished(self) -> None:
+        self._is_finished = True
+        if self._finished is not None:
+            self._finished.set()
 
-    async def over(self) -> None:
-        """Return once it landed."""
-        # The event is made when somebody waits, which is rare: it would cost each run as much as a log line's date.
-        if not self._landed:
-            self._over = self._over or anyio.Event()
-            await self._over.wait()
+    async def wait_finished(self) -> None:
+        # The event is created on demand, because few runs are ever waited for.
+        if not self._is_finished:
+            self._finished = self._finished or anyio.Event()
+            await self._finished.wait()
 
     def as_live(self) -> LiveRun:
-        """What the overlap decision sees: a run that is about to be spawned counts as living."""
+        """Return the run as the overlap check sees it. A run that has no process yet gets pid 0."""
         return self.run or LiveRun(self.key, 0, self.at)
 
 
 class Launcher:
-    """Starts runs, keeps what lives, and remembers how it went.
+    """Starts runs, tracks the active ones, and keeps their recent history.
 
-    Between the overlap decision and the registration of a new run nothing is awaited, so that a scheduled start and a
-    manual one at the same instant cannot both pass (reference 13, row 52).
+    Nothing is awaited between the overlap check and the registration of a run. A scheduled start and a simultaneous
+    manual start therefore cannot both pass the check.
+
+    The query methods return the same object until their content changes, so callers can cache by identity.
     """
 
     def __init__(
         self,
         *,
+        tasks: TaskGroup,
         execute: Execute,
         clock: Clock,
         ids: Ids,
         bus: EventBus,
         hub: RecentOutput,
         log: logging.Logger,
-        node: str,
+        node: Callable[[], str],
         decisions: DecisionRing,
+        observers: Callable[[], Sequence[RunObserver]] = tuple,
+        slots: Callable[[], SlotManager | None] = lambda: None,
+        tracer: Tracer | None = None,
+        add_usage: Callable[[RunRecord], RunRecord] = lambda record: record,
     ) -> None:
         self._execute = execute
         self._clock = clock
@@ -167,88 +146,93 @@ class Launcher:
         self._bus = bus
         self._hub = hub
         self._log = log
-        self.node = node
-        self._tasks: Starter | None = None
-        self._flights: dict[str, list[ActiveRun]] = {}
+        self._node = node
+        self._tasks = tasks
+        self._active: dict[str, list[ActiveRun]] = {}
         self._history: dict[str, tuple[RunRecord, ...]] = {}
         self._last: dict[str, LastRun] = {}
         self._days: dict[str, Day] = {}
-        self._counting = clock.now()
+        self._counted_since = clock.now()
         self.decisions = decisions
-        self.listeners: tuple[RunListener, ...] = ()
-        self.admission: Admission | None = None
-        self.tracer: Tracer | None = None
-        self.slots: Slotkeeper | None = None
-        self.complete: Callable[[RunRecord], RunRecord] = _as_it_is
-        self.remembered: Callable[[RunRecord], None] = lambda record: None
-        self.decided: Callable[[DecisionRecord], None] = lambda record: None
+        self._observers = observers
+        self._slots = slots
+        self._tracer = tracer
+        self._add_usage = add_usage
         self.ends = DeferredEnds()
-        """The ends of runs, which count as living until then; no decision about a job is made before they are told."""
+        """Finished runs that are not recorded yet. Flush a job's entries before deciding anything about that job."""
         self.stopping = False
-        self._live: Mapping[str, tuple[LiveRun, ...]] | None = None
-        self._rows: Mapping[str, tuple[RunRecord, ...]] | None = None
-        self._lasts: Mapping[str, LastRun] | None = None
-        self._days_shown: Mapping[str, Day] | None = None
+        self._live_view: Mapping[str, tuple[LiveRun, ...]] | None = None
+        self._history_view: Mapping[str, tuple[RunRecord, ...]] | None = None
+        self._last_view: Mapping[str, LastRun] | None = None
+        self._days_view: Mapping[str, Day] | None = None
 
-    def bind(self, tasks: Starter) -> None:
-        """Say which task group runs live in; once, before the first start."""
-        self._tasks = tasks
+    @property
+    def node(self) -> str:
+        """This node's current name."""
+        return self._node()
 
-    # -- what is known ------------------------------------------------------------------------------------------------
+    def _notify(self, job: str, call: Callable[[RunObserver], None]) -> None:
+        for observer in self._observers():
+            try:
+                call(observer)
+            except Exception:  # noqa: BLE001 - one observer's bug must not affect the others
+                self._log.exception("job %s: a run observer failed", job)
+
+    # -- queries ------------------------------------------------------------------------------------------------------
 
     def live(self) -> Mapping[str, tuple[LiveRun, ...]]:
-        """Spawned runs by job; the same object as long as nothing changed."""
-        if self._live is None:
-            found = {n: tuple(f.run for f in flights if f.run is not None) for n, flights in self._flights.items()}
-            self._live = MappingProxyType({name: runs for name, runs in found.items() if runs})
-        return self._live
+        """Return the runs that have a process, by job."""
+        if self._live_view is None:
+            found = {n: tuple(run.run for run in runs if run.run is not None) for n, runs in self._active.items()}
+            self._live_view = MappingProxyType({name: runs for name, runs in found.items() if runs})
+        return self._live_view
 
     def history(self) -> Mapping[str, tuple[RunRecord, ...]]:
-        """Finished runs and skips by job, oldest first; the same object as long as nothing changed."""
-        if self._rows is None:
-            self._rows = MappingProxyType(self._history.copy())
-        return self._rows
+        """Return the finished runs and skips by job, oldest first."""
+        if self._history_view is None:
+            self._history_view = MappingProxyType(self._history.copy())
+        return self._history_view
 
     def last_runs(self) -> Mapping[str, LastRun]:
-        """The last run of each job that had any; the same object as long as nothing changed."""
-        if self._lasts is None:
-            self._lasts = MappingProxyType(self._last.copy())
-        return self._lasts
+        """Return the last run of each job that has run."""
+        if self._last_view is None:
+            self._last_view = MappingProxyType(self._last.copy())
+        return self._last_view
 
     def days(self) -> Mapping[str, Day]:
-        """What ended here in the last 24 hours, of each job of which anything did; the same object as above."""
-        if self._days_shown is None:
-            self._days_shown = MappingProxyType(self._days.copy())
-        return self._days_shown
+        """Return each job's outcome counts on this node for the last 24 hours."""
+        if self._days_view is None:
+            self._days_view = MappingProxyType(self._days.copy())
+        return self._days_view
 
     @property
     def queued(self) -> frozenset[str]:
-        """Jobs of which a run waits for another one to end."""
-        return frozenset(name for name, flights in self._flights.items() if any(f.queued for f in flights))
+        """The names of the jobs that have a queued run."""
+        return frozenset(name for name, runs in self._active.items() if any(run.queued for run in runs))
 
     def running(self) -> Mapping[str, Job]:
-        """Run id to job of all runs under way, those that wait included."""
-        return {f.key.run_id: f.job for flights in self._flights.values() for f in flights}
+        """Return the job of each active run by run id, including queued runs."""
+        return {run.key.run_id: run.job for runs in self._active.values() for run in runs}
 
     def occupied(self, job: str) -> bool:
-        """Whether a run of ``job`` lives, waits or is about to be spawned."""
-        return job in self._flights
+        """Return True if a run of ``job`` is running, queued or about to be spawned."""
+        return job in self._active
 
     def waits(self, run_id: str) -> bool:
-        """Whether this run waits for another one of its job to be over."""
-        return any(f.key.run_id == run_id and bool(f.ahead) for flights in self._flights.values() for f in flights)
+        """Return True if this run must wait for another run of its job."""
+        return any(run.key.run_id == run_id and bool(run.ahead) for runs in self._active.values() for run in runs)
 
     @property
     def busy(self) -> int:
-        """How many runs are under way."""
-        return sum(len(flights) for flights in self._flights.values())
+        """The number of active runs."""
+        return sum(len(runs) for runs in self._active.values())
 
     async def idle(self) -> None:
-        """Return once no run is under way."""
-        while self._flights:
-            for flights in tuple(self._flights.values()):
-                for flight in tuple(flights):
-                    await flight.over()
+        """Wait until no run is active."""
+        while self._active:
+            for runs in tuple(self._active.values()):
+                for active in tuple(runs):
+                    await active.wait_finished()
 
     # -- decisions ----------------------------------------------------------------------------------------------------
 
@@ -261,18 +245,18 @@ class Launcher:
         run_id: str | None = None,
         provisional: bool = False,
     ) -> None:
-        """Write a decision; a skip that a user would look for also becomes a row of the job's history.
+        """Record a decision. A final skip also gets a log line and a history row.
 
-        ``provisional``: another decision about the same occurrence may follow.
+        A ``provisional`` decision may be replaced by a later one about the same occurrence.
         """
         now = self._clock.now().wall
-        # A follower's 'not leader' is provisional: the leader's own answer may still reach this node (claims.md 14).
+        # A follower's "not leader" is provisional, because this node may still take over and catch up.
         provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
         record = DecisionRecord(self.node, job.name, scheduled_at, now, decision, run_id, provisional)
         if not self.decisions.add(record):
             return
         self._bus.emit(Decided(record))
-        self.decided(record)
+        self._notify(job.name, lambda observer: observer.on_decided(record))
         if decision.verdict is Verdict.SKIP and not provisional:
             detail = ", ".join(f"{k}={v}" for k, v in decision.evidence.items())
             self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
@@ -280,50 +264,50 @@ class Launcher:
             self.remember(RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value))
 
     def remember(self, record: RunRecord) -> None:
-        """Add a row to the history of its job; runs that end here get theirs by themselves."""
+        """Add a row to the history of its job."""
         job = record.key.job
         self._history[job] = (*self._history.get(job, ())[1 - HISTORY :], record)
-        self._rows = None
+        self._history_view = None
         now = self._clock.now()
-        self._learn(job, [record], now.wall)
+        self._update_last_run(job, [record], now.wall)
         if self._is_own(record):
-            self._days[job] = (self._days.get(job) or Day(self._counting)).counting(record, now)
-            self._days_shown = None
-        self.remembered(record)
+            self._days[job] = (self._days.get(job) or Day(self._counted_since)).counting(record, now)
+            self._days_view = None
+        self._notify(job, lambda observer: observer.on_recorded(record))
 
     def recall(self, job: str, rows: Sequence[RunRecord]) -> None:
-        """Rows of before the start of this daemon, or of other nodes, join the history of ``job``."""
-        here = self._history.get(job, ())
-        day = self._days.get(job) or Day(self._counting)
+        """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
+        local = self._history.get(job, ())
+        day = self._days.get(job) or Day(self._counted_since)
         if day.recalled is None:
-            counted = {which_row(record) for record in here}
+            counted = {which_row(record) for record in local}
             own = [row for row in merge_rows(len(rows), rows) if self._is_own(row) and which_row(row) not in counted]
             if own:
                 self._days[job] = day.recalling(own, self._clock.now())
-                self._days_shown = None
-        self._history[job] = merge_rows(HISTORY, here, rows)
-        self._rows = None
-        self._learn(job, rows)
+                self._days_view = None
+        self._history[job] = merge_rows(HISTORY, local, rows)
+        self._history_view = None
+        self._update_last_run(job, rows)
 
     def _is_own(self, record: RunRecord) -> bool:
         return record.node is None or record.node == self.node
 
-    def _learn(self, job: str, rows: Sequence[RunRecord], now: float = math.inf) -> None:
+    def _update_last_run(self, job: str, rows: Sequence[RunRecord], now: float = math.inf) -> None:
         before = self._last.get(job)
         last = last_run(before, rows, now)
         if last is not None and last is not before:
             self._last[job] = last
-            self._lasts = None
+            self._last_view = None
 
     def forget(self, keep: Mapping[str, Job]) -> None:
         """Drop the history of jobs that are neither configured nor running."""
-        for name in [n for n in self._history if n not in keep and n not in self._flights]:
+        for name in [n for n in self._history if n not in keep and n not in self._active]:
             del self._history[name]
             self._last.pop(name, None)
             if self._days.pop(name, None) is not None:
-                # Should it come back, no more is known of it than from now on.
-                self._counting = self._clock.now()
-        self._rows = self._lasts = self._days_shown = None
+                # If the job is added again, its daily counts are complete only from now on.
+                self._counted_since = self._clock.now()
+        self._history_view = self._last_view = self._days_view = None
 
     # -- starting and ending ------------------------------------------------------------------------------------------
 
@@ -341,27 +325,24 @@ class Launcher:
         variables: Mapping[str, str] = MappingProxyType({}),
         on_over: Callable[[Decision | None], None] | None = None,
     ) -> str | Decision:
-        """Start a run of ``job``; its run id, or the decision that forbade it (then recorded).
+        """Start a run of ``job``. Return its run id, or the recorded decision that refused it.
 
-        ``recheck`` is asked again after the last wait, right before the process is spawned; anything but RUN then
-        ends the matter as a skip. ``first_run_id``: for a retry, the run id of its attempt 0.
-
-        ``run_id``, ``variables``: of a run that was claimed. ``on_over`` is called when the run is over, with
-        what refused it, if anything did.
+        ``recheck`` is called right before the spawn, and any verdict but RUN refuses the run. A retry passes the run id
+        of attempt 0 as ``first_run_id``. A claimed run passes its ``run_id`` and ``variables``. ``on_over`` is called
+        at the end with the refusal, or with None if there was none.
         """
-        assert self._tasks is not None, "bind() comes first"
         self.ends.settle(job.name)
-        flights = self._flights.get(job.name, ())
-        verdict = self._overlap(job, flights)
+        runs = self._active.get(job.name, ())
+        verdict = self._check_overlap(job, runs)
         if isinstance(verdict, Skip | Full):
-            refused = _forbidden(verdict.reason) if isinstance(verdict, Skip) else _full(verdict)
+            refused = _skip_as_forbidden(verdict.reason) if isinstance(verdict, Skip) else _skip_as_queue_full(verdict)
             self.record(job, scheduled_at, refused)
             return refused
         queued = isinstance(verdict, Enqueue)
-        ahead = tuple(flights) if isinstance(verdict, Replace) or queued else ()
+        ahead = tuple(runs) if isinstance(verdict, Replace) or queued else ()
         key = RunKey(run_id or self._ids.token(8), job.name, scheduled_at, attempt, trigger)
         at = self._clock.now().wall
-        flight = ActiveRun(
+        active = ActiveRun(
             job,
             key,
             Cancellation(),
@@ -372,41 +353,40 @@ class Launcher:
             variables=variables,
             on_over=on_over,
         )
-        self._flights.setdefault(job.name, []).append(flight)
-        if self.admission is not None:
-            self.admission.admitted(job, key)
+        self._active.setdefault(job.name, []).append(active)
+        self._notify(job.name, lambda observer: observer.on_admitted(job, key))
         if isinstance(verdict, Enqueue):
-            self.record(job, scheduled_at, _queued(verdict), run_id=key.run_id)
-        self._tasks.start_soon(self._fly, flight, decision, recheck)
+            self.record(job, scheduled_at, _defer_as_queued(verdict), run_id=key.run_id)
+        self._tasks.start_soon(self._run, active, decision, recheck)
         return key.run_id
 
     @staticmethod
-    def _overlap(job: Job, flights: Sequence[ActiveRun]) -> Overlap:
-        live = [flight.as_live() for flight in flights]
-        waiting = next((flight.as_live() for flight in flights if flight.queued), None) if live else None
+    def _check_overlap(job: Job, runs: Sequence[ActiveRun]) -> Overlap:
+        live = [active.as_live() for active in runs]
+        waiting = next((active.as_live() for active in runs if active.queued), None) if live else None
         return decide_overlap(job.options.concurrency_policy, live, waiting=waiting)
 
     def cancel(self, job: str) -> int:
-        """Ask all runs of ``job`` to end; how many there were."""
-        flights = self._flights.get(job, [])
-        for flight in flights:
-            flight.cancellation.request("cancelled")
-        return len(flights)
+        """Request the end of all runs of ``job``, and return their number."""
+        runs = self._active.get(job, [])
+        for active in runs:
+            active.cancellation.request("cancelled")
+        return len(runs)
 
     def end(self, job: str, run_id: str, reason: str, *, grace: Seconds | None = None) -> None:
-        """Ask one run to end, for a reason that its record shows. ``grace``: see ``Cancellation.request``."""
-        for flight in self._flights.get(job, []):
-            if flight.key.run_id == run_id:
-                flight.cancellation.request(reason, grace=grace)
+        """Request the end of one run. Its record shows ``reason``. See ``Cancellation.request`` for ``grace``."""
+        for active in self._active.get(job, []):
+            if active.key.run_id == run_id:
+                active.cancellation.request(reason, grace=grace)
 
     def force(self) -> None:
-        """End everything that lives, soon: the second signal."""
-        for flights in self._flights.values():
-            for flight in flights:
-                flight.cancellation.request("the daemon was told twice to stop", grace=HURRIED_KILL)
+        """End all runs with a short grace period, after a second stop signal."""
+        for runs in self._active.values():
+            for active in runs:
+                active.cancellation.request("the daemon was told twice to stop", grace=HURRIED_KILL)
 
-    async def _fly(self, flight: ActiveRun, decision: Decision, recheck: Recheck) -> None:
-        job, key = flight.job, flight.key
+    async def _run(self, active: ActiveRun, decision: Decision, recheck: Recheck) -> None:
+        job, key = active.job, active.key
         record: RunRecord | None = None
         refusal: Decision | None = None
 
@@ -418,119 +398,109 @@ class Launcher:
 
         self._hub.open(key.run_id)
         try:
-            if flight.queued:
-                await self._queue(flight)
-            elif flight.ahead and not await self._evict(flight.ahead, job):
-                raise Denied(_forbidden("the run to be replaced did not end in time"))
-            if self.slots is not None and self.slots.wants(job):
-                await self._enter(self.slots, flight)
-            traced = {} if self.tracer is None else self.tracer.begin(job, key)
-            variables = {**flight.variables, **traced}
-            request = RunRequest(key, job, flight.cancellation, variables, flight.first_run_id)
-            record = await self._execute(request, lambda live: self._started(flight, live), permit)
+            if active.queued:
+                await self._wait_in_queue(active)
+            elif active.ahead and not await self._replace(active.ahead, job):
+                raise Denied(_skip_as_forbidden("the run to be replaced did not end in time"))
+            if (slots := self._slots()) is not None and slots.wants(job):
+                await self._enter_slot(slots, active)
+            traced = {} if self._tracer is None else self._tracer.begin(job, key)
+            variables = {**active.variables, **traced}
+            request = RunRequest(key, job, active.cancellation, variables, active.first_run_id)
+            record = await self._execute(request, lambda live: self._mark_started(active, live), permit)
         except Denied as denied:
             self.record(job, key.scheduled_at, denied.decision)
             refusal = denied.decision
-        except Exception as error:  # noqa: BLE001 - whatever it is, it is logged with its traceback
-            # A defect of ours costs the run that met it; in the daemon's task group it would end all of them.
+        except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             self._log.exception("job %s: the run met a defect of cronstable (run %s)", job.name, key.run_id)
-            record = self._lost(flight, error)
+            record = self._make_error_record(active, error)
         finally:
-            self.ends.do(job.name, partial(self._land, flight, record, refusal))
+            self.ends.do(job.name, partial(self._finish, active, record, refusal))
 
-    def _lost(self, flight: ActiveRun, error: Exception) -> RunRecord:
-        """The record of a run of which nobody can tell how it ended."""
-        now, started = self._clock.now().wall, None if flight.run is None else flight.run.started_at
+    def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:
+        """Build the record of a run whose outcome was lost to an internal error."""
+        now, started = self._clock.now().wall, None if active.run is None else active.run.started_at
         duration = None if started is None else now - started
         reason = f"a defect of cronstable: {type(error).__name__}"
-        return RunRecord(flight.key, Outcome.UNKNOWN, None, started, now, duration, fail_reason=reason)
+        return RunRecord(active.key, Outcome.UNKNOWN, None, started, now, duration, fail_reason=reason)
 
-    async def _queue(self, flight: ActiveRun) -> None:
-        """Until the runs ahead are over, or this one is not wanted any more."""
-        with flight.cancellation.scope():
-            for other in flight.ahead:
-                await other.over()
-        flight.queued = False
+    async def _wait_in_queue(self, active: ActiveRun) -> None:
+        """Wait until the runs ahead have ended or this run is cancelled."""
+        with active.cancellation.scope():
+            for other in active.ahead:
+                await other.wait_finished()
+        active.queued = False
 
-    async def _enter(self, slots: Slotkeeper, flight: ActiveRun) -> None:
+    async def _enter_slot(self, slots: SlotManager, active: ActiveRun) -> None:
         refused: Decision | None = None
-        with flight.cancellation.scope():
-            refused = await slots.enter(flight.job, flight.key)
+        with active.cancellation.scope():
+            refused = await slots.enter(active.job, active.key)
         if refused is not None:
             raise Denied(refused)
 
-    async def _evict(self, victims: Sequence[ActiveRun], job: Job) -> bool:
-        for victim in victims:
-            victim.cancellation.request("replaced")
+    async def _replace(self, old_runs: Sequence[ActiveRun], job: Job) -> bool:
+        for old_run in old_runs:
+            old_run.cancellation.request("replaced")
         with anyio.move_on_after(job.options.kill_timeout + REPLACE_GRACE):
-            for victim in victims:
-                await victim.over()
+            for old_run in old_runs:
+                await old_run.wait_finished()
             return True
         return False
 
-    def _started(self, flight: ActiveRun, live: LiveRun) -> None:
-        flight.run = live
-        self._live = None
+    def _mark_started(self, active: ActiveRun, live: LiveRun) -> None:
+        active.run = live
+        self._live_view = None
         self._bus.emit(RunStarted(live))
-        for listener in self.listeners:
-            try:
-                listener.started(flight.job, live)
-            except Exception:  # noqa: BLE001 - as in ``_fly``
-                self._log.exception("job %s: a listener of runs broke", flight.job.name)
+        self._notify(active.job.name, lambda observer: observer.on_started(active.job, live))
 
     def adopt(self, job: Job, run: LiveRun) -> ActiveRun:
-        """A run lives that a daemon before this one began: from now on it counts like one of ours.
+        """Track a run that outlived an earlier daemon as if this daemon had started it.
 
-        Whoever calls this ends it when its ``cancellation`` asks for that, and calls ``release``.
+        The caller must end the process when the run's ``cancellation`` is requested, and must call ``release``.
         """
-        if self.slots is not None:
-            self.slots.adopt(job, run.key.run_id)
-        flight = ActiveRun(job, run.key, Cancellation(), run.started_at, run=run)
-        self._flights.setdefault(job.name, []).append(flight)
-        self._live = None
-        return flight
+        if (slots := self._slots()) is not None:
+            slots.adopt(job, run.key.run_id)
+        active = ActiveRun(job, run.key, Cancellation(), run.started_at, run=run)
+        self._active.setdefault(job.name, []).append(active)
+        self._live_view = None
+        self._notify(job.name, lambda observer: observer.on_adopted(job, run))
+        return active
 
-    def release(self, flight: ActiveRun, record: RunRecord | None) -> None:
-        """An adopted run is over, with this row of history, or is not to be looked at any more."""
-        if self.slots is not None:
-            self.slots.leave(flight.key.run_id)
-        self._remove(flight)
+    def release(self, active: ActiveRun, record: RunRecord | None) -> None:
+        """Stop tracking an adopted run. ``record`` is its result, or None if it is still running."""
+        self._remove(active)
         if record is not None:
             self.remember(record)
             self._bus.emit(RunFinished(record))
+        self._notify(active.job.name, lambda observer: observer.on_released(active.key.run_id))
 
-    def _remove(self, flight: ActiveRun) -> None:
-        flights = self._flights[flight.job.name]
-        flights.remove(flight)
-        if not flights:
-            del self._flights[flight.job.name]
-        flight.land()
-        self._live = None
+    def _remove(self, active: ActiveRun) -> None:
+        if (slots := self._slots()) is not None:
+            slots.leave(active.key.run_id)
+        runs = self._active[active.job.name]
+        runs.remove(active)
+        if not runs:
+            del self._active[active.job.name]
+        active.mark_finished()
+        self._live_view = None
 
-    def _land(self, flight: ActiveRun, record: RunRecord | None, refusal: Decision | None) -> None:
-        self._hub.close(flight.key.run_id)
-        if self.slots is not None:
-            self.slots.leave(flight.key.run_id)
-        self._remove(flight)
-        if flight.on_over is not None:
-            flight.on_over(refusal)
-        if self.tracer is not None:
-            self.tracer.end(flight.key, record)
+    def _finish(self, active: ActiveRun, record: RunRecord | None, refusal: Decision | None) -> None:
+        self._hub.close(active.key.run_id)
+        self._remove(active)
+        if active.on_over is not None:
+            active.on_over(refusal)
+        if self._tracer is not None:
+            self._tracer.end(active.key, record)
         if record is not None:
-            record = self.complete(record)
-            self._say(record)
-            self.remember(record)
-            self._bus.emit(RunFinished(record))
-            for listener in self.listeners:
-                try:
-                    listener.finished(flight.job, record)
-                except Exception:  # noqa: BLE001 - as in ``_fly``
-                    self._log.exception("job %s: a listener of runs broke", flight.job.name)
-        elif refusal is not None and self.admission is not None:
-            self.admission.denied(flight.job, flight.key, refusal)
+            final = self._add_usage(record)
+            self._log_result(final)
+            self.remember(final)
+            self._bus.emit(RunFinished(final))
+            self._notify(active.job.name, lambda observer: observer.on_finished(active.job, final))
+        elif refusal is not None:
+            self._notify(active.job.name, lambda observer: observer.on_denied(active.job, active.key, refusal))
 
-    def _say(self, record: RunRecord) -> None:
-        """One line per run: what came out of it, and why when it failed."""
+    def _log_result(self, record: RunRecord) -> None:
         name, run = record.key.job, record.key.run_id
         if record.outcome is Outcome.FAILURE:
             self._log.warning("job %s: failed: %s (run %s)", name, record.fail_reason, run)
@@ -538,17 +508,13 @@ class Launcher:
             self._log.info("job %s: %s in %.3f s (run %s)", name, record.outcome, record.duration or 0.0, run)
 
 
-def _as_it_is(record: RunRecord) -> RunRecord:
-    return record
-
-
-def _forbidden(detail: str) -> Decision:
+def _skip_as_forbidden(detail: str) -> Decision:
     return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID, MappingProxyType({"detail": detail}))
 
 
-def _queued(verdict: Enqueue) -> Decision:
+def _defer_as_queued(verdict: Enqueue) -> Decision:
     return Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": verdict.behind.key.run_id}))
 
 
-def _full(verdict: Full) -> Decision:
+def _skip_as_queue_full(verdict: Full) -> Decision:
     return Decision(Verdict.SKIP, Reason.QUEUE_FULL, MappingProxyType({"waiting": verdict.waiting.key.run_id}))

@@ -14,44 +14,45 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import LiveRun, RunRecord, Trigger
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.rules.lease_loss import Ending, OnLeaseLost, ending, on_lease_lost
 
-LOOK_EVERY: Seconds = 1.0
-"""While there is such a run: how often the deadline is looked at, which each renewal puts off."""
-IDLE: Seconds = 60.0
-ADOPTED: Seconds = 5.0
-"""A run of a daemon that died, whose lease nobody knows, is gone that soon unless this node turns out to lead."""
-FIRST: Seconds = 2.0
-"""At an orderly stop: how long the lease is kept for runs that are killed before it is let go."""
+CHECK_INTERVAL: Seconds = 1.0
+"""How often the lease deadline is checked while a guarded run is active."""
+IDLE_INTERVAL: Seconds = 60.0
+ADOPTED_RUN_TIMEOUT: Seconds = 5.0
+"""How soon an adopted run is ended unless this node becomes leader."""
+KILL_WAIT_TIMEOUT: Seconds = 2.0
+"""How long a graceful shutdown keeps the lease while killed runs exit."""
 
-WHY = "the lease under which it was started is lost"
+END_REASON = "the lease under which it was started is lost"
 _NOT_LOST = frozenset({Reason.GATE_ERROR, Reason.STOPPING, Reason.MANAGER_ABSENT})
-"""Refusals that say nothing about another node; the deadline still holds."""
+"""Skip reasons that do not show that another node leads. The lease deadline still applies."""
 
 
 class LeaseGate(Protocol):
-    """The scheduler's side: may this node start the job now?"""
+    """The scheduler's check of whether this node may start a job now."""
 
     def decide(self, job: Job) -> Decision: ...
 
 
 class Leadership(Protocol):
-    """The cluster manager's side."""
+    """The part of the cluster manager that the lease guard uses."""
 
     @property
     def elects(self) -> bool: ...
     def view(self) -> ClusterView | None: ...
 
 
-class _Guarded(Struct):
+class _GuardedRun(Struct):
     job: Job
     mode: OnLeaseLost
     deadline: float | None
     ending: bool = False
 
 
-class LeaseGuard:
-    """Implements the launcher's ``RunListener``. All of it belongs to the daemon's loop."""
+class LeaseGuard(RunObserver):
+    """Watches the lease deadline and ends guarded runs before it passes."""
 
     def __init__(
         self, *, clock: Clock, gate: LeaseGate, cluster: Leadership, launcher: Launcher, log: logging.Logger
@@ -61,112 +62,108 @@ class LeaseGuard:
         self._cluster = cluster
         self._launcher = launcher
         self._log = log
-        self._runs: dict[str, _Guarded] = {}
+        self._runs: dict[str, _GuardedRun] = {}
         self._term: Seconds = 0.0
         self._deadline: float | None = None
         self._sleep = anyio.CancelScope()
-        self._over = anyio.Event()
+        self._run_ended = anyio.Event()
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """Guard it if its job asks for that. What a person started asked no lease."""
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
         mode = on_lease_lost(job)
         if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL or not self._cluster.elects:
             return
-        self._follow()
-        self._runs[run.key.run_id] = _Guarded(job, mode, self._deadline)
+        self._refresh_deadline()
+        self._runs[run.key.run_id] = _GuardedRun(job, mode, self._deadline)
         self.wake()
 
-    def adopted(self, job: Job, run: LiveRun) -> None:
-        """The same for a run that lives on from a daemon which died: only the lease of this one can cover it now.
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        """Guard a run that outlived an earlier daemon.
 
-        How long the other's is still good nobody can tell, so that the run does not wait for this node to win its own.
+        The remaining time of that daemon's lease is unknown. The run is therefore ended soon unless this node leads.
         """
         mode = on_lease_lost(job)
         if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL:
             return
-        self._follow()
+        self._refresh_deadline()
         deadline = self._deadline
         if deadline is None:
-            deadline = self._clock.now().boot + ADOPTED
-        self._runs[run.key.run_id] = _Guarded(job, mode, deadline)
+            deadline = self._clock.now().boot + ADOPTED_RUN_TIMEOUT
+        self._runs[run.key.run_id] = _GuardedRun(job, mode, deadline)
         self.wake()
 
     def must_end_before_release(self, run_id: str) -> bool:
-        """Whether the run has to be over before this daemon lets go of its lease."""
+        """Return True if the run must end before this daemon releases its lease."""
         return self._cluster.elects and run_id in self._runs
 
-    def gone(self, run_id: str) -> None:
-        """A run that was adopted is over, or is looked at no more."""
+    def on_released(self, run_id: str) -> None:
         if self._runs.pop(run_id, None) is not None:
-            self._over.set()
+            self._run_ended.set()
 
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """It is over, in time."""
-        self.gone(record.key.run_id)
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        self.on_released(record.key.run_id)
 
     def wake(self) -> None:
-        """Look again now: the leadership changed."""
+        """Check the guarded runs now, after a change of leadership."""
         self._sleep.cancel()
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Check the guarded runs regularly until cancelled."""
         while True:
             self._sleep = anyio.CancelScope()
-            pause = self._look()
+            pause = self._check_runs()
             with self._sleep:
                 await self._clock.sleep(pause)
 
-    async def let_go(self) -> None:
-        """The daemon stops and is about to release its lease: what may not outlive it is ended first."""
+    async def end_runs_before_release(self) -> None:
+        """End all guarded runs, and wait briefly for the killed ones to exit."""
         for run_id, guarded in self._runs.items():
             self._end(run_id, guarded, 0.0 if guarded.mode is OnLeaseLost.KILL else None)
-        with anyio.move_on_after(FIRST, shield=True):
+        with anyio.move_on_after(KILL_WAIT_TIMEOUT, shield=True):
             while any(guarded.mode is OnLeaseLost.KILL for guarded in self._runs.values()):
-                self._over = anyio.Event()
-                await self._over.wait()
+                self._run_ended = anyio.Event()
+                await self._run_ended.wait()
 
-    # -- looking ------------------------------------------------------------------------------------------------------
-
-    def _look(self) -> Seconds:
-        """End what has to end now; how long nothing else will have to."""
+    def _check_runs(self) -> Seconds:
+        """End the runs whose time is up, and return the delay until the next check."""
         if not self._runs or not self._cluster.elects:
-            return until_next(IDLE, self._clock.now())
-        self._follow()
+            return until_next(IDLE_INTERVAL, self._clock.now())
+        self._refresh_deadline()
         boot = self._clock.now().boot
-        pause = LOOK_EVERY
+        pause = CHECK_INTERVAL
         for run_id, guarded in self._runs.items():
             if guarded.ending:
                 continue
-            left = self._left(guarded, boot)
+            left = self._compute_time_left(guarded, boot)
             if left > 0:
                 pause = min(pause, left)
                 continue
-            gone_by = boot if guarded.deadline is None else self._ending(guarded, guarded.deadline).gone_by
+            gone_by = boot if guarded.deadline is None else self._plan_termination(guarded, guarded.deadline).gone_by
             grace = 0.0 if guarded.mode is OnLeaseLost.KILL else max(0.0, gone_by - boot)
-            # Without a lease nobody counts down: the job has the time that it asks for.
-            patient = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
-            self._end(run_id, guarded, None if patient else grace)
+            # Without a lease there is no deadline, so the job gets its full killTimeout.
+            full_grace = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
+            self._end(run_id, guarded, None if full_grace else grace)
         return pause
 
-    def _left(self, guarded: _Guarded, boot: float) -> Seconds:
-        """Seconds until the run has to be told to end, by what is known now."""
+    def _compute_time_left(self, guarded: _GuardedRun, boot: float) -> Seconds:
+        """Return the seconds that remain until the run must be signalled."""
         decision = self._gate.decide(guarded.job)
         if decision.verdict is Verdict.SKIP and decision.reason not in _NOT_LOST:
             return 0.0
         if guarded.job.options.cluster_policy is not ClusterPolicy.LEADER:
             # PreferLeader may run without a lease, and then has none to lose.
-            return LOOK_EVERY
+            return CHECK_INTERVAL
         if decision.verdict is Verdict.RUN:
             guarded.deadline = self._deadline
         if guarded.deadline is None:
-            return LOOK_EVERY
-        return self._ending(guarded, guarded.deadline).ask_at - boot
+            return CHECK_INTERVAL
+        return self._plan_termination(guarded, guarded.deadline).ask_at - boot
 
-    def _ending(self, guarded: _Guarded, deadline: float) -> Ending:
+    def _plan_termination(self, guarded: _GuardedRun, deadline: float) -> Ending:
         return ending(guarded.mode, deadline=deadline, term=self._term, kill_timeout=guarded.job.options.kill_timeout)
 
-    def _follow(self) -> None:
-        """Notice renewals: each one puts the deadline off."""
+    def _refresh_deadline(self) -> None:
+        """Read the current lease deadline, which each renewal extends."""
         try:
             view = self._cluster.view()
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
@@ -176,9 +173,9 @@ class LeaseGuard:
             self._term = max(self._term, deadline - self._clock.now().boot)
         self._deadline = deadline
 
-    def _end(self, run_id: str, guarded: _Guarded, grace: Seconds | None) -> None:
+    def _end(self, run_id: str, guarded: _GuardedRun, grace: Seconds | None) -> None:
         if guarded.ending:
             return
         guarded.ending = True
-        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, WHY, run_id)
-        self._launcher.end(guarded.job.name, run_id, WHY, grace=grace)
+        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, END_REASON, run_id)
+        self._launcher.end(guarded.job.name, run_id, END_REASON, grace=grace)

@@ -1,4 +1,4 @@
-"""From a job to what is spawned: user, environment, directory, arguments."""
+"""Resolves a job's user, environment, working directory and arguments before the spawn."""
 
 from __future__ import annotations
 
@@ -17,29 +17,28 @@ from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
 T = TypeVar("T")
 
 LOOKUP_TIMEOUT: Seconds = 10.0
-"""For each look at a disk or an account database before the spawn; any of them may hang."""
+"""The timeout of each file or account lookup before the spawn."""
 
 
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:
-    """Look up and read what ``job`` needs to start now.
+    """Build the spawn specification of ``job`` from the run's ``variables`` and the daemon's ``environ``.
 
-    ``variables``: the ``CRONSTABLE_*`` of the run, above all else; ``environ``: the daemon's environment, below it.
-    Raises ``SpawnFailed`` when the user, the ``env_file`` or the directory cannot be had.
+    Raise ``SpawnFailed`` if the user, the ``env_file`` or the working directory is unusable.
     """
     options = job.options
     identity = None
     if options.user is not None or options.group is not None:
-        identity = await _identity(options.user, options.group, threads)
-    # Lowest layer first: the daemon's, the user's home, ``env_file``, ``environment``, the run's own variables.
+        identity = await _resolve_user(options.user, options.group, threads)
+    # Each source overrides the ones before it.
     env = dict(environ)
     if identity is not None:
         env.update(identity.variables)
     if options.env_file is not None:
-        env.update(await _env_file(options.env_file, threads))
+        env.update(await _read_env_file(options.env_file, threads))
     env.update(options.environment)
     env.update(variables)
     if options.working_directory is not None and identity is None:
-        # Else the exec helper enters it as the job's user, who may see other directories than root does.
+        # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(options.working_directory, threads)
     command = job.command
     return SpawnSpec(
@@ -52,7 +51,7 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     )
 
 
-async def _identity(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:
+async def _resolve_user(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:
     try:
         return await _look_up(
             threads, lambda: resolve_identity(user, group, effective_uid=os.geteuid()), "the account database"
@@ -61,8 +60,8 @@ async def _identity(user: str | int | None, group: str | int | None, threads: Th
         raise SpawnFailed(str(error)) from error
 
 
-async def _env_file(path: str, threads: Threads) -> Mapping[str, str]:
-    """Read anew for each run, so that a changed file holds from the next run on without a reload."""
+async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:
+    """Read an env file. It is read for each run, so a change needs no reload."""
 
     def read() -> str:
         return read_up_to(path, LONGEST_ENV_FILE).decode("utf-8-sig")
@@ -76,7 +75,7 @@ async def _env_file(path: str, threads: Threads) -> Mapping[str, str]:
 
 async def _check_directory(path: str, threads: Threads) -> None:
     try:
-        # The chdir before the exec would stop the whole daemon on a mount that hangs; this one stops a thread.
+        # Check in a thread first. On a hung mount, the chdir during the spawn would block the whole daemon.
         await _look_up(threads, lambda: os.stat(path), f"the working directory {path!r}")
     except OSError as error:
         raise SpawnFailed(f"cannot enter the working directory {path!r}: {error.strerror or error}") from error

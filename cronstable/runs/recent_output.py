@@ -1,4 +1,4 @@
-"""Recent output of runs, for whoever wants to read along."""
+"""Buffers the recent output of runs for the live log."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from cronstable.runs.capture import LineBatch
 
 LINES_PER_RUN = 2_000
 CHARACTERS_PER_RUN = 1 << 20
-"""A run's last line is kept whatever its length, up to ``LONGEST_LINE``."""
+"""The most characters buffered per run. The last line is always kept."""
 LONGEST_LINE = 1 << 16
-"""Characters of a line for those who read along; what is longer is cut, and says so."""
+"""The most characters of a line in the live log. A longer line is truncated with a note."""
 FINISHED_RUNS = 256
 CHARACTERS_OF_FINISHED = 16 << 20
 READ_AT_ONCE = 128
-"""Lines that a reader takes hold of at once: one that reads slowly must not keep alive what is long overwritten."""
+"""The most lines that a reader copies at once, so that a slow reader does not keep evicted lines in memory."""
 
 
 class _Buffer:
@@ -34,7 +34,7 @@ class _Buffer:
 
     def add(self, batch: LineBatch) -> None:
         for line in batch.lines(LINES_PER_RUN):
-            kept = line if len(line.text) <= LONGEST_LINE else _cut(line)
+            kept = line if len(line.text) <= LONGEST_LINE else _truncate(line)
             self.lines.append(kept)
             self.size += len(kept.text)
         while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
@@ -47,32 +47,31 @@ class _Buffer:
             event.set()
 
     def after(self, number: int) -> list[Line]:
-        """The oldest lines above ``number``; numbers grow, so that at most the difference of lines are new."""
+        """Return the next buffered lines after line ``number``."""
         unseen = 0 if not self.lines else self.lines[-1].number - number
         tail = islice(self.lines, max(0, len(self.lines) - unseen), None) if unseen > 0 else ()
         return list(islice((line for line in tail if line.number > number), READ_AT_ONCE))
 
 
 class RecentOutput:
-    """Keeps the last lines of living runs and of the most recently finished ones."""
+    """Keeps the last lines of active and recently finished runs."""
 
     def __init__(self) -> None:
-        self._living: dict[str, _Buffer] = {}
+        self._active: dict[str, _Buffer] = {}
         self._finished: OrderedDict[str, _Buffer] = OrderedDict()
-        """Oldest first."""
         self._finished_size = 0
 
     def open(self, run_id: str) -> None:
-        """A run begins."""
-        self._living[run_id] = _Buffer()
+        """Create the buffer of a new run."""
+        self._active[run_id] = _Buffer()
 
     def extend(self, run_id: str, batch: LineBatch) -> None:
-        """Lines came out of a run that was opened."""
-        self._living[run_id].add(batch)
+        """Append lines to the buffer of an open run."""
+        self._active[run_id].add(batch)
 
     def close(self, run_id: str) -> None:
-        """The output of a run is complete; readers end, and old finished runs are forgotten."""
-        buffer = self._finished[run_id] = self._living.pop(run_id)
+        """Mark a run's output as complete, and evict the oldest finished runs."""
+        buffer = self._finished[run_id] = self._active.pop(run_id)
         buffer.done = True
         buffer.notify()
         self._finished_size += buffer.size
@@ -82,8 +81,8 @@ class RecentOutput:
             self._finished_size -= self._finished.popitem(last=False)[1].size
 
     async def read(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
-        """Lines numbered above ``after``, live; nothing for a run that is not remembered."""
-        buffer = self._living.get(run_id) or self._finished.get(run_id)
+        """Yield the lines after line ``after`` until the run ends. An unknown run yields nothing."""
+        buffer = self._active.get(run_id) or self._finished.get(run_id)
         last = after
         while buffer is not None:
             lines = buffer.after(last)
@@ -99,5 +98,5 @@ class RecentOutput:
             await event.wait()
 
 
-def _cut(line: Line) -> Line:
+def _truncate(line: Line) -> Line:
     return replace(line, text=f"{line.text[:LONGEST_LINE]} [.... {len(line.text) - LONGEST_LINE} characters more]")

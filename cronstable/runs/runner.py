@@ -1,8 +1,7 @@
-"""One run, from the request to its record."""
+"""Executes one run: spawns the command, reads its output, enforces timeouts and builds the record."""
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import signal
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -23,43 +22,42 @@ from cronstable.runs.prepare import prepare
 from cronstable.runs.rules.outcome import Produced, fail_reason, timeout_detail
 
 OUTPUT_GRACE: Seconds = 1.0
-"""After the command ended: how long output of processes that it left behind is still waited for."""
+"""How long output from background children is still read after the command has exited."""
 START_TIMEOUT: Seconds = 30.0
-"""For the exec helper to get to the command."""
+"""How long the exec helper may take to start the command."""
 HURRIED_KILL: Seconds = 1.0
-"""killTimeout of a run that is ended in a hurry."""
+"""The grace period between SIGTERM and SIGKILL in a forced shutdown."""
 DEATH_WATCH: Seconds = 5.0
-"""How long after SIGKILL a group may still be seen before that is worth a warning."""
+"""How long a process group may survive SIGKILL before a warning is logged."""
 
-LONGEST_NAP: Seconds = 60.0
+MAX_SLEEP: Seconds = 60.0
 
 NICE = MappingProxyType({"idle": 19, "below-normal": 10, "above-normal": -5, "high": -10})
-"""``priority`` to nice value; ``normal`` is left as it is (reference 2)."""
+"""The nice value of each ``priority``. ``normal`` inherits the daemon's value."""
 
 _CONTINUE = getattr(signal, "SIGCONT", None)
 
 
 class Cancellation:
-    """A wish to end one run, made at any time: before the spawn, during the run, or too late."""
+    """A request to end one run. It may be made before, during or after the run."""
 
     def __init__(self) -> None:
         self._requested = False
         self._interrupt: Callable[[], None] | None = None
-        self._hasten: Callable[[Seconds], None] = lambda grace: None
+        self._on_grace: Callable[[Seconds], None] = lambda grace: None
         self.reason = ""
         self.grace: Seconds | None = None
 
     @property
     def requested(self) -> bool:
-        """Whether the run is to end."""
+        """True once the end of the run has been requested."""
         return self._requested
 
     def request(self, reason: str, *, grace: Seconds | None = None) -> None:
-        """End the run; the first reason stands.
+        """Request the end of the run. The first request's reason is kept.
 
-        ``grace``: seconds from now, or from SIGTERM if that comes later, to SIGKILL, at most; None: all of killTimeout.
-        One that is being ended already, for whatever reason, is left no more than that either: of several the one
-        counts whose time is over first.
+        ``grace`` limits the seconds until SIGKILL, counted from now or from SIGTERM, whichever is later. None allows
+        the full ``killTimeout``. With several requests, the earliest deadline applies.
         """
         if grace is not None and (self.grace is None or grace < self.grace):
             self.grace = grace
@@ -69,31 +67,32 @@ class Cancellation:
             if self._interrupt is not None:
                 self._interrupt()
         if grace is not None:
-            self._hasten(grace)
+            self._on_grace(grace)
 
     @contextmanager
     def scope(self) -> Iterator[None]:
-        """What is awaited inside is cut short by the request, at once if it was made before; used by one task."""
+        """Cancel the enclosed block when the end is requested, or at once if it already was. For one task only."""
         with anyio.CancelScope() as scope:
-            self.interrupts(scope.cancel)
+            self.on_request(scope.cancel)
             yield
         self._interrupt = None
 
-    def interrupts(self, call: Callable[[], None]) -> None:
-        """Call ``call`` at the request, at once if it was made before; only the last one that was given here."""
+    def on_request(self, call: Callable[[], None]) -> None:
+        """Set the one callback for the request. It is called at once if the request was already made."""
         self._interrupt = call
         if self._requested:
             call()
 
-    def hastens(self, call: Callable[[Seconds], None]) -> None:
-        """The run is being ended, with the ``grace`` granted so far: call ``call`` with each one from here on."""
-        self._hasten = call
+    def on_new_grace(self, call: Callable[[Seconds], None]) -> None:
+        """Set the callback that receives the ``grace`` of later requests while the run is being ended."""
+        self._on_grace = call
 
 
 class RunRequest(Struct, frozen=True):
-    """What to run. ``variables``: those of this run alone, above all others (``model.occurrence.occurrence_env``).
+    """A run to execute.
 
-    ``first_run_id``: for a retry, the run id of its attempt 0.
+    ``variables`` override every other source of environment variables. For a retry, ``first_run_id`` is the run id of
+    attempt 0.
     """
 
     key: RunKey
@@ -104,7 +103,7 @@ class RunRequest(Struct, frozen=True):
 
 
 class RunTools(Struct, frozen=True):
-    """The seams that every run shares. ``environ``: the daemon's own environment, the lowest layer of a job's."""
+    """The dependencies that all runs share. ``environ`` is the daemon's environment, which jobs inherit."""
 
     spawner: Spawner
     clock: Clock
@@ -121,21 +120,17 @@ async def run_job(
     on_started: Callable[[LiveRun], None] | None = None,
     permit: Callable[[], None] | None = None,
 ) -> RunRecord:
-    """Run a job's command once and return how it went; whatever goes wrong with the command is in the record.
+    """Run a job's command once and return the record. Failures of the command are recorded, not raised.
 
-    ``on_started`` is called once the command runs. ``permit`` is called right before the spawn with nothing awaited in
-    between (DESIGN 3, lease deadlines); what it raises ends the run unspawned and goes to the caller. When this
-    coroutine is cancelled, the whole group is killed before it returns.
+    ``on_started`` is called when the process runs. ``permit`` is called right before the spawn, with no await in
+    between, so its check of the lease cannot go stale. An exception from it prevents the spawn and propagates.
+    Cancelling this coroutine kills the whole process group.
     """
-    return await _Run(request, tools).execute(on_started or _ignore, permit)
-
-
-def _ignore(_: LiveRun) -> None:
-    """Nobody wants to know."""
+    return await _Run(request, tools).execute(on_started or (lambda run: None), permit)
 
 
 class _End(Enum):
-    """What ended the wait for a command."""
+    """The reason why the wait for a command ended."""
 
     EXIT = "exit"
     TIMEOUT = "timeout"
@@ -143,7 +138,7 @@ class _End(Enum):
 
 
 class _Run:
-    """The state of one run while it goes on."""
+    """The state of one active run."""
 
     def __init__(self, request: RunRequest, tools: RunTools) -> None:
         self._request = request
@@ -164,8 +159,6 @@ class _Run:
         self._started: Instant | None = None
         self._ended: Instant | None = None
 
-    # -- the course of a run ------------------------------------------------------------------------------------------
-
     async def execute(self, on_started: Callable[[LiveRun], None], permit: Callable[[], None] | None) -> RunRecord:
         cancellation, tools = self._request.cancellation, self._tools
         try:
@@ -177,37 +170,37 @@ class _Run:
             self._started = tools.clock.now()
             process = tools.spawner.spawn(spec)
         except SpawnFailed as error:
-            return self._launch_failed(error)
+            return self._record_launch_failure(error)
         try:
-            return await self._accompany(process, self._started, on_started)
+            return await self._supervise(process, self._started, on_started)
         finally:
-            await self._leave(process)
+            await self._clean_up(process)
 
-    async def _accompany(self, process: Process, started: Instant, on_started: Callable[[LiveRun], None]) -> RunRecord:
+    async def _supervise(self, process: Process, started: Instant, on_started: Callable[[LiveRun], None]) -> RunRecord:
         try:
             if not process.direct:
                 with anyio.fail_after(START_TIMEOUT):
                     await process.started()
         except SpawnFailed as error:
-            return self._launch_failed(error)
+            return self._record_launch_failure(error)
         except TimeoutError:
-            return self._launch_failed(SpawnFailed(f"the command did not start within {START_TIMEOUT:g} s"))
+            return self._record_launch_failure(SpawnFailed(f"the command did not start within {START_TIMEOUT:g} s"))
         on_started(LiveRun(self._request.key, process.pid, started.wall))
         self._renice(process)
         if not self._captures:
-            end, code = await self._until_over(process)
-            return self._judge(end, code)
+            end, code = await self._wait_or_terminate(process)
+            return self._evaluate(end, code)
         async with anyio.create_task_group() as tasks:
             self._pumping = len(self._captures)
             self._drained = anyio.Event()
             for stream in self._captures:
                 tasks.start_soon(self._pump, process, stream)
-            end, code = await self._until_over(process)
+            end, code = await self._wait_or_terminate(process)
             await self._finish_output(process)
-        return self._judge(end, code)
+        return self._evaluate(end, code)
 
-    async def _until_over(self, process: Process) -> tuple[_End, int | None]:
-        """Wait for the command, ending it when it has to end; why the wait was over, and the exit code."""
+    async def _wait_or_terminate(self, process: Process) -> tuple[_End, int | None]:
+        """Wait for the command, and end it on timeout or cancellation. Return the reason and the exit code."""
         end = await self._await_end(process)
         if end is not _End.EXIT:
             await self._end_group(process)
@@ -217,35 +210,23 @@ class _Run:
 
     async def _await_end(self, process: Process) -> _End:
         limit, cancellation = self._job.options.execution_timeout, self._request.cancellation
-        if limit is None:
-            return await self._await_exit(process, cancellation)
-        in_time: bool | None = None
         with cancellation.scope():
-            in_time = await self._within(limit, process.wait)
-        return _End.CANCELLED if in_time is None else _End.EXIT if in_time else _End.TIMEOUT
-
-    async def _await_exit(self, process: Process, cancellation: Cancellation) -> _End:
-        """The same without a limit: what nearly every run waits in, hundreds at a time, so without a cancel scope."""
-        end: asyncio.Future[_End] = asyncio.get_running_loop().create_future()
-
-        def tell(what: _End) -> None:
-            if not end.done():
-                end.set_result(what)
-
-        process.when_over(lambda: tell(_End.EXIT))
-        cancellation.interrupts(lambda: tell(_End.CANCELLED))
-        return await end
+            if limit is None:
+                await process.wait()
+                return _End.EXIT
+            return _End.EXIT if await self._wait_at_most(limit, process.wait) else _End.TIMEOUT
+        return _End.CANCELLED  # type: ignore[unreachable]  # the scope swallows the cancellation
 
     async def _sleep_through(self, seconds: Seconds) -> None:
-        """Until ``seconds`` have passed on the boot clock, which also counts suspend."""
+        """Sleep until ``seconds`` have passed on the boot clock, which keeps counting during suspend."""
         clock = self._tools.clock
         deadline = clock.now().boot + seconds
         while (left := deadline - clock.now().boot) > 0:
-            # In short naps, because the loop's own clock may stand still while the machine is suspended.
-            await clock.sleep(min(left, LONGEST_NAP))
+            # Sleep in steps, because the event loop's clock may stop during suspend.
+            await clock.sleep(min(left, MAX_SLEEP))
 
-    async def _within(self, seconds: Seconds, wait: Callable[[], Awaitable[object]]) -> bool:
-        """Await ``wait()`` for at most ``seconds``; whether it came to its end."""
+    async def _wait_at_most(self, seconds: Seconds, wait: Callable[[], Awaitable[object]]) -> bool:
+        """Await ``wait()`` for at most ``seconds``. Return True if it finished."""
         done = False
         async with anyio.create_task_group() as tasks:
 
@@ -258,8 +239,6 @@ class _Run:
             done = True
             tasks.cancel_scope.cancel()
         return done
-
-    # -- while it runs ------------------------------------------------------------------------------------------------
 
     def _renice(self, process: Process) -> None:
         nice = NICE.get(self._job.options.priority)
@@ -278,9 +257,9 @@ class _Run:
         capture = self._captures[stream]
         prefix = format_prefix(self._job.options.stream_prefix, self._job.name, stream)
         while data := await process.read(stream):
-            self._pass_on(stream, prefix, capture.feed(data))
-            await self._until_sink_is_ready()
-        self._pass_on(stream, prefix, capture.finish())
+            self._forward(stream, prefix, capture.feed(data))
+            await self._wait_for_sink()
+        self._forward(stream, prefix, capture.finish())
         if capture.overlong:
             self._tools.log.warning(
                 "job %s: %d lines of %s were longer than maxLineLength (%d) and are left out",
@@ -293,14 +272,14 @@ class _Run:
         if self._pumping == 0:
             self._drained.set()
 
-    def _pass_on(self, stream: Stream, prefix: str, texts: list[str]) -> None:
+    def _forward(self, stream: Stream, prefix: str, texts: list[str]) -> None:
         if texts:
             at = self._tools.clock.now().wall
             self._tools.sink.write(LineBatch(self._request.key, stream, prefix, self._lines + 1, texts, at))
             self._lines += len(texts)
 
-    async def _until_sink_is_ready(self) -> None:
-        # Also gives the loop to others between two chunks, however fast this job writes.
+    async def _wait_for_sink(self) -> None:
+        # Yield between chunks, so that a job that writes fast cannot starve other tasks.
         await anyio.lowlevel.checkpoint()
         if self._output_over:
             return
@@ -312,12 +291,12 @@ class _Run:
                 self._congested.remove(scope)
 
     async def _finish_output(self, process: Process) -> None:
-        """Wait a little for the streams to end; a process that was left behind must not keep the run (row 55)."""
-        # Nearly always the pipes end together with the command, and their readers come next: no timer for that.
+        """Wait briefly for the output to end. A background child that holds the pipe must not keep the run open."""
+        # The pipes usually close with the command. Let their readers finish before starting a timer.
         await anyio.lowlevel.checkpoint()
         if self._pumping == 0:
             return
-        if await self._within(OUTPUT_GRACE, self._drained.wait):
+        if await self._wait_at_most(OUTPUT_GRACE, self._drained.wait):
             return
         process.end_output()
         self._output_over = True
@@ -328,14 +307,14 @@ class _Run:
     # -- the end ------------------------------------------------------------------------------------------------------
 
     async def _end_group(self, process: Process) -> None:
-        """SIGTERM to the group, killTimeout for all of it to go, then SIGKILL to the group in any case."""
+        """Send SIGTERM to the process group, wait up to ``killTimeout``, then always send SIGKILL."""
         process.signal_group(signal.SIGTERM)
         if _CONTINUE is not None:
-            # A stopped process would take SIGTERM only once it goes on.
+            # A stopped process handles SIGTERM only after it continues.
             process.signal_group(_CONTINUE)
-        await self._group_gone_in_time(process)
+        await self._wait_for_grace(process)
         process.signal_group(signal.SIGKILL)
-        if not await self._within(DEATH_WATCH, lambda: self._group_gone(process)):
+        if not await self._wait_at_most(DEATH_WATCH, lambda: self._wait_for_group(process)):
             self._tools.log.warning(
                 "job %s: processes of group %d are still there %g s after SIGKILL: stuck in the kernel, or not ours",
                 self._job.name,
@@ -343,53 +322,53 @@ class _Run:
                 DEATH_WATCH,
             )
 
-    async def _group_gone_in_time(self, process: Process) -> None:
-        """Until the group is gone, or what it is granted is over, which a later request may cut short."""
-        clock, cancellation, patience = self._tools.clock, self._request.cancellation, self._job.options.kill_timeout
-        end = clock.now().boot + (patience if cancellation.grace is None else min(patience, cancellation.grace))
-        nap = anyio.CancelScope()
+    async def _wait_for_grace(self, process: Process) -> None:
+        """Wait until the process group exits or its grace period ends. A later request may shorten the period."""
+        clock, cancellation, timeout = self._tools.clock, self._request.cancellation, self._job.options.kill_timeout
+        end = clock.now().boot + (timeout if cancellation.grace is None else min(timeout, cancellation.grace))
+        sleep = anyio.CancelScope()
 
-        def hasten(grace: Seconds) -> None:
+        def shorten(grace: Seconds) -> None:
             nonlocal end
             end = min(end, clock.now().boot + grace)
-            nap.cancel()
+            sleep.cancel()
 
         async with anyio.create_task_group() as tasks:
 
             async def limit() -> None:
-                nonlocal nap
+                nonlocal sleep
                 while (left := end - clock.now().boot) > 0:
-                    with anyio.CancelScope() as nap:
-                        await clock.sleep(min(left, LONGEST_NAP))
+                    with anyio.CancelScope() as sleep:
+                        await clock.sleep(min(left, MAX_SLEEP))
                 tasks.cancel_scope.cancel()
 
-            cancellation.hastens(hasten)
+            cancellation.on_new_grace(shorten)
             tasks.start_soon(limit)
-            await self._group_gone(process)
+            await self._wait_for_group(process)
             tasks.cancel_scope.cancel()
 
-    async def _group_gone(self, process: Process) -> None:
+    async def _wait_for_group(self, process: Process) -> None:
         await process.wait()
         pause = 0.01
         while process.group_alive():
             await self._tools.clock.sleep(pause)
             pause = min(2 * pause, 0.2)
 
-    async def _leave(self, process: Process) -> None:
-        """Whatever happened, let go of the process; one that still lives is killed with its group."""
+    async def _clean_up(self, process: Process) -> None:
+        """Release the process. If it is still running, kill its group first."""
         try:
             if self._ended is None:
                 with anyio.move_on_after(HURRIED_KILL + DEATH_WATCH, shield=True):
                     process.signal_group(signal.SIGTERM)
-                    await self._within(min(HURRIED_KILL, self._job.options.kill_timeout), process.wait)
+                    await self._wait_at_most(min(HURRIED_KILL, self._job.options.kill_timeout), process.wait)
                     process.signal_group(signal.SIGKILL)
-                    await self._group_gone(process)
+                    await self._wait_for_group(process)
         finally:
             process.release()
 
     # -- the record ---------------------------------------------------------------------------------------------------
 
-    def _judge(self, end: _End, code: int | None) -> RunRecord:
+    def _evaluate(self, end: _End, code: int | None) -> RunRecord:
         options = self._job.options
         if end is _End.CANCELLED:
             return self._record(Outcome.CANCELLED, code, self._request.cancellation.reason)
@@ -402,7 +381,7 @@ class _Run:
         reason = fail_reason(options.fails_when, code, produced, detail)
         return self._record(Outcome.SUCCESS if reason is None else Outcome.FAILURE, code, reason)
 
-    def _launch_failed(self, error: SpawnFailed) -> RunRecord:
+    def _record_launch_failure(self, error: SpawnFailed) -> RunRecord:
         self._tools.log.error("job %s: launch failed: %s", self._job.name, error)
         reason = fail_reason(self._job.options.fails_when, LAUNCH_FAILED, Produced(), f"launch failed: {error}")
         return self._record(Outcome.FAILURE, LAUNCH_FAILED, reason)

@@ -1,1 +1,1 @@
-"""What is due, missed or paused."""
+"""Decides when jobs run: due occurrences, missed runs, pauses and @reboot jobs."""

@@ -1,8 +1,8 @@
-"""Missed runs at work: watermarks as decisions are made, and after a start what ``onMissed`` asks for (reference 4.4).
+"""Implements ``onMissed``: catches up occurrences that were due while no daemon ran.
 
-Only at the start of a daemon, and by whoever owns the job then or later: a catch-up that its owner did not come to is
-in the checkpoint, and goes on with the next owner. On backends that claim occurrences the sweep decides what lies in
-its window; what is older comes through here, by the same log (claims.md 15).
+Each job has a stored checkpoint that marks its last decided occurrence. Gaps are detected only when a daemon starts.
+The checkpoint also holds an unfinished catch-up, so the job's next owner continues it. With a claim log, the sweep
+handles the occurrences inside its window, and this module claims the older ones.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Outcome, Trigger
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.scheduler.rules.missed import (
     Checkpoint,
     Gap,
@@ -37,45 +38,33 @@ from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
-LOOK_EVERY: Final[Seconds] = 1.0
-EAGER: Final[Seconds] = 60.0
-IDLE: Final[Seconds] = 15.0
-"""Between two looks later on: a job that a reload brought gets its first watermark this late."""
-ABREAST: Final = 16
-"""Jobs that catch up at the same time; each one starts its runs one after the other."""
-KEPT: Final = KEEP[WriteKind.CHECKPOINT]
+POLL_INTERVAL: Final[Seconds] = 1.0
+FAST_POLL_PERIOD: Final[Seconds] = 60.0
+IDLE_INTERVAL: Final[Seconds] = 15.0
+"""The poll interval when there is nothing to catch up. A job added by a reload gets its checkpoint this late."""
+MAX_CONCURRENT_JOBS: Final = 16
+"""The most jobs that catch up at once. Each job runs its missed occurrences one after another."""
+CHECKPOINTS_KEPT: Final = KEEP[WriteKind.CHECKPOINT]
 
 
 class LateClaimer(Protocol):
-    """The claims driver, as far as missed runs need it."""
+    """The part of ``ClaimsDriver`` that catching up uses."""
 
     def owns(self, job: Job) -> bool: ...
-
     @property
-    def window(self) -> Seconds:
-        """How far back the sweep looks; 0 without a claim log."""
-        ...
-
+    def window(self) -> Seconds: ...
     @property
-    def has_swept(self) -> bool:
-        """Whether the sweep has looked, and has given up what is too old for it."""
-        ...
-
-    def catch_up(self, job: Job, at: EpochSeconds, over: Callable[[Decision | None], None]) -> bool:
-        """Claim an occurrence that is older than the window, and launch it.
-
-        False: not now. ``over`` is called when the run is over, with what refused it, if anything did.
-        """
-        ...
+    def has_swept(self) -> bool: ...
+    def catch_up(self, job: Job, at: EpochSeconds, on_over: Callable[[Decision | None], None]) -> bool: ...
 
 
-class MissedRuns:
-    """Watches every decision of jobs with ``onMissed``, and catches up what fell due while no daemon was there."""
+class MissedRuns(RunObserver):
+    """Maintains the checkpoints of jobs with ``onMissed``, and starts their missed runs."""
 
     def __init__(
         self,
         *,
-        keeper: StateClient,
+        state: StateClient,
         scheduler: Scheduler,
         cluster: ClusterManager,
         launcher: Launcher,
@@ -84,7 +73,7 @@ class MissedRuns:
         clock: Clock,
         log: logging.Logger,
     ) -> None:
-        self._keeper = keeper
+        self._state = state
         self._scheduler = scheduler
         self._cluster = cluster
         self._launcher = launcher
@@ -102,89 +91,90 @@ class MissedRuns:
         self._busy: set[str] = set()
         self._starting: dict[str, EpochSeconds] = {}
         self._given_up: dict[str, set[EpochSeconds]] = {}
-        self._led_at: float | None = None
+        self._leader_seen_at: float | None = None
         self._generation = 0
-        launcher.decided = self._decided
 
-    # -- watermarks ---------------------------------------------------------------------------------------------------
+    # -- checkpoints --------------------------------------------------------------------------------------------------
 
-    def _decided(self, record: DecisionRecord) -> None:
-        """An occurrence was decided here: the watermark of its job moves."""
+    def on_decided(self, record: DecisionRecord) -> None:
+        """Advance the job's checkpoint to the decided occurrence."""
         at, job = record.scheduled_at, self._scheduler.jobs.get(record.job)
-        if at is None or record.provisional or job is None or not self._watches(job):
+        if at is None or record.provisional or job is None or not self._is_tracked(job):
             return
         if record.decision.reason is Reason.OUTSIDE_WINDOW:
-            # The sweep gave it up as too old for it, which is what this is for (claims.md 15).
+            # The occurrence is too old for the sweep, so it is caught up here.
             if job.name in self._gaps or job.name not in self._known:
                 self._given_up.setdefault(job.name, set()).add(at)
             return
         checkpoint = self._checkpoints.get(job.name)
         if checkpoint is None:
-            # Nothing is written over a watermark that was not read yet, or that may be another owner's.
+            # Do not overwrite a checkpoint that is unread or may belong to another owner.
             self._unread[job.name] = max(at, self._unread.get(job.name, at))
             return
         gap = checkpoint.gap
         if gap is not None and self._starting.get(job.name) == at:
-            # Ours, and in order; the sweep may have decided about newer ones before.
+            # Only our own catch-up shrinks the gap. It goes in order, while the sweep may be ahead.
             self._gaps[job.name] = gap = Gap(at, gap.until)
         if at > checkpoint.through or gap != checkpoint.gap:
-            self._mark(job, Checkpoint(checkpoint.definition, max(at, checkpoint.through), gap))
+            self._save(job, Checkpoint(checkpoint.definition, max(at, checkpoint.through), gap))
 
-    def _watches(self, job: Job) -> bool:
+    def _is_tracked(self, job: Job) -> bool:
         return (
-            self._keeper.configured
+            self._state.configured
             and not job.schedule.reboot
             and missed_policy(job.options.raw).mode is not OnMissed.SKIP
         )
 
-    def _mark(self, job: Job, checkpoint: Checkpoint) -> None:
+    def _save(self, job: Job, checkpoint: Checkpoint) -> None:
         self._checkpoints[job.name] = checkpoint
         record = checkpoint.record(self._clock.now().wall)
-        self._keeper.write(WriteKind.CHECKPOINT, self._stream(job), record, keep=KEPT)
+        self._state.write(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT)
 
-    def _stream(self, job: Job) -> str:
-        """One for all nodes, unless each of them runs the job for itself."""
-        own = self._is_own(job)
+    def _get_stream(self, job: Job) -> str:
+        """Return the name of the job's checkpoint stream. An EveryNode job has one stream per node."""
+        own = self._is_per_node(job)
         return stream("catchup", job.name, self._launcher.node) if own else stream("catchup", job.name)
 
-    def _is_own(self, job: Job) -> bool:
+    def _is_per_node(self, job: Job) -> bool:
         return self._cluster.elects and job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Read watermarks, catch up what is owed, and begin watermarks of jobs that have none; until cancelled."""
+        """Read or create checkpoints and catch up missed runs, until cancelled."""
         async with anyio.create_task_group() as tasks:
             while not self._launcher.stopping:
                 self._notice_leader()
                 await self._read()
-                for name in self._ready():
+                for name in self._select_ready():
                     self._busy.add(name)
                     tasks.start_soon(self._catch_up, name)
-                await self._clock.sleep(LOOK_EVERY if self._is_eager() else until_next(IDLE, self._clock.now()))
+                await self._clock.sleep(
+                    POLL_INTERVAL if self._should_poll_fast() else until_next(IDLE_INTERVAL, self._clock.now())
+                )
             tasks.cancel_scope.cancel()
 
-    def _is_eager(self) -> bool:
-        """Soon after the start; who only follows then, with the gaps of thousands of jobs, looks at them rarely."""
-        if self._busy or self._is_behind():
+    def _should_poll_fast(self) -> bool:
+        """Return True while frequent polling is useful. A follower with open gaps slows down after the start."""
+        if self._busy or self._has_unread():
             return True
-        return bool(self._gaps) and self._clock.now().boot < self._boot + EAGER
+        return bool(self._gaps) and self._clock.now().boot < self._boot + FAST_POLL_PERIOD
 
     def _notice_leader(self) -> None:
-        if self._led_at is None and self._cluster.elects:
+        if self._leader_seen_at is None and self._cluster.elects:
             view = self._cluster.view()
             if view is not None and view.quorate and (view.leader is not None or view.owners):
-                self._led_at = self._clock.now().wall
+                self._leader_seen_at = self._clock.now().wall
 
     async def _read(self) -> None:
-        """The watermarks that are not known yet: of all jobs after the start, of new ones after a reload."""
-        if self._keeper.generation != self._generation:
-            self._generation = self._keeper.generation
+        """Read the checkpoints that are not known yet: all of them at the start, and new jobs' after a reload."""
+        if self._state.generation != self._generation:
+            self._generation = self._state.generation
             self._checkpoints.clear()
             self._known.clear()
         if self._scheduler.jobs is not self._seen:
             self._load(self._scheduler.jobs)
-        if not self._is_behind():
+        if not self._has_unread():
             return
         waiting = iter([job for job in self._jobs if job.name not in self._known])
 
@@ -197,87 +187,87 @@ class MissedRuns:
             for _ in range(8):
                 tasks.start_soon(read)
 
-    def _is_behind(self) -> bool:
-        return self._keeper.configured and any(job.name not in self._known for job in self._jobs)
+    def _has_unread(self) -> bool:
+        return self._state.configured and any(job.name not in self._known for job in self._jobs)
 
     def _load(self, jobs: Mapping[str, Job]) -> None:
         self._seen = jobs
-        self._jobs = tuple(job for job in jobs.values() if self._watches(job))
+        self._jobs = tuple(job for job in jobs.values() if self._is_tracked(job))
         for job in self._jobs:
-            if not self._same(job):
-                # Another schedule: what the old one would have had is not owed, and nothing of the new one yet.
+            if not self._is_unchanged(job):
+                # The schedule changed. Nothing counts as missed under the old one or the new one.
                 self._gaps.pop(job.name, None)
-                self._mark(job, Checkpoint(definition(job), int(self._clock.now().wall)))
+                self._save(job, Checkpoint(definition(job), int(self._clock.now().wall)))
         self._given_up = {name: at for name, at in self._given_up.items() if name in self._gaps}
 
-    def _gap(self, checkpoint: Checkpoint | None, job: Job) -> Gap | None:
-        """What was missed before the scheduler of this daemon looked at its first job set."""
+    def _find_gap(self, checkpoint: Checkpoint | None, job: Job) -> Gap | None:
+        """Return the period that the job missed before this daemon loaded its first job set."""
         start = self._scheduler.since
         return None if start is None else gap_of(checkpoint, job, start)
 
-    def _same(self, job: Job) -> bool:
+    def _is_unchanged(self, job: Job) -> bool:
         known = self._checkpoints.get(job.name)
         return known is None or known.definition == definition(job)
 
     async def _read_one(self, job: Job) -> bool:
-        newest = await self._keeper.newest(self._stream(job))
+        newest = await self._state.newest(self._get_stream(job))
         if newest is None:
             return False
         self._known.add(job.name)
         found = Checkpoint.of(newest.record) if newest.record is not None else None
         if found is None or found.definition != definition(job) or not job.options.enabled:
-            # It has missed nothing so far; from now on it can.
+            # Without a matching checkpoint, nothing counts as missed. Start one now.
             self._begin(job)
             return True
-        # A store that a reload brought is not the one in which this start finds what was missed.
-        gap = self._gap(found, job) if self._generation == 1 else None
-        if gap is not None and not self._may_be_owed(job):
+        # Only the store that was configured at the start is searched for gaps.
+        gap = self._find_gap(found, job) if self._generation == 1 else None
+        if gap is not None and not self._can_detect_misses(job):
             gap = None
         if gap is not None:
             self._gaps[job.name] = gap
         if gap is None or not self._is_contested(job):
-            self._settle(job, found, gap)
+            self._accept(job, found, gap)
         return True
 
     def _begin(self, job: Job) -> None:
         now = int(self._clock.now().wall)
-        self._mark(job, Checkpoint(definition(job), max(now, self._unread.pop(job.name, now))))
+        self._save(job, Checkpoint(definition(job), max(now, self._unread.pop(job.name, now))))
 
-    def _settle(self, job: Job, found: Checkpoint, gap: Gap | None) -> None:
-        """From here on this is how far ``job`` is; what was decided before that was known is written now."""
+    def _accept(self, job: Job, found: Checkpoint, gap: Gap | None) -> None:
+        """Accept the stored checkpoint, and advance it over the decisions made before it was read."""
         through = max(found.through, self._unread.pop(job.name, found.through))
         self._checkpoints[job.name] = Checkpoint(found.definition, through, gap)
         if through > found.through:
-            self._mark(job, self._checkpoints[job.name])
+            self._save(job, self._checkpoints[job.name])
 
     def _is_contested(self, job: Job) -> bool:
-        """Whether another node may catch up as well: then only who owns the job says how far it is."""
-        return self._cluster.elects and self._keeper.shared and not self._is_own(job)
+        """Return True if another node may catch up the job too. Only the owner then writes its checkpoint."""
+        return self._cluster.elects and self._state.shared and not self._is_per_node(job)
 
-    def _may_be_owed(self, job: Job) -> bool:
-        """Where nodes elect but do not share the store, this node cannot know what the others ran."""
-        if not self._cluster.elects or job.options.cluster_policy is ClusterPolicy.EVERY_NODE or self._keeper.shared:
+    def _can_detect_misses(self, job: Job) -> bool:
+        """Return False, with a warning, if this node cannot know which occurrences the other nodes ran."""
+        if not self._cluster.elects or job.options.cluster_policy is ClusterPolicy.EVERY_NODE or self._state.shared:
             return True
         self._log.warning("job %s: onMissed has no effect: the nodes elect, but do not share the state store", job.name)
         return False
 
-    def _ready(self) -> Iterable[str]:
-        """Jobs whose time has come and that are ours, as far as there is room."""
+    def _select_ready(self) -> Iterable[str]:
+        """Yield the jobs whose catch-up may start on this node now, up to the concurrency limit."""
         boot = self._clock.now().boot
         for name in tuple(self._gaps):
             job = self._scheduler.jobs.get(name)
-            if job is None or not job.options.enabled or not self._watches(job):
-                # Nothing is owed for what was removed or disabled (claims.md 13).
+            if job is None or not job.options.enabled or not self._is_tracked(job):
+                # A removed or disabled job is not caught up.
                 del self._gaps[name]
                 if job is not None and name in self._checkpoints:
                     now = int(self._clock.now().wall)
-                    self._mark(job, Checkpoint(definition(job), max(self._checkpoints[name].through, now)))
+                    self._save(job, Checkpoint(definition(job), max(self._checkpoints[name].through, now)))
                 continue
-            if len(self._busy) >= ABREAST or name in self._busy:
+            if len(self._busy) >= MAX_CONCURRENT_JOBS or name in self._busy:
                 continue
             if boot < self._boot + delay(name, missed_policy(job.options.raw).jitter):
                 continue
-            if self._claimer.owns(job) and (self._led_at is None or not self._claimer.has_swept):
+            if self._claimer.owns(job) and (self._leader_seen_at is None or not self._claimer.has_swept):
                 continue
             if self._may_start(job):
                 yield name
@@ -294,11 +284,11 @@ class MissedRuns:
                 return
             if await self._start_all(job):
                 through = max(self._checkpoints[name].through, self._gaps.pop(name).until)
-                self._mark(job, Checkpoint(definition(job), through))
+                self._save(job, Checkpoint(definition(job), through))
             elif self._is_contested(job):
-                # Another owner may go on with it: what is decided here meanwhile waits until that is known.
+                # Another owner may continue the catch-up. Read the checkpoint again before writing it.
                 self._checkpoints.pop(name, None)
-        except Exception:  # noqa: BLE001 - a defect of ours costs this job its catch-up, never the daemon
+        except Exception:  # noqa: BLE001 - a bug ends this job's catch-up, but must not stop the daemon
             self._log.exception("job %s: what it missed cannot be caught up", name)
             self._gaps.pop(name, None)
         finally:
@@ -306,31 +296,31 @@ class MissedRuns:
             self._busy.discard(name)
 
     async def _refresh(self, job: Job) -> bool:
-        """What is in the checkpoint now: another owner may have come before us. False: nothing to do, or not known."""
+        """Read the checkpoint again, as another owner may have advanced it. Return True if a gap is known to remain."""
         if not self._is_contested(job):
             return True
-        newest = await self._keeper.newest(self._stream(job))
+        newest = await self._state.newest(self._get_stream(job))
         if newest is None:
             return False
         found = Checkpoint.of(newest.record) if newest.record is not None else None
-        gap = self._gap(found, job)
+        gap = self._find_gap(found, job)
         if gap is None:
-            # Settled by the owner before us.
+            # The previous owner finished the catch-up.
             self._gaps.pop(job.name, None)
         else:
             self._gaps[job.name] = gap
         if found is None or found.definition != definition(job):
             self._begin(job)
             return False
-        self._settle(job, found, gap)
+        self._accept(job, found, gap)
         if gap is not None:
-            self._mark(job, self._checkpoints[job.name])
+            self._save(job, self._checkpoints[job.name])
         return gap is not None
 
     async def _start_all(self, job: Job) -> bool:
-        """Start what is owed, one run after the other; False when something came in between."""
+        """Run the missed occurrences one after another. Return False if the catch-up was interrupted."""
         policy, claimed = missed_policy(job.options.raw), self._claimer.owns(job)
-        missed = await self._missed(job, policy, claimed)
+        missed = await self._list_missed(job, policy, claimed)
         if missed:
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(missed), policy.mode)
         for at in missed:
@@ -338,36 +328,36 @@ class MissedRuns:
                 return False
             self._starting[job.name] = at
             if policy.deadline is not None and self._clock.now().wall - at > policy.deadline:
-                self._launcher.record(job, at, _too_late(policy, self._clock.now().wall - at))
+                self._launcher.record(job, at, _skip_as_too_late(policy, self._clock.now().wall - at))
             elif not await self._start_one(job, at, claimed):
                 return False
-            if not self._goes_on(job.name):
+            if not self._can_continue(job.name):
                 return False
             if self._gaps[job.name].after < at:
                 self._gaps[job.name] = Gap(at, self._gaps[job.name].until)
-            await self._mark_well(job)
-            if not self._goes_on(job.name):
+            await self._save_and_wait(job)
+            if not self._can_continue(job.name):
                 return False
         return True
 
-    def _goes_on(self, name: str) -> bool:
-        """Whether no reload took the gap, or the store, away meanwhile."""
+    def _can_continue(self, name: str) -> bool:
+        """Return False if a reload has removed the job's gap or replaced the store."""
         return name in self._gaps and name in self._checkpoints
 
-    async def _mark_well(self, job: Job) -> None:
-        """Not only soon: runs can be shorter than writes, and a kill would repeat all that are not written down."""
+    async def _save_and_wait(self, job: Job) -> None:
+        """Write the checkpoint and wait for the store. A crash would repeat every run that is not yet checkpointed."""
         checkpoint = Checkpoint(definition(job), self._checkpoints[job.name].through, self._gaps[job.name])
         self._checkpoints[job.name] = checkpoint
         record = checkpoint.record(self._clock.now().wall)
-        if not await self._keeper.append(WriteKind.CHECKPOINT, self._stream(job), record, keep=KEPT):
-            self._mark(job, checkpoint)
+        if not await self._state.append(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT):
+            self._save(job, checkpoint)
 
-    async def _missed(self, job: Job, policy: MissedPolicy, claimed: bool) -> Sequence[EpochSeconds]:
+    async def _list_missed(self, job: Job, policy: MissedPolicy, claimed: bool) -> Sequence[EpochSeconds]:
         gap, given_up = self._gaps[job.name], self._given_up.pop(job.name, set())
         older = gap
-        if claimed and self._led_at is not None:
-            older = Gap(gap.after, min(gap.until, int(self._led_at - self._claimer.window)))
-        done = await self._done(job)
+        if claimed and self._leader_seen_at is not None:
+            older = Gap(gap.after, min(gap.until, int(self._leader_seen_at - self._claimer.window)))
+        done = await self._list_done(job)
         paused_since = partial(self._scheduler.paused_since, job.name)
         found = owed(job.schedule, older, policy, self._clock.now().wall, paused_since)
         if found.more:
@@ -376,24 +366,24 @@ class MissedRuns:
         missed = sorted(at for at in {*found.run, *left} if at not in done)
         return missed[-1:] if policy.mode is OnMissed.RUN_ONCE else missed
 
-    async def _done(self, job: Job) -> frozenset[EpochSeconds]:
-        """Occurrences that have a row: the daemon before died between a start and its watermark."""
+    async def _list_done(self, job: Job) -> frozenset[EpochSeconds]:
+        """Return the occurrences that already ran. A daemon may have died between a start and its checkpoint."""
         rows = await self._history.last(job.name) or ()
-        if self._is_own(job):
+        if self._is_per_node(job):
             rows = [row for row in rows if row.node in (self._launcher.node, None)]
         ran = (row.key.scheduled_at for row in rows if row.outcome is not Outcome.SKIPPED)
         return frozenset(at for at in ran if at is not None)
 
     async def _start_one(self, job: Job, at: EpochSeconds, claimed: bool) -> bool:
-        """Start one run and wait for its end; False when it could not be claimed now."""
+        """Start one run and wait for its end. Return False if it cannot be claimed now."""
         ended, refusals = anyio.Event(), []
 
-        def over(refusal: Decision | None) -> None:
+        def on_over(refusal: Decision | None) -> None:
             refusals.append(refusal)
             ended.set()
 
         if claimed:
-            if not self._claimer.catch_up(job, at, over):
+            if not self._claimer.catch_up(job, at, on_over):
                 return False
         else:
             evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
@@ -403,7 +393,7 @@ class MissedRuns:
                 scheduled_at=at,
                 trigger=Trigger.CATCHUP,
                 recheck=lambda: self._scheduler.recheck(job),
-                on_over=over,
+                on_over=on_over,
             )
             if isinstance(started, Decision):
                 return True
@@ -412,6 +402,6 @@ class MissedRuns:
         return refusal is None or refusal.verdict is Verdict.SKIP
 
 
-def _too_late(policy: MissedPolicy, late: Seconds) -> Decision:
+def _skip_as_too_late(policy: MissedPolicy, late: Seconds) -> Decision:
     evidence: Mapping[str, float | None] = {"late_by": late, "deadline": policy.deadline}
     return Decision(Verdict.SKIP, Reason.STARTING_DEADLINE, MappingProxyType(evidence))

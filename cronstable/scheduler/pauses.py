@@ -1,4 +1,4 @@
-"""Pauses that outlive the daemon, and that move with the leadership where nodes share a store."""
+"""Stores pauses, so that they survive a restart and reach other nodes through a shared store."""
 
 from __future__ import annotations
 
@@ -15,23 +15,22 @@ from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
-LOOK_EVERY: Final[Seconds] = 15.0
-"""Where other nodes can pause a job too: how often is looked whether one did."""
-REMEMBERED: Final[Seconds] = 604_800.0
-"""For how long a pause that is over is remembered, unless ``gcGraceSeconds`` says otherwise: one retention."""
+POLL_INTERVAL: Final[Seconds] = 15.0
+"""How often a shared store is checked for pauses set by other nodes."""
+DEFAULT_RETENTION: Final[Seconds] = 604_800.0
+"""How long an ended pause is kept if ``gcGraceSeconds`` is not set."""
 
 
 class Pauses:
-    """Every change of a pause goes through here; what is in force stands in the scheduler."""
+    """Keeps the scheduler's pauses in step with the state store."""
 
-    def __init__(self, *, keeper: StateClient, scheduler: Scheduler, clock: Clock) -> None:
-        self._keeper = keeper
+    def __init__(self, *, state: StateClient, scheduler: Scheduler, clock: Clock) -> None:
+        self._state = state
         self._scheduler = scheduler
         self._clock = clock
         self._intervals: dict[str, tuple[Interval, ...]] = {}
         self._written: dict[str, Mapping[str, Json]] = {}
-        self._settled = anyio.Event()
-        scheduler.paused_since = self.paused_since
+        self._restored = anyio.Event()
 
     def set(self, job: str, pause: Pause | None) -> None:
         """Pause a job, or end its pause."""
@@ -40,77 +39,78 @@ class Pauses:
         if pause is not None:
             since = now if pause.since is None else pause.since
             interval = Interval(since, pause.until, pause.note, pause.by, pause.channel)
-        self._intervals[job] = self._recent(changed(self._intervals.get(job, ()), now, interval))
+        self._intervals[job] = self._drop_expired(changed(self._intervals.get(job, ()), now, interval))
         self._written[job] = change = {**record(now, interval), "job": job}
         self._scheduler.set_pause(job, pause)
-        self._keeper.write(WriteKind.PAUSE, stream("paused", job), change, keep=KEEP[WriteKind.PAUSE])
+        self._state.write(WriteKind.PAUSE, stream("paused", job), change, keep=KEEP[WriteKind.PAUSE])
 
     def paused_since(self, job: str, at: EpochSeconds) -> EpochSeconds | None:
-        """When the pause began in which the occurrence ``at`` of ``job`` lies; None when it lies in none."""
+        """Return the start of the pause that covers the time ``at``, or None if no pause does."""
         return paused_since(self._intervals.get(job, ()), at)
 
-    async def settled(self, within: Seconds) -> None:
-        """Return when the pauses of before the start are known, or after ``within`` seconds."""
-        if self._keeper.configured:
-            with anyio.move_on_after(within):
-                await self._settled.wait()
+    async def wait_restored(self) -> None:
+        """Wait until the stored pauses have been read."""
+        if self._state.configured:
+            await self._restored.wait()
 
     async def run(self) -> None:
-        """Read what was, and where nodes share the store also what others say meanwhile."""
+        """Read the stored pauses, and keep polling them if the store is shared."""
         while True:
-            generation = await self._keeper.opened()
-            unread = await self._look()
+            generation = await self._state.opened()
+            unread = await self._load()
             if unread is not None:
-                self._settled.set()
-            if unread == 0 and not self._keeper.shared:
-                await self._keeper.opened(generation)
+                self._restored.set()
+            if unread == 0 and not self._state.shared:
+                await self._state.opened(generation)
                 continue
-            await self._clock.sleep(LOOK_EVERY if self._settled.is_set() else 1.0)
+            await self._clock.sleep(POLL_INTERVAL if self._restored.is_set() else 1.0)
 
-    async def _look(self) -> int | None:
-        """How many jobs have records that cannot be read; None when the store did not answer."""
-        known = await self._keeper.streams("paused/")
+    async def _load(self) -> int | None:
+        """Apply the stored pauses. Return the number of unreadable jobs, or None if the store did not answer."""
+        known = await self._state.streams("paused/")
         if known is None:
             return None
         unread = 0
         names = {stream("paused", name): name for name in self._scheduler.jobs}
-        for one in known:
-            job = names.get(one)
+        for name in known:
+            job = names.get(name)
             if job is None:
                 continue
-            records = await self._keeper.read(one)
+            records = await self._state.read(name)
             if records is None:
-                if not self._keeper.is_open:
+                if not self._state.is_open:
                     return None
                 unread += 1
                 continue
             last, intervals = replay(records)
-            if not self._is_ahead(job, records, last) and (intervals := self._recent(intervals)) != self._known(job):
+            if not self._has_unsaved_change(job, records, last) and (
+                intervals := self._drop_expired(intervals)
+            ) != self._get_intervals(job):
                 self._intervals[job] = intervals
-                self._scheduler.set_pause(job, self._in_force(job))
+                self._scheduler.set_pause(job, self._find_active(job))
         return unread
 
-    def _known(self, job: str) -> tuple[Interval, ...]:
-        return self._recent(self._intervals.get(job, ()))
+    def _get_intervals(self, job: str) -> tuple[Interval, ...]:
+        return self._drop_expired(self._intervals.get(job, ()))
 
-    def _is_ahead(self, job: str, records: Sequence[Mapping[str, Json]], last: float) -> bool:
-        """Whether what was changed here did not reach the store yet. The order there decides, and not the clocks."""
-        mine = self._written.get(job)
-        if mine is None or mine in records:
+    def _has_unsaved_change(self, job: str, records: Sequence[Mapping[str, Json]], last: float) -> bool:
+        """Return True if a local change has not reached the store. Once it has, the order of the records decides."""
+        change = self._written.get(job)
+        if change is None or change in records:
             return False
-        at = mine["at"]
+        at = change["at"]
         return isinstance(at, float) and at >= last
 
-    def _in_force(self, job: str) -> Pause | None:
-        # Also one that has not begun by this clock: it was made on another node, or the clock was set back since.
+    def _find_active(self, job: str) -> Pause | None:
+        # A pause that starts in the future counts too: another node's clock is ahead, or ours was set back.
         now = self._clock.now().wall
-        found = [one for one in self._intervals[job] if one.until > now]
+        found = [interval for interval in self._intervals[job] if interval.until > now]
         if not found:
             return None
-        one = found[-1]
-        return Pause(job, one.until, one.note, one.since, one.by, one.channel)
+        interval = found[-1]
+        return Pause(job, interval.until, interval.note, interval.since, interval.by, interval.channel)
 
-    def _recent(self, intervals: tuple[Interval, ...]) -> tuple[Interval, ...]:
-        policy = self._keeper.policy
-        retention = REMEMBERED if policy is None or policy.gc_grace is None else policy.gc_grace
+    def _drop_expired(self, intervals: tuple[Interval, ...]) -> tuple[Interval, ...]:
+        policy = self._state.policy
+        retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
         return forget(intervals, self._clock.now().wall - retention)

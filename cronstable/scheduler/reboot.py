@@ -1,4 +1,4 @@
-"""Deferred @reboot jobs: held from boot until the cluster says whose they are (seed, '@reboot'; reference 11)."""
+"""Runs @reboot jobs, and defers those that need an owner in the cluster."""
 
 from __future__ import annotations
 
@@ -19,21 +19,27 @@ from cronstable.scheduler.boot_markers import BootMarkers
 from cronstable.scheduler.rules.reboot import Start, after_marking
 from cronstable.scheduler.scheduler import Scheduler
 
-RECHECK: Seconds = 1.0
-MARK_DEADLINE: Seconds = 30.0
+RECHECK_INTERVAL: Seconds = 1.0
+MARK_TIMEOUT: Seconds = 30.0
 
 
 class RebootJobs:
-    """Runs the @reboot jobs of this boot: at once where nothing has to be agreed, else when the gate allows.
+    """Runs each @reboot job once: at once if it is local to this node, or else when this node owns it.
 
-    With a state store, what nothing has to be agreed about runs once for each boot of the operating system, however
-    often the daemon is started in it. A pending job is dropped only when it ran somewhere or can no longer be deferred;
-    a name that is absent for a while keeps its place. The mark is written before the run starts, so that a run is never
-    repeated by a successor.
+    With a state store, a local job runs once per boot of the operating system, even if the daemon restarts. A deferred
+    job waits until it has run somewhere or no longer needs an owner. It keeps waiting while it is missing from the
+    configuration. The marker is written before the run starts, so the next leader never repeats the run.
     """
 
     def __init__(
-        self, *, clock: Clock, scheduler: Scheduler, cluster: ClusterManager, launcher: Launcher, log: logging.Logger
+        self,
+        *,
+        clock: Clock,
+        scheduler: Scheduler,
+        cluster: ClusterManager,
+        launcher: Launcher,
+        log: logging.Logger,
+        markers: BootMarkers | None = None,
     ) -> None:
         self._clock = clock
         self._scheduler = scheduler
@@ -41,19 +47,19 @@ class RebootJobs:
         self._launcher = launcher
         self._log = log
         self._pending: list[str] = []
-        self._own: list[str] = []
-        self._complained: set[str] = set()
+        self._local: list[str] = []
+        self._logged_errors: set[str] = set()
         self._wake = anyio.Event()
         self.ran: frozenset[str] = frozenset()
-        self.marks: BootMarkers | None = None
+        self._markers = markers
 
     @property
     def pending(self) -> frozenset[str]:
-        """Names that wait."""
-        return frozenset((*self._pending, *self._own))
+        """The names of the @reboot jobs that have not been decided yet."""
+        return frozenset((*self._pending, *self._local))
 
     def boot(self, jobs: Mapping[str, Job]) -> None:
-        """The one instant at which @reboot jobs become due."""
+        """Start or defer every @reboot job. The daemon calls this once."""
         for job in jobs.values():
             if not job.schedule.reboot or not job.options.enabled:
                 continue
@@ -61,66 +67,66 @@ class RebootJobs:
                 self._pending.append(job.name)
                 self._launcher.record(job, None, Decision(Verdict.DEFER, Reason.REBOOT_DEFERRED))
                 self._log.info("job %s: @reboot waits until the cluster has an owner for it", job.name)
-            elif self.marks is not None and self.marks.configured:
-                self._own.append(job.name)
+            elif self._markers is not None and self._markers.configured:
+                self._local.append(job.name)
             else:
                 self._scheduler.launch(job, Trigger.REBOOT, None)
                 self.ran |= {job.name}
 
     def wake(self) -> None:
-        """Look again now."""
+        """Check the pending jobs now."""
         self._wake.set()
 
     async def run(self) -> None:
         """Re-check the pending jobs until none is left or the daemon stops."""
-        while (self._pending or self._own) and not self._launcher.stopping:
+        while (self._pending or self._local) and not self._launcher.stopping:
             async with anyio.create_task_group() as tasks:
-                for name in tuple(self._own):
-                    tasks.start_soon(self._start_own, name)
+                for name in tuple(self._local):
+                    tasks.start_soon(self._decide_local, name)
             for name in tuple(self._pending):
                 try:
-                    settled = await self._settle(name)
-                except Exception:  # noqa: BLE001 - the ledger is a plugin's: not knowing means not yet, for this job alone
-                    if name not in self._complained:
+                    settled = await self._decide_deferred(name)
+                except Exception:  # noqa: BLE001 - an error in a plugin's ledger only delays this job
+                    if name not in self._logged_errors:
                         self._log.exception(
                             "job %s: whether its @reboot run is due cannot be found out; it waits", name
                         )
-                    self._complained.add(name)
+                    self._logged_errors.add(name)
                     continue
                 if settled:
                     self._pending.remove(name)
             self._wake = anyio.Event()
-            with anyio.move_on_after(RECHECK):
+            with anyio.move_on_after(RECHECK_INTERVAL):
                 await self._wake.wait()
 
     # -- jobs of this host alone --------------------------------------------------------------------------------------
 
-    async def _start_own(self, name: str) -> None:
-        job, marks = self._scheduler.jobs.get(name), self.marks
-        if job is None or marks is None or self._scheduler.paused(job) is not None:
+    async def _decide_local(self, name: str) -> None:
+        job, markers = self._scheduler.jobs.get(name), self._markers
+        if job is None or markers is None or self._scheduler.paused(job) is not None:
             return
         deferred = self._cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
         if not job.schedule.reboot or not job.options.enabled or deferred:
-            # An election that a reload brought decides about it like about all the others.
-            self._own.remove(name)
+            # A reload changed the job or enabled an election.
+            self._local.remove(name)
             self._pending += [name] if deferred else []
             return
-        start = await marks.decide(job)
+        start = await markers.decide(job)
         if start is Start.RUN:
-            start = after_marking(await marks.mark(job), fail_closed=marks.fail_closed)
+            start = after_marking(await markers.mark(job), fail_closed=markers.fail_closed)
         elif start is Start.SURVIVES:
-            await marks.mark(job, survived=True)
-        if name in self._own:
-            self._own.remove(name)
-            self._carry_out(job, start)
+            await markers.mark(job, survived=True)
+        if name in self._local:
+            self._local.remove(name)
+            self._apply(job, start)
 
-    def _carry_out(self, job: Job, start: Start) -> None:
+    def _apply(self, job: Job, start: Start) -> None:
         match start:
             case Start.RUN:
-                self._run_own(job)
+                self._launch_local(job)
             case Start.RUN_UNMARKED:
                 self._log.warning("job %s: whether its @reboot run is due cannot be found out; it runs", job.name)
-                self._run_own(job)
+                self._launch_local(job)
             case Start.RAN:
                 self._skip(job, Reason.REBOOT_ALREADY_RAN, "ran in this boot already", scope="boot")
             case Start.SURVIVES:
@@ -130,18 +136,18 @@ class RebootJobs:
             case _:
                 assert_never(start)
 
-    def _run_own(self, job: Job) -> None:
+    def _launch_local(self, job: Job) -> None:
         if self._scheduler.launch(job, Trigger.REBOOT, None).verdict is Verdict.RUN:
             self.ran |= {job.name}
 
-    def _skip(self, job: Job, reason: Reason, words: str, **evidence: str) -> None:
+    def _skip(self, job: Job, reason: Reason, message: str, **evidence: str) -> None:
         self._launcher.record(job, None, Decision(Verdict.SKIP, reason, MappingProxyType(evidence)))
-        self._log.info("job %s: @reboot %s", job.name, words)
+        self._log.info("job %s: @reboot %s", job.name, message)
 
     # -- jobs that the cluster has to agree about ---------------------------------------------------------------------
 
-    async def _settle(self, name: str) -> bool:
-        """True when ``name`` need not be looked at again."""
+    async def _decide_deferred(self, name: str) -> bool:
+        """Run or skip a deferred job if possible. Return True if it is no longer pending."""
         job = self._scheduler.jobs.get(name)
         if job is None:
             return False
@@ -168,7 +174,7 @@ class RebootJobs:
         )
 
     async def _mark(self, job: Job, ran: bool | None) -> bool:
-        """Record the run first. PreferLeader runs unrecorded when the store cannot be asked: it never skips."""
+        """Mark the job as run, and return True if it may start. PreferLeader needs no mark during a store outage."""
         view = self._cluster.view()
         unreachable = view is not None and not view.quorate
         if job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and unreachable:
@@ -176,6 +182,6 @@ class RebootJobs:
         ledger = self._cluster.ledger
         if ran is None or ledger is None:
             return False
-        with anyio.move_on_after(MARK_DEADLINE):
+        with anyio.move_on_after(MARK_TIMEOUT):
             return await ledger.mark_reboot_ran(job.name)
         return False

@@ -1,4 +1,4 @@
-"""The scheduler: looks at the clock, takes what is due from the agenda, asks the gate, and launches."""
+"""The scheduling loop: takes due occurrences from the queue, checks leadership, and launches them."""
 
 from __future__ import annotations
 
@@ -22,55 +22,63 @@ from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 
 SPAWN_GATE = 16
-"""Launches between two turns of the event loop (reference 2.2)."""
+"""The number of launches after which the scheduler yields to the event loop."""
 ENDS_WAIT: Seconds = 0.5
-"""For how long at most the ends of runs wait while a burst of others starts."""
+"""The longest time for which a burst of starts defers the recording of finished runs."""
 LONGEST_SLEEP: Seconds = 60.0
-STEP: Seconds = 1.0
-"""A wall clock that moved this much against the boot clock was stepped, and that is worth a warning."""
+CLOCK_STEP_THRESHOLD: Seconds = 1.0
+"""A wall clock that moves this far against the boot clock is logged as stepped."""
 
 
 class Claimer(Protocol):
-    """Whoever claims occurrences before they start, on backends that keep a claim log."""
+    """The part of ``ClaimsDriver`` that the scheduler uses."""
 
-    def owns(self, job: Job) -> bool:
-        """Whether occurrences of ``job`` are decided through the claim log."""
-        ...
-
-    def takes(self, job: Job, scheduled_at: EpochSeconds) -> bool:
-        """The gate lets this occurrence start: True when it is claimed first, and the scheduler leaves it alone."""
-        ...
+    def owns(self, job: Job) -> bool: ...
+    def takes(self, job: Job, scheduled_at: EpochSeconds) -> bool: ...
 
 
 class Scheduler:
-    """One loop: due jobs are decided and launched, then it sleeps until the next one, at most a minute."""
+    """Launches due jobs, then sleeps until the next one is due, for at most a minute.
 
-    def __init__(self, *, clock: Clock, cluster: ClusterManager, launcher: Launcher, log: logging.Logger) -> None:
+    ``paused_since`` looks up past pauses. ``after_success`` applies ``onlyIfLastSucceeded``.
+    """
+
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        cluster: ClusterManager,
+        launcher: Launcher,
+        log: logging.Logger,
+        claimer: Callable[[], Claimer | None] = lambda: None,
+        paused_since: Callable[[str, EpochSeconds], EpochSeconds | None] = lambda job, at: None,
+        after_success: Callable[[Job], Decision | None] = lambda job: None,
+    ) -> None:
         self._clock = clock
         self._cluster = cluster
         self._launcher = launcher
         self._log = log
-        self._agenda = DueQueue()
+        self._due = DueQueue()
         self._sleep = anyio.CancelScope()
         self._before: Instant | None = None
         self._next_fires: Mapping[str, EpochSeconds | None] = MappingProxyType({})
         self._dirty = False
         self._loaded = anyio.Event()
-        self.claimer: Claimer | None = None
-        self.paused_since: Callable[[str, EpochSeconds], EpochSeconds | None] = lambda job, at: None
-        self.after_success: Callable[[Job], Decision | None] = lambda job: None
+        self._claimer = claimer
+        self.paused_since = paused_since
+        self.after_success = after_success
         self.since: EpochSeconds | None = None
-        """Of the first job set that was loaded: what falls due later is decided here, what is not later was missed."""
+        """When the first job set was loaded. Occurrences up to this time count as missed."""
         self.jobs: Mapping[str, Job] = MappingProxyType({})
         self.pauses: Mapping[str, Pause] = MappingProxyType({})
 
     # -- the job set --------------------------------------------------------------------------------------------------
 
     def load(self, jobs: Iterable[Job]) -> None:
-        """Take over a job set; running jobs are not touched."""
+        """Replace the job set. Active runs are not affected."""
         self.jobs = MappingProxyType({job.name: job for job in jobs})
         now = self._clock.now().wall
-        self._agenda.load(self.jobs.values(), now)
+        self._due.load(self.jobs.values(), now)
         if self.since is None:
             self.since = int(now)
         self._launcher.forget(self.jobs)
@@ -84,22 +92,22 @@ class Scheduler:
         await self._loaded.wait()
 
     def next_fires(self) -> Mapping[str, EpochSeconds | None]:
-        """Next fire of every scheduled job; the same object as long as nothing changed."""
+        """Return the next scheduled time of every job. The same object is returned until a time changes."""
         if self._dirty:
-            self._next_fires = MappingProxyType(dict(self._agenda.next_fires()))
+            self._next_fires = MappingProxyType(dict(self._due.next_fires()))
             self._dirty = False
         return self._next_fires
 
     def wake(self) -> None:
-        """Look again now: the job set, the leadership or the intent to stop changed."""
+        """Interrupt the scheduler's sleep."""
         self._sleep.cancel()
 
     # -- decisions ----------------------------------------------------------------------------------------------------
 
     def decide(self, job: Job, scheduled_at: EpochSeconds | None = None) -> Decision:
-        """May this node start ``job`` at this instant? Any failure to find out means no.
+        """Decide whether leadership allows this node to start ``job`` now. An error counts as no.
 
-        ``scheduled_at``: the occurrence that came due, where there is one. DEFER: ask again after a refresh.
+        ``scheduled_at`` is the due occurrence, if any. After a DEFER, refresh the election and decide again.
         """
         if self._launcher.stopping:
             return Decision(Verdict.SKIP, Reason.STOPPING)
@@ -116,40 +124,40 @@ class Scheduler:
             return Decision(Verdict.SKIP, Reason.GATE_ERROR, MappingProxyType({"error": type(error).__name__}))
 
     def paused(self, job: Job) -> Decision | None:
-        """The skip that a pause asks for, None when the job is not paused now."""
+        """Return a skip decision if the job is paused now, or else None."""
         pause = self.pauses.get(job.name)
         if pause is None or pause.until <= self._clock.now().wall:
             return None
         return Decision(Verdict.SKIP, Reason.PAUSED, MappingProxyType({"until": pause.until, "note": pause.note}))
 
     def set_pause(self, job: str, pause: Pause | None) -> None:
-        """Put a pause into force, or end what is in force."""
-        pauses = {name: one for name, one in self.pauses.items() if name != job}
+        """Set the job's pause, or remove it if ``pause`` is None."""
+        pauses = {name: other for name, other in self.pauses.items() if name != job}
         if pause is not None:
             pauses[job] = pause
         self.pauses = MappingProxyType(pauses)
 
     def paused_at(self, job: Job, at: EpochSeconds) -> bool:
-        """Whether the occurrence ``at`` lies in a pause, of now or of before (claims.md 15)."""
+        """Return True if a current or past pause covers the time ``at``."""
         pause = self.pauses.get(job.name)
         now = pause is not None and (pause.since is None or pause.since <= at) and at < pause.until
         return now or self.paused_since(job.name, at) is not None
 
     def launch(self, job: Job, trigger: Trigger, scheduled_at: EpochSeconds | None, *, final: bool = False) -> Decision:
-        """Decide about one occurrence and start it if it may run.
+        """Decide about one occurrence, and start it if it may run.
 
-        A DEFER is recorded and returned: the caller asks again, with ``final``, which turns another DEFER to a skip.
+        After a DEFER, the caller tries once more with ``final``, which turns a second DEFER into a skip.
         """
         self._launcher.ends.settle(job.name)
         decision = self.paused(job) or self.decide(job, scheduled_at)
         if final:
-            decision = _terminal(decision)
-        claimer = self.claimer if trigger is Trigger.SCHEDULE else None
+            decision = _make_final(decision)
+        claimer = self._claimer() if trigger is Trigger.SCHEDULE else None
         claimed = claimer is not None and claimer.owns(job)
         if decision.verdict is Verdict.RUN and not claimed:
             decision = self.after_success(job) or decision
         if decision.verdict is not Verdict.RUN:
-            # What is claimed is decided by whoever leads, perhaps later: this is what this node thinks for now.
+            # With claims this decision is provisional, because a leader may still catch up the occurrence.
             self._launcher.record(job, scheduled_at, decision, provisional=claimed)
             return decision
         if claimer is not None and scheduled_at is not None and claimer.takes(job, scheduled_at):
@@ -159,12 +167,12 @@ class Scheduler:
             decision,
             scheduled_at=scheduled_at,
             trigger=trigger,
-            recheck=lambda: _terminal(self.recheck(job)),
+            recheck=lambda: _make_final(self.recheck(job)),
         )
         return started if isinstance(started, Decision) else decision
 
     def recheck(self, job: Job) -> Decision:
-        """The last question before the spawn; a run that waited in a queue may find its job gone or paused."""
+        """Decide again right before the spawn. The job may have been removed or paused while its run was queued."""
         current = self.jobs.get(job.name)
         if current is None or not current.options.enabled:
             return Decision(Verdict.SKIP, Reason.DISABLED)
@@ -173,48 +181,48 @@ class Scheduler:
     # -- the loop -----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Schedule until the launcher is told to stop."""
+        """Launch due jobs until the daemon stops."""
         async with anyio.create_task_group() as tasks:
             while not self._launcher.stopping:
                 now = self._clock.now()
-                self._notice_steps(now)
-                batch = self._agenda.take(now.wall)
+                self._detect_clock_step(now)
+                batch = self._due.take(now.wall)
                 if batch.rounds or batch.missed:
                     self._dirty = True
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
                 deferred: list[Due] = []
                 for due in batch.rounds:
-                    await self._round(due, deferred)
+                    await self._launch_batch(due, deferred)
                 if deferred:
-                    # Beside the loop: an election in doubt must not hold up the jobs that ask nobody.
-                    tasks.start_soon(self._ask_again, deferred)
+                    # Use a separate task, so that a stale election does not delay jobs that need no leader.
+                    tasks.start_soon(self._retry_deferred, deferred)
                 await self._wait()
             tasks.cancel_scope.cancel()
 
-    async def _round(self, due: tuple[Due, ...], deferred: list[Due]) -> None:
+    async def _launch_batch(self, due: tuple[Due, ...], deferred: list[Due]) -> None:
         began = self._clock.now().boot
         try:
             for i, occurrence in enumerate(due, start=1):
                 decision = self.launch(occurrence.job, Trigger.SCHEDULE, occurrence.scheduled_at)
                 if decision.reason is Reason.STALE_VIEW:
                     deferred.append(occurrence)
-                # The last ones as well are spawned in the turn of the loop that follows.
+                # Yield after the last launch too, so that those runs spawn before the hold ends.
                 if i % SPAWN_GATE == 0 or i == len(due):
-                    self._starts_first(self._clock.now().boot - began)
+                    self._prioritize_starts(self._clock.now().boot - began)
                     await anyio.lowlevel.checkpoint()
         finally:
             self._launcher.ends.release()
 
-    def _starts_first(self, since: Seconds) -> None:
-        """While a burst starts, the runs of it that ended already wait to be written down; not for long."""
+    def _prioritize_starts(self, since: Seconds) -> None:
+        """Defer the recording of finished runs, unless the burst has already lasted too long."""
         if since < ENDS_WAIT:
             self._launcher.ends.hold()
         else:
             self._launcher.ends.release()
 
-    async def _ask_again(self, deferred: Sequence[Due]) -> None:
-        """One look of the election, then a decision about each, on the definition of now."""
+    async def _retry_deferred(self, deferred: Sequence[Due]) -> None:
+        """Refresh the election, then decide each deferred occurrence with its job's current definition."""
         await self._cluster.refresh()
         for i, occurrence in enumerate(deferred, start=1):
             job = self.jobs.get(occurrence.job.name)
@@ -228,33 +236,33 @@ class Scheduler:
     async def _wait(self) -> None:
         with anyio.CancelScope() as self._sleep:
             now = self._clock.now()
-            due = self._agenda.next_at
+            due = self._due.next_at
             longest = until_next(LONGEST_SLEEP, now)
             await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
         evidence = MappingProxyType({"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last})
         decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, evidence)
-        if self.claimer is not None and self.claimer.owns(missed.job):
-            # The sweep finds them, as far as they lie in its window.
+        if (claimer := self._claimer()) is not None and claimer.owns(missed.job):
+            # The sweep catches up the occurrences that are inside its window.
             self._launcher.record(missed.job, missed.last, decision, provisional=True)
             return
         self._log.warning("job %s: slots missed while the daemon or its clock stood still are skipped", missed.job.name)
         self._launcher.record(missed.job, missed.last, decision)
 
-    def _notice_steps(self, now: Instant) -> None:
-        """Say when the wall clock was stepped; after a huge step back the old next fires mean nothing."""
+    def _detect_clock_step(self, now: Instant) -> None:
+        """Log a step of the wall clock. Recompute the scheduled times after a large step back."""
         before, self._before = self._before, now
         if before is None:
             return
         step = (now.wall - before.wall) - (now.boot - before.boot)
-        if abs(step) > STEP:
+        if abs(step) > CLOCK_STEP_THRESHOLD:
             self._log.warning("the wall clock was stepped by %+.1f s; jobs follow the new time", step)
         if step < -BACKWARD_LIMIT:
-            self._agenda.reseed(now.wall)
+            self._due.reseed(now.wall)
             self._dirty = True
 
 
-def _terminal(decision: Decision) -> Decision:
-    """A decision that is not asked for again: what would have to wait is skipped."""
+def _make_final(decision: Decision) -> Decision:
+    """Turn a DEFER into a SKIP, for a decision that will not be retried."""
     return replace(decision, verdict=Verdict.SKIP) if decision.verdict is Verdict.DEFER else decision

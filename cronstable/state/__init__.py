@@ -1,1 +1,1 @@
-"""The state store's client, and what is kept there."""
+"""Durable state: the store client, run history, active runs, slots, counters and archived output."""

@@ -1,8 +1,7 @@
-"""The state keeper: the daemon's one door to the state store (reference 4).
+"""The daemon's client for the state store.
 
-A store may be slow, hung, full or gone, and none of that may reach the schedule: writes are queued, reads have a
-deadline, and after a failure the store is left alone until it opens again, with at most a try a second. Who asks
-meanwhile is told at once that there is no answer.
+It keeps a slow, hung, full or missing store from delaying the schedule. Writes are queued, and reads have a timeout.
+After a failure, the client reopens the store with backoff. Calls fail at once until that succeeds.
 """
 
 from __future__ import annotations
@@ -39,30 +38,30 @@ from cronstable.state.rules.records import LONGEST, WriteKind, decode, encode
 from cronstable.state.write_queue import Write, WriteQueue
 
 DEADLINE: Final[Seconds] = 10.0
-"""For any one answer of the store (reference 4)."""
+"""The timeout of one store call."""
 FLUSH: Final[Seconds] = 5.0
-"""For what still waits when the daemon stops, or a reload names another store."""
+"""How long queued writes may take when the daemon stops or a reload replaces the store."""
 CLOSE: Final[Seconds] = 3.0
 WORKERS: Final = 8
 TRIES: Final = 3
-"""A write that fails so often while the store opens in between is given up: nothing may stand in its queue for ever."""
+"""How often a write is tried before it is dropped, so that it cannot block its stream forever."""
 FIRST_RETRY: Final[Seconds] = 1.0
 LONGEST_RETRY: Final[Seconds] = 15.0
 SLACK: Final = 8
-"""A stream is trimmed when it has grown by an eighth of what it keeps, and by no fewer than so many records."""
+"""A stream is trimmed after it has grown by an eighth of its retention, but by at least this many records."""
 
 MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
 T = TypeVar("T")
 
 
 class Newest(Struct, frozen=True):
-    """The newest record of a stream; None when it has none."""
+    """The newest record of a stream, or None if the stream is empty."""
 
     record: Mapping[str, Json] | None
 
 
 class Stored(Struct, frozen=True):
-    """A document as it stands; ``version`` is what a change of it has to expect."""
+    """A stored document. An update must pass its ``version``."""
 
     data: Mapping[str, Json]
     version: str
@@ -73,22 +72,22 @@ class Absent(Struct, frozen=True):
 
 
 class Conflict(Struct, frozen=True):
-    """The document was not as expected: nothing was written."""
+    """The document had another version than expected, so nothing was written."""
 
 
 class Unavailable(Struct, frozen=True):
-    """The store did not answer. A write may have landed all the same, or may land still."""
+    """The store did not answer. A write may have taken effect anyway, or may do so later."""
 
 
 class _NoAnswer(Exception):
-    """``readable``: what could be read all the same, where only single records could not."""
+    """A store call failed. If only some records were unreadable, ``readable`` holds the others."""
 
     def __init__(self, readable: Sequence[StoredRecord] = ()) -> None:
         self.readable = readable
 
 
 class StateClient:
-    """Alive whether or not there is a ``state`` section. All methods belong to the daemon's loop, and none raises."""
+    """Queues, throttles and times out calls to the state store, if one is configured. No method raises."""
 
     def __init__(self, *, make: MakeStore, host: Host, clock: Clock, rng: Rng, log: logging.Logger) -> None:
         self._make = make
@@ -105,40 +104,40 @@ class StateClient:
         self._opened = anyio.Event()
         self._failed = anyio.Event()
         self._tried = anyio.Event()
-        self._hurry = anyio.Event()
+        self._reopen_now = anyio.Event()
         self._store: StateStore | None = None
         self._locking: Locking | None = None  # the store that is or was open, if it counts its locks
-        self._proven = False
-        self._said: set[str] = set()
+        self._healthy = False
+        self._warned: set[str] = set()
         self.policy: StateConfig | None = None
         self.info: StoreInfo | None = None
         self.error: str | None = None
         self.generation = 0
 
-    # -- what is known ------------------------------------------------------------------------------------------------
+    # -- status -------------------------------------------------------------------------------------------------------
 
     @property
     def configured(self) -> bool:
-        """There is a ``state`` section."""
+        """True if the configuration has a ``state`` section."""
         return self.policy is not None
 
     @property
     def shared(self) -> bool:
-        """Every node of the deployment sees what is written here."""
+        """True if all nodes use the same store."""
         return self.info is not None and self.info.topology is Topology.SHARED
 
     @property
     def fail_closed(self) -> bool:
-        """``onStoreUnavailable: fail-closed`` is in force."""
+        """True if ``onStoreUnavailable`` is ``fail-closed``."""
         return self.policy is not None and self.policy.fail_closed
 
     @property
     def dropped(self) -> Mapping[str, int]:
-        """Writes that were given up, by kind, since the start of the daemon."""
+        """The number of dropped writes by kind, since the daemon started."""
         return MappingProxyType(self._dropped)
 
     def status(self) -> StateStatus | None:
-        """For whoever looks; None without a ``state`` section."""
+        """Return the store's health and counters, or None without a ``state`` section."""
         if self.policy is None:
             return None
         return StateStatus(
@@ -160,24 +159,24 @@ class StateClient:
     # -- writing ------------------------------------------------------------------------------------------------------
 
     def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> None:
-        """Add a record some time soon, after those written to the stream before; counted when it is given up."""
+        """Queue a record without waiting. The records of one stream are written in order."""
         if self.policy is not None:
-            self._queue_up(kind, stream, data, keep, urgent=False)
+            self._enqueue(kind, stream, data, keep, urgent=False)
 
     async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
-        """Add a record; True once it is durable, False when that is not known within ten seconds."""
+        """Append a record. Return True once it is durable, or False if that is not confirmed in time."""
         if self._store is None:
             if self.policy is not None:
                 self._drop(kind, "the store does not answer")
             return False
-        write = self._queue_up(kind, stream, data, keep, urgent=True)
+        write = self._enqueue(kind, stream, data, keep, urgent=True)
         if write is None:
             return False
         with anyio.move_on_after(DEADLINE):
             await write.over.wait()
         return write.landed
 
-    def _queue_up(
+    def _enqueue(
         self, kind: WriteKind, stream: str, data: Mapping[str, Json], keep: int | None, *, urgent: bool
     ) -> Write | None:
         try:
@@ -196,108 +195,108 @@ class StateClient:
 
     def _drop(self, kind: WriteKind, why: str) -> None:
         self._dropped[kind.value] += 1
-        self._complain(kind.value, f"a write of kind {kind} is dropped: {why}")
+        self._warn_once(kind.value, f"a write of kind {kind} is dropped: {why}")
 
-    def _complain(self, about: str, text: str) -> None:
-        """Once, until the store opens again."""
-        if about not in self._said:
-            self._said.add(about)
+    def _warn_once(self, topic: str, text: str) -> None:
+        """Log a warning once per topic until the store recovers."""
+        if topic not in self._warned:
+            self._warned.add(topic)
             self._log.warning("state: %s", text)
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
     @property
     def is_open(self) -> bool:
-        """Whether the store can be asked now. Where it can and one stream has no answer, others may have one."""
+        """True if the store accepts calls. A single stream may still be unreadable."""
         return self._store is not None
 
     async def read(
         self, stream: str, *, limit: int | None = None, gaps: bool = False
     ) -> Sequence[Mapping[str, Json]] | None:
-        """Records, oldest first, ``limit`` of the newest; None when the store did not answer within ten seconds.
+        """Return the newest ``limit`` records, oldest first, or None if the store did not answer.
 
-        A record that is damaged or of a newer version is put aside and left out. One that the medium does not give
-        away for now is no answer; ``gaps``: it is left out, if there are others.
+        Records that are damaged or have a newer format are quarantined and omitted. A temporarily unreadable record
+        fails the whole read, unless ``gaps`` is set and other records are readable.
         """
         try:
-            found = await self._ask("read", lambda store: store.read(stream, limit=limit))
+            found = await self._call("read", lambda store: store.read(stream, limit=limit))
         except _NoAnswer as error:
             if not gaps or not error.readable:
                 return None
             found = error.readable
-        return [data for record in found if (data := await self._decoded(stream, record)) is not None]
+        return [data for record in found if (data := await self._decode_record(stream, record)) is not None]
 
-    async def _decoded(self, stream: str, record: StoredRecord) -> Mapping[str, Json] | None:
+    async def _decode_record(self, stream: str, record: StoredRecord) -> Mapping[str, Json] | None:
         data = decode(record.data)
         if data is None:
             self._log.warning("state: record %s of %s cannot be read and is put aside", record.name, stream)
             with suppress(_NoAnswer):
-                await self._ask("put_aside", lambda store: store.put_aside(stream, record.name))
+                await self._call("put_aside", lambda store: store.put_aside(stream, record.name))
         return data
 
     async def newest(self, stream: str, *, gaps: bool = False) -> Newest | None:
-        """The newest record that can be read; None when the store did not answer. ``gaps`` as for ``read``."""
+        """Return the newest valid record, or None if the store did not answer. See ``read`` for ``gaps``."""
         while True:
             try:
-                found = await self._ask("read", lambda store: store.read(stream, limit=1))
+                found = await self._call("read", lambda store: store.read(stream, limit=1))
             except _NoAnswer as error:
                 if not gaps or not error.readable:
                     return None
                 found = error.readable
             if not found:
                 return Newest(None)
-            data = await self._decoded(stream, found[-1])
+            data = await self._decode_record(stream, found[-1])
             if data is not None:
                 return Newest(data)
             again = await self.read(stream, gaps=gaps)
             return None if again is None else Newest(again[-1] if again else None)
 
     async def streams(self, prefix: str = "") -> Sequence[str] | None:
-        """Names of streams, sorted; None when the store did not answer."""
+        """Return the sorted stream names, or None if the store did not answer."""
         try:
-            return await self._ask("list", lambda store: store.streams(prefix))
+            return await self._call("list", lambda store: store.streams(prefix))
         except _NoAnswer:
             return None
 
     async def names(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
-        """Names of streams or documents, sorted; None when the store did not answer."""
+        """Return the sorted names of streams or documents, or None if the store did not answer."""
         if kind == "streams":
             return await self.streams(prefix)
         try:
-            return await self._ask("list", lambda store: store.documents(prefix))
+            return await self._call("list", lambda store: store.documents(prefix))
         except _NoAnswer:
             return None
 
     async def trim(self, stream: str, keep: int) -> bool:
-        """Drop all but the newest ``keep`` records of a stream; whether the store answered."""
+        """Drop all but the newest ``keep`` records of a stream. Return True if the store answered."""
         try:
-            await self._ask("trim", lambda store: store.trim(stream, keep))
+            await self._call("trim", lambda store: store.trim(stream, keep))
         except _NoAnswer:
             return False
         return True
 
     async def get(self, document: str) -> Stored | Absent | Unavailable:
-        """A document. One that cannot be read counts as unavailable: it must not be written over blindly."""
+        """Read a document. A damaged one counts as unavailable, so that it is not overwritten."""
         try:
-            found = await self._ask("get", lambda store: store.get(document))
+            found = await self._call("get", lambda store: store.get(document))
         except _NoAnswer:
             return Unavailable()
-        return Absent() if found is None else self._document(document, found)
+        return Absent() if found is None else self._decode_document(document, found)
 
-    def _document(self, name: str, found: Document) -> Stored | Unavailable:
+    def _decode_document(self, name: str, found: Document) -> Stored | Unavailable:
         data = decode(found.data)
         if data is None:
-            self._complain(f"document {name}", f"document {name} cannot be read")
+            self._warn_once(f"document {name}", f"document {name} cannot be read")
             return Unavailable()
         return Stored(data, found.version)
 
     async def put(self, document: str, data: Mapping[str, Json], expect: str | None) -> Stored | Conflict | Unavailable:
-        """Write a document if its version is ``expect`` (None: if there is none)."""
+        """Write a document if its version is ``expect``. Pass None to create it."""
         try:
             raw = encode(data)
-            written = await self._ask("put", lambda store: store.put(document, raw, expect))
+            written = await self._call("put", lambda store: store.put(document, raw, expect))
         except ValueError as error:
-            self._complain(f"document {document}", f"document {document} cannot be written: {error}")
+            self._warn_once(f"document {document}", f"document {document} cannot be written: {error}")
             return Unavailable()
         except _NoAnswer:
             return Unavailable()
@@ -306,89 +305,89 @@ class StateClient:
     async def delete(self, document: str, expect: str) -> Absent | Conflict | Unavailable:
         """Remove a document if its version is ``expect``."""
         try:
-            removed = await self._ask("delete", lambda store: store.delete(document, expect))
+            removed = await self._call("delete", lambda store: store.delete(document, expect))
         except _NoAnswer:
             return Unavailable()
         return Absent() if removed else Conflict()
 
     def lease(self, name: str) -> LeaseStore | None:
-        """The lease of that name, never throttled; None while the store is not open."""
+        """Return the named lease, or None while the store is not open. Lease calls are never throttled."""
         return self._store.lease(name) if self._store is not None else None
 
-    async def _ask(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
-        """One answer of the store, or ``_NoAnswer``."""
+    async def _call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
+        """Make one store call with throttling and a timeout. Raise ``_NoAnswer`` if it fails."""
         store = self._store
         if store is None:
             raise _NoAnswer
         failed = True
-        begun = self._clock.now().boot
+        started_at = self._clock.now().boot
         self._operations.begin()
         try:
             with anyio.fail_after(DEADLINE):
                 await self._throttle.wait()
-                begun = self._clock.now().boot
+                started_at = self._clock.now().boot
                 answer = await call(store)
             failed = False
-            self._prove(store)
+            self._mark_healthy(store)
             return answer
         except RecordsUnreadable as error:
-            self._complain(f"records {error}", str(error))
+            self._warn_once(f"records {error}", str(error))
             raise _NoAnswer(error.readable) from None
         except StoreUnavailable as error:
-            self._lost(store, str(error))
+            self._mark_failed(store, str(error))
         except TimeoutError:
-            self._lost(store, f"no answer to {op} within {DEADLINE:g} s")
+            self._mark_failed(store, f"no answer to {op} within {DEADLINE:g} s")
         except anyio.get_cancelled_exc_class():
             failed = False
             raise
         except Exception as error:  # noqa: BLE001 - a plugin's store may cost records, never the daemon
             self._log.exception("state: a bug in the store met by %s", op)
-            self._lost(store, type(error).__name__)
+            self._mark_failed(store, type(error).__name__)
         finally:
-            self._operations.end(op, self._clock.now().boot - begun, failed=failed)
+            self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
         raise _NoAnswer
 
-    def _prove(self, store: StateStore) -> None:
-        """It opened, and it answers too: from now on it gets more than one write at a time."""
-        if store is self._store and not self._proven:
-            self._proven = True
-            self._announce()
-            if self._said:
+    def _mark_healthy(self, store: StateStore) -> None:
+        """Mark a newly opened store as healthy after its first answer, which enables concurrent writes."""
+        if store is self._store and not self._healthy:
+            self._healthy = True
+            self._wake_waiters()
+            if self._warned:
                 self._log.info("state: the store answers again")
-                self._said.clear()
+                self._warned.clear()
 
-    def _lost(self, store: StateStore, error: str) -> None:
+    def _mark_failed(self, store: StateStore, error: str) -> None:
         if store is self._store:
             self._store = None
             self.error = error
-            self._complain("store", f"the store failed: {error}")
+            self._warn_once("store", f"the store failed: {error}")
             self._failed.set()
 
     # -- the life of the store ----------------------------------------------------------------------------------------
 
     def configure(self, policy: StateConfig | None) -> None:
-        """Put a ``state`` section into force; a changed one gets a store of its own."""
+        """Apply a ``state`` section. A changed section opens a new store."""
         if policy != self.policy:
             self.policy = policy
             self._throttle.rate = policy.max_ops_per_second if policy is not None else 0.0
-            self._said.clear()
+            self._warned.clear()
             self._changed.set()
 
     async def settled(self, within: Seconds) -> bool:
-        """Return when the store is open, or was tried in vain, or after ``within`` seconds; whether it is open."""
+        """Wait for at most ``within`` seconds for the first attempt to open the store. Return True if it is open."""
         with anyio.move_on_after(within):
             while self.policy is not None and self._store is None and self.error is None:
                 await self._tried.wait()
         return self._store is not None
 
     async def opened(self, after: int = 0) -> int:
-        """Return once a store is open whose ``generation`` is above ``after``: the first one, or one of a reload."""
+        """Wait for an open store whose generation is above ``after``. Each new store gets the next generation."""
         while self._store is None or self.generation <= after:
             await self._opened.wait()
         return self.generation
 
     async def run(self) -> None:
-        """Keep the configured store open and write to it what waits, until cancelled."""
+        """Keep the configured store open and write the queued records, until cancelled."""
         while True:
             policy = self.policy
             changed = self._changed = anyio.Event()
@@ -403,17 +402,17 @@ class StateClient:
                 tasks.cancel_scope.cancel()
 
     async def flush(self, within: Seconds = FLUSH) -> None:
-        """Give what still waits a last chance: whoever stops a daemon may just have made room for it to write."""
+        """Wait for the queued writes. A failed store is reopened at once, as the operator may have just fixed it."""
         with anyio.move_on_after(within, shield=True):
             if self._store is None and len(self._queue):
                 tried = self._tried
-                self._hurry.set()
+                self._reopen_now.set()
                 await tried.wait()
             if self._store is not None:
                 await self._queue.empty()
 
     async def finish(self) -> None:
-        """The daemon stops: flush, and count what cannot be written."""
+        """Flush the queue at shutdown, and log how many writes are lost."""
         await self.flush()
         if len(self._queue):
             self._log.warning("state: %d writes are lost: the store did not take them in time", len(self._queue))
@@ -427,26 +426,26 @@ class StateClient:
                     tasks.start_soon(self._work, number == 0)
                 fresh = True
                 while True:
-                    store = store or self._made(policy)
+                    store = store or self._create_store(policy)
                     if store is not None and await self._open(store, fresh=fresh):
                         fresh = False
                         await self._failed.wait()
-                        pause = FIRST_RETRY if self._proven else pause
-                    self._hurry = anyio.Event()
+                        pause = FIRST_RETRY if self._healthy else pause
+                    self._reopen_now = anyio.Event()
                     with anyio.move_on_after(pause * (0.75 + self._rng.random() / 2)):
-                        await self._hurry.wait()
+                        await self._reopen_now.wait()
                     pause = min(2 * pause, LONGEST_RETRY)
         finally:
             self._store = None
             if store is not None:
                 await self._close(store)
 
-    def _made(self, policy: StateConfig) -> StateStore | None:
+    def _create_store(self, policy: StateConfig) -> StateStore | None:
         try:
             return self._make(policy, self._host)
-        except Exception as error:  # noqa: BLE001 - a factory is a plugin's
+        except Exception as error:  # noqa: BLE001 - the factory comes from a plugin
             self._log.exception("state: the store %s cannot be made", policy.backend.name)
-            self._not_open(f"the factory failed: {type(error).__name__}")
+            self._record_open_error(f"the factory failed: {type(error).__name__}")
             return None
 
     async def _open(self, store: StateStore, *, fresh: bool) -> bool:
@@ -454,32 +453,32 @@ class StateClient:
             with anyio.fail_after(DEADLINE):
                 info = await store.open()
         except StoreUnavailable as error:
-            return self._not_open(str(error))
+            return self._record_open_error(str(error))
         except TimeoutError:
-            return self._not_open(f"it did not open within {DEADLINE:g} s")
-        except Exception as error:  # noqa: BLE001 - as in ``_ask``
+            return self._record_open_error(f"it did not open within {DEADLINE:g} s")
+        except Exception as error:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: a bug in the store met by open")
-            return self._not_open(type(error).__name__)
+            return self._record_open_error(type(error).__name__)
         if fresh:
             self.generation += 1
             self._grown.clear()
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
-            self._said.clear()
-        self._proven = False
+            self._warned.clear()
+        self._healthy = False
         self.info, self.error = info, None
         self._failed = anyio.Event()
         self._store = store
         self._locking = store if isinstance(store, Locking) else None
-        self._announce()
+        self._wake_waiters()
         return True
 
-    def _not_open(self, error: str) -> bool:
+    def _record_open_error(self, error: str) -> bool:
         self.error = error
-        self._complain("store", f"the store cannot be opened, and is tried again: {error}")
-        self._announce(opened=False)
+        self._warn_once("store", f"the store cannot be opened, and is tried again: {error}")
+        self._wake_waiters(opened=False)
         return False
 
-    def _announce(self, *, opened: bool = True) -> None:
+    def _wake_waiters(self, *, opened: bool = True) -> None:
         tried, self._tried = self._tried, anyio.Event()
         tried.set()
         if opened:
@@ -490,17 +489,17 @@ class StateClient:
         try:
             with anyio.move_on_after(CLOSE, shield=True):
                 await store.aclose()
-        except Exception:  # noqa: BLE001 - as in ``_ask``
+        except Exception:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: a bug in the store met by aclose")
 
     async def _work(self, first: bool) -> None:
         while True:
-            while self._store is None or not (first or self._proven):
+            while self._store is None or not (first or self._healthy):
                 await self._opened.wait()
             write = await self._queue.take()
             store = self._store
             try:
-                await self._ask("append", partial(_append, write))
+                await self._call("append", partial(_append, write))
             except _NoAnswer:
                 if store is not None:
                     write.tries += 1
@@ -514,10 +513,10 @@ class StateClient:
                 self._queue.put_back(write)
                 raise
             self._queue.settle(write, landed=True)
-            await self._tidy(write)
+            await self._trim_if_grown(write)
 
-    async def _tidy(self, write: Write) -> None:
-        """Trim the stream now and then: at the first write of this process, and when it has grown by its slack."""
+    async def _trim_if_grown(self, write: Write) -> None:
+        """Trim a stream at this process's first write to it, and again whenever it has grown enough."""
         if write.keep is None:
             return
         grown = self._grown.get(write.stream)

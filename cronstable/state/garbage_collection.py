@@ -1,4 +1,4 @@
-"""The daily collection: what removed jobs left in the store goes when its grace is over (reference 4.7)."""
+"""Deletes the stored records of removed jobs after their grace period."""
 
 from __future__ import annotations
 
@@ -11,53 +11,53 @@ from cronstable.state.client import StateClient
 from cronstable.state.rules.retention import Manifest, Retention, manifest_of
 
 FIRST: Final[Seconds] = 3600.0
-"""After the start, and as much again by chance: nodes that start together do not collect together."""
+"""The minimum delay of the first collection. Jitter of the same size keeps nodes from collecting together."""
 EVERY: Final[Seconds] = 86_400.0
 
 
-class Collector:
-    """Every node collects; what one of them dropped the others do not find."""
+class GarbageCollector:
+    """Deletes the streams that no node's manifest needs. It is safe to run on every node."""
 
-    def __init__(self, *, keeper: StateClient, clock: Clock, rng: Rng, log: logging.Logger) -> None:
-        self._keeper = keeper
+    def __init__(self, *, state: StateClient, clock: Clock, rng: Rng, log: logging.Logger) -> None:
+        self._state = state
         self._clock = clock
         self._rng = rng
         self._log = log
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Collect once a day until cancelled."""
         await self._clock.sleep(FIRST * (1 + self._rng.random()))
         while True:
-            await self._keeper.opened()
+            await self._state.opened()
             await self.collect()
             await self._clock.sleep(EVERY)
 
     async def collect(self) -> int:
-        """Once: how many streams went. A store that does not answer ends it until tomorrow."""
-        grace = self._keeper.policy.gc_grace if self._keeper.policy is not None else None
-        manifests = await self._manifests() if grace is not None else None
-        names = await self._keeper.streams() if manifests else None
+        """Collect once, and return the number of deleted streams. Stop early if the store does not answer."""
+        grace = self._state.policy.gc_grace if self._state.policy is not None else None
+        manifests = await self._read_manifests() if grace is not None else None
+        names = await self._state.streams() if manifests else None
         if grace is None or not manifests or names is None:
             return 0
         retention = Retention.of(manifests, grace, self._clock.now().wall)
-        gone = 0
+        deleted = 0
         for name in filter(retention.candidate, names):
-            newest = await self._keeper.newest(name)
+            newest = await self._state.newest(name)
             if newest is None:
                 break
             if retention.may_go(newest.record):
-                gone += await self._keeper.trim(name, 0)
-        if gone:
-            self._log.info("state: %d streams of jobs that nobody has any more are dropped", gone)
-        return gone
+                deleted += await self._state.trim(name, 0)
+        if deleted:
+            self._log.info("state: %d streams of jobs that nobody has any more are dropped", deleted)
+        return deleted
 
-    async def _manifests(self) -> list[Manifest] | None:
+    async def _read_manifests(self) -> list[Manifest] | None:
         found: list[Manifest] = []
-        names = await self._keeper.streams("manifests/")
+        names = await self._state.streams("manifests/")
         for name in names or ():
-            rows = await self._keeper.read(name)
+            rows = await self._state.read(name)
             if rows is None:
-                # What this node said is not known: then nothing is known to be nobody's.
+                # An unreadable manifest may list any job, so nothing can be deleted.
                 return None
             found += [manifest for row in rows if (manifest := manifest_of(row)) is not None]
         return found

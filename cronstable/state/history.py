@@ -1,4 +1,4 @@
-"""The run history: every run and every skip that a user would look for, written down and read back at the start."""
+"""Stores the history of runs and skips, and reads it back after a start."""
 
 from __future__ import annotations
 
@@ -14,78 +14,78 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.runs.launcher import HISTORY, Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, run_of, run_row, stream
 
-AS_FAR: Final = 1000
-"""Rows that are looked through for the last run of a job whose newer rows are all skips."""
-FRESH: Final[Seconds] = 20.0
-"""For how long what the store said of a job's last run counts as known, where other nodes can run it too."""
+MAX_SEARCHED_ROWS: Final = 1000
+"""The most rows that are searched for a job's last run when its newest rows are all skips."""
+MAX_AGE: Final[Seconds] = 20.0
+"""How long a job's last run, as read from a shared store, counts as up to date."""
 READERS: Final = 8
-"""Jobs whose rows are read at the same time after the start, where somebody waits for them or the store is far away.
+"""The number of concurrent reads when the history is urgent or the store is shared.
 
-From a local disk it is work more than waiting, and one at a time costs little more than half the CPU of two.
+A local disk is otherwise read one job at a time, which takes about half the CPU time.
 """
-AGAIN: Final[Seconds] = 5.0
-"""Between two looks at a store that did not answer."""
+POLL_INTERVAL: Final[Seconds] = 5.0
+"""How often missing history is requested from the store."""
 
 
-class RunHistory:
-    """Writes rows as they come, and gives back those of before. The schedule never waits for either."""
+class RunHistory(RunObserver):
+    """Writes new history rows and reads stored ones, both in the background."""
 
     def __init__(
         self,
         *,
-        keeper: StateClient,
+        state: StateClient,
         launcher: Launcher,
         clock: Clock,
         jobs: Callable[[], Mapping[str, Job]],
         log: logging.Logger,
-        recalled: Callable[[str, Sequence[RunRecord]], None] = lambda job, rows: None,
+        on_restored: Callable[[str, Sequence[RunRecord]], None] = lambda job, rows: None,
     ) -> None:
-        self._keeper = keeper
+        self._state = state
         self._launcher = launcher
         self._clock = clock
         self._jobs = jobs
         self._log = log
-        self._recalled = recalled
+        self._on_restored = on_restored
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
-        self._settled = anyio.Event()
-        launcher.remembered = self._remembered
+        self._restored = anyio.Event()
 
-    def _remembered(self, record: RunRecord) -> None:
-        """A row was added to the history of this node."""
-        policy = self._keeper.policy
+    def on_recorded(self, record: RunRecord) -> None:
+        policy = self._state.policy
         if policy is not None:
             job = record.key.job
             row = run_row(record, self._launcher.node)
-            self._keeper.write(WriteKind.RUN_RECORD, stream("runs", job), row, keep=policy.max_runs_per_job)
+            self._state.write(WriteKind.RUN_RECORD, stream("runs", job), row, keep=policy.max_runs_per_job)
 
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
-        """The newest runs of a job, newest first; those in memory when the store has no answer."""
-        stored = await self._read(job, limit, gaps=True) if limit > 0 and self._keeper.configured else ()
+        """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
+        stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
         return merge_rows(limit, self._launcher.history().get(job, ()), stored or ())[::-1]
 
     async def last(self, job: str) -> Sequence[RunRecord] | None:
-        """What happened to a job last, oldest first, as the store and this node know it; None without an answer."""
+        """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
         stored = await self._read(job, HISTORY)
         return None if stored is None else merge_rows(HISTORY, self._launcher.history().get(job, ()), stored)
 
     async def _read(self, job: str, limit: int, *, gaps: bool = False) -> Sequence[RunRecord] | None:
-        rows = await self._keeper.read(stream("runs", job), limit=limit, gaps=gaps)
+        rows = await self._state.read(stream("runs", job), limit=limit, gaps=gaps)
         return None if rows is None else [run for row in rows if (run := run_of(job, row)) is not None]
 
     # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
 
     def after_success(self, job: Job) -> Decision | None:
-        """The skip that ``onlyIfLastSucceeded`` asks for; None when the job may run, as far as this is concerned.
+        """Return a skip decision if ``onlyIfLastSucceeded`` blocks the job, or else None.
 
-        A job that never ran may. What the store does not say is taken from memory, or with ``fail-closed`` blocks.
+        A job that has never run is not blocked. If the store does not answer, the history in memory decides, except
+        that ``fail-closed`` blocks the job.
         """
-        if not _gated(job):
+        if not _needs_last_success(job):
             return None
-        if self._keeper.fail_closed and (self._keeper.error is not None or not self._is_known(job.name)):
+        if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
         last = self._launcher.last_runs().get(job.name)
         if last is None or last.run.outcome is Outcome.SUCCESS:
@@ -97,35 +97,34 @@ class RunHistory:
         read_at = self._read_at.get(job)
         if read_at is None:
             return False
-        return not self._keeper.shared or self._clock.now().boot <= read_at + FRESH
+        return not self._state.shared or self._clock.now().boot <= read_at + MAX_AGE
 
-    async def settled(self, within: Seconds) -> None:
-        """Return when what the first decisions have to know is read, or after ``within`` seconds."""
-        if any(map(_gated, self._jobs().values())):
-            with anyio.move_on_after(within):
-                await self._settled.wait()
+    async def wait_restored(self) -> None:
+        """Wait until the history of the jobs with ``onlyIfLastSucceeded`` has been read."""
+        if any(map(_needs_last_success, self._jobs().values())):
+            await self._restored.wait()
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Read back what was, in the background, for each store that opens; and for jobs that a reload brings."""
+        """Read the stored history for each new store and each new job, until cancelled."""
         generation = 0
         while True:
-            opened = await self._keeper.opened()
+            opened = await self._state.opened()
             if opened != generation:
                 self._known.clear()
                 self._read_at.clear()
                 generation = opened
             jobs = self._jobs()
-            gated = [job.name for job in jobs.values() if _gated(job)]
-            await self._recall([name for name in gated if self._keeper.shared or name not in self._known], READERS)
-            self._settled.set()
-            await self._recall(
-                [name for name in jobs if name not in self._known], READERS if self._keeper.shared else 1
+            gated = [job.name for job in jobs.values() if _needs_last_success(job)]
+            await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)
+            self._restored.set()
+            await self._restore(
+                [name for name in jobs if name not in self._known], READERS if self._state.shared else 1
             )
-            await self._clock.sleep(AGAIN)
+            await self._clock.sleep(POLL_INTERVAL)
 
-    async def _recall(self, names: Sequence[str], readers: int) -> None:
+    async def _restore(self, names: Sequence[str], readers: int) -> None:
         started = self._clock.now().boot
         if not names:
             return
@@ -139,12 +138,12 @@ class RunHistory:
                 if job is None:
                     # A reload removed it while others were read.
                     continue
-                gated = _gated(job)
-                # Whether the last run succeeded is not guessed from an older row.
-                rows = await self._read(name, AS_FAR if first and gated else HISTORY, gaps=not gated)
+                gated = _needs_last_success(job)
+                # A gated job allows no gaps, because an older row must not stand in for its last run.
+                rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY, gaps=not gated)
                 if first and rows and len(rows) >= HISTORY and all(row.outcome is Outcome.SKIPPED for row in rows):
-                    rows = await self._read(name, AS_FAR, gaps=not gated)
-                if rows is None and self._keeper.is_open:
+                    rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated)
+                if rows is None and self._state.is_open:
                     continue
                 if rows is None:
                     return
@@ -153,7 +152,7 @@ class RunHistory:
                 if rows:
                     found += first
                     self._launcher.recall(name, rows)
-                    self._recalled(name, rows)
+                    self._on_restored(name, rows)
 
         async with anyio.create_task_group() as tasks:
             for _ in range(readers):
@@ -162,5 +161,5 @@ class RunHistory:
             self._log.info("state: the history of %d jobs in %.1f s", found, self._clock.now().boot - started)
 
 
-def _gated(job: Job) -> bool:
+def _needs_last_success(job: Job) -> bool:
     return job.options.raw.get("onlyIfLastSucceeded") is True

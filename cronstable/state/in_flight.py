@@ -1,4 +1,4 @@
-"""Runs in flight: what a daemon that died left behind, told from what it finished (reference 4.6)."""
+"""Records active runs in the store, so that the runs of a daemon that died can be found."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import job_digest
@@ -18,21 +18,22 @@ from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable.process.process_table import ProcessTable
 from cronstable.runs.launcher import ActiveRun, Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import KEEP, WriteKind, stream
 
-LOOK_EVERY: Final[Seconds] = 1.0
-"""How often a process is looked at that is not our child."""
-LOOK_OFTEN: Final[Seconds] = 0.1
+POLL_INTERVAL: Final[Seconds] = 1.0
+"""How often an adopted process, which is not our child, is polled."""
+KILL_POLL_INTERVAL: Final[Seconds] = 0.1
 READERS: Final = 8
-KEPT: Final = KEEP[WriteKind.INFLIGHT]
+RECORDS_KEPT: Final = KEEP[WriteKind.INFLIGHT]
 LOST = "the daemon that started it died before it ended; how it ended is not known"
 TAKEN_OVER = "its node let its slot run out before it ended; how it ended is not known"
 
 
-class Left(Struct, frozen=True):
-    """A run that a daemon began and did not see the end of. ``daemon``, ``process``: id and mark."""
+class OpenRun(Struct, frozen=True):
+    """A run with a stored start and no stored end. ``daemon`` and ``process`` each hold a pid and its start mark."""
 
     key: RunKey
     host: str
@@ -43,60 +44,55 @@ class Left(Struct, frozen=True):
     started_at: float
 
 
-def unfinished(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[Left]:
-    """The runs that are open as far as the records of a stream say: one of each daemon at most."""
+def unfinished(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
+    """Return the runs that a stream lists as open, at most one per daemon."""
     last: dict[str, Mapping[str, Json]] = {}
     for record in records:
         if isinstance(proc := record.get("proc"), str):
             last[proc] = record
-    found = (_left(job, record) for record in last.values() if record.get("kind") == "open")
-    return [left for left in found if left is not None]
+    found = (_decode_open_run(job, record) for record in last.values() if record.get("kind") == "open")
+    return [open_run for open_run in found if open_run is not None]
 
 
-def _left(job: str, record: Mapping[str, Json]) -> Left | None:
+class _OpenRecord(Struct, rename="camel"):
+    """The stored record of a started run."""
+
+    run_id: str
+    trigger: Trigger
+    started_at: float
+    host: str
+    proc: str
+    daemon_pid: int
+    daemon_start: str
+    pid: int
+    process_start: str
+    scheduled_at: int | None = None
+    attempt: int = 0
+    node: str | None = None
+
+
+def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
     try:
-        scheduled = record.get("scheduledAt")
-        key = RunKey(
-            str(record["runId"]),
-            job,
-            scheduled if isinstance(scheduled, int) else None,
-            _whole(record.get("attempt", 0)),
-            Trigger(str(record["trigger"])),
-        )
-        started = record["startedAt"]
-        if not isinstance(started, int | float):
-            return None
-        node = record.get("node")
-        return Left(
-            key,
-            str(record["host"]),
-            str(record["proc"]),
-            node if isinstance(node, str) else None,
-            (_whole(record["daemonPid"]), str(record["daemonStart"])),
-            (_whole(record["pid"]), str(record["processStart"])),
-            started,
-        )
-    except (KeyError, ValueError, TypeError):
+        run = convert(record, _OpenRecord)
+    except ValidationError:
         return None
+    key = RunKey(run.run_id, job, run.scheduled_at, run.attempt, run.trigger)
+    daemon, process = (run.daemon_pid, run.daemon_start), (run.pid, run.process_start)
+    return OpenRun(key, run.host, run.proc, run.node, daemon, process, run.started_at)
 
 
-def _whole(value: Json) -> int:
-    if not isinstance(value, int):
-        raise TypeError("a whole number was expected")
-    return value
+class InFlight(RunObserver):
+    """Stores the first active run of each job, and resolves the runs that earlier daemons left open.
 
-
-class InFlight:
-    """Implements the launcher's ``RunListener``: the first run of a job that lives here is written down.
-
-    After a start it settles what others left: a run whose process is gone becomes a row ``unknown``; one that still
-    lives counts as running, for overlap and for everybody who looks, until it is gone.
+    An open run whose process is gone gets a history row with the outcome ``unknown``. One whose process still exists is
+    adopted, and counts as running until the process exits.
     """
 
     def __init__(
         self,
         *,
-        keeper: StateClient,
+        tasks: TaskGroup,
+        state: StateClient,
         launcher: Launcher,
         history: RunHistory,
         table: ProcessTable,
@@ -107,7 +103,7 @@ class InFlight:
         pid: int,
         log: logging.Logger,
     ) -> None:
-        self._keeper = keeper
+        self._state = state
         self._launcher = launcher
         self._history = history
         self._table = table
@@ -121,25 +117,16 @@ class InFlight:
         self._runs: dict[str, set[str]] = {}
         self._digests: dict[str, tuple[Job, str]] = {}
         self._adopted: list[ActiveRun] = []
-        self._tasks: TaskGroup | None = None
-        self._settled = anyio.Event()
-        self.on_adopted: Callable[[Job, LiveRun], None] = lambda job, run: None
-        self.on_gone: Callable[[str], None] = lambda run_id: None
-
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group survivors are watched in, and begin to look for them."""
         self._tasks = tasks
-        tasks.start_soon(self._run)
+        self._restored = anyio.Event()
 
-    # -- what happens to our own runs ---------------------------------------------------------------------------------
-
-    def started(self, job: Job, run: LiveRun) -> None:
-        """Write the first one down."""
-        if not self._keeper.configured:
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        """Store an "open" record if this is the job's only active run."""
+        if not self._state.configured:
             return
-        living = self._runs.setdefault(job.name, set())
-        living.add(run.key.run_id)
-        if len(living) == 1:
+        run_ids = self._runs.setdefault(job.name, set())
+        run_ids.add(run.key.run_id)
+        if len(run_ids) == 1:
             self._write(
                 job.name,
                 {
@@ -156,23 +143,23 @@ class InFlight:
                     "attempt": run.key.attempt,
                     "trigger": run.key.trigger.value,
                     "startedAt": run.started_at,
-                    "jobDigest": self._digest(job),
+                    "jobDigest": self._get_digest(job),
                 },
             )
 
-    def _digest(self, job: Job) -> str:
+    def _get_digest(self, job: Job) -> str:
         known = self._digests.get(job.name)
         if known is None or known[0] is not job:
             known = self._digests[job.name] = (job, job_digest(job))
         return known[1]
 
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """Close the record with the last one."""
-        living = self._runs.get(job.name)
-        if living is None or record.key.run_id not in living:
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        """Store a "closed" record when the job's last active run ends."""
+        run_ids = self._runs.get(job.name)
+        if run_ids is None or record.key.run_id not in run_ids:
             return
-        living.discard(record.key.run_id)
-        if not living:
+        run_ids.discard(record.key.run_id)
+        if not run_ids:
             del self._runs[job.name]
             self._close(job.name, self._proc, record.key.run_id, "finished")
 
@@ -182,53 +169,52 @@ class InFlight:
         self._write(job, {**closed, "proc": proc, "runId": run_id, "at": now})
 
     def _write(self, job: str, record: Mapping[str, Json]) -> None:
-        self._keeper.write(WriteKind.INFLIGHT, stream("inflight", job), record, keep=KEPT)
+        self._state.write(WriteKind.INFLIGHT, stream("inflight", job), record, keep=RECORDS_KEPT)
 
-    # -- what others left ---------------------------------------------------------------------------------------------
+    # -- runs of earlier daemons --------------------------------------------------------------------------------------
 
-    async def settled(self, within: Seconds) -> bool:
-        """Return when all that was left is known, or after ``within`` seconds; whether it is."""
-        if self._keeper.configured:
-            with anyio.move_on_after(within):
-                await self._settled.wait()
-        return self._settled.is_set()
+    async def wait_restored(self) -> None:
+        """Wait until the open runs of earlier daemons have been adopted or closed."""
+        if self._state.configured:
+            await self._restored.wait()
 
     def survives(self, job: str) -> bool:
-        """Whether a run of ``job`` lives on that a daemon before this one began."""
-        return any(flight.job.name == job for flight in self._adopted)
+        """Return True if ``job`` has an adopted run."""
+        return any(active.job.name == job for active in self._adopted)
 
-    def let_go(self, keep: Callable[[str], bool] = lambda run_id: False) -> None:
-        """The daemon stops: what is not ours is not waited for, and the next daemon finds it again.
+    def release_adopted(self, keep: Callable[[str], bool] = lambda run_id: False) -> None:
+        """Stop tracking adopted runs at shutdown. The next daemon adopts them again.
 
-        ``keep``: run ids that are to be ended before the daemon does.
+        ``keep`` selects the run ids that must be ended before this daemon exits.
         """
-        for flight in tuple(self._adopted):
-            if not keep(flight.key.run_id):
-                self._release(flight, None)
+        for active in tuple(self._adopted):
+            if not keep(active.key.run_id):
+                self._release(active, None)
 
-    async def _run(self) -> None:
-        generation, left = 0, None
+    async def run(self) -> None:
+        """Scan each newly opened store for open runs, until cancelled."""
+        generation = 0
         while True:
-            generation = await self._keeper.opened(generation)
-            left = await self._look(None)
-            while left is None or left:
-                await self._clock.sleep(LOOK_EVERY)
-                now = await self._keeper.opened()
-                left = await self._look(left if now == generation else None)
+            generation = await self._state.opened(generation)
+            unread = await self._scan(None)
+            while unread is None or unread:
+                await self._clock.sleep(POLL_INTERVAL)
+                now = await self._state.opened()
+                unread = await self._scan(unread if now == generation else None)
                 generation = now
-            self._settled.set()
+            self._restored.set()
 
-    async def _look(self, only: frozenset[str] | None) -> frozenset[str] | None:
-        """Look at jobs once, at all of them or at ``only`` these: those first to whom it matters.
+    async def _scan(self, only: frozenset[str] | None) -> frozenset[str] | None:
+        """Resolve the open runs of all jobs, or of the jobs in ``only``. Jobs that must not overlap come first.
 
-        The ones of which the store said nothing; None: it said nothing at all.
+        Return the jobs whose streams were unreadable, or None if the streams could not be listed.
         """
         if only is None:
-            known = await self._keeper.streams("inflight/")
+            known = await self._state.streams("inflight/")
             if known is None:
                 return None
-            there = frozenset(known)
-            jobs = [job for job in self._jobs().values() if stream("inflight", job.name) in there]
+            streams = frozenset(known)
+            jobs = [job for job in self._jobs().values() if stream("inflight", job.name) in streams]
         else:
             jobs = [job for job in self._jobs().values() if job.name in only]
         jobs.sort(key=lambda job: job.options.concurrency_policy is ConcurrencyPolicy.ALLOW and not job.schedule.reboot)
@@ -236,13 +222,13 @@ class InFlight:
 
         async def read() -> None:
             for job in waiting:
-                records = await self._keeper.read(stream("inflight", job.name), limit=KEPT)
+                records = await self._state.read(stream("inflight", job.name), limit=RECORDS_KEPT)
                 if records is None:
-                    if self._keeper.is_open:
+                    if self._state.is_open:
                         continue
                     return
-                for left in unfinished(job.name, records):
-                    await self._settle(job, left)
+                for open_run in unfinished(job.name, records):
+                    await self._resolve(job, open_run)
                 unread.discard(job.name)
 
         async with anyio.create_task_group() as tasks:
@@ -250,99 +236,100 @@ class InFlight:
                 tasks.start_soon(read)
         return frozenset(unread)
 
-    async def _settle(self, job: Job, left: Left) -> None:
-        mine = left.host == self._hostname or not self._keeper.shared
-        if left.proc == self._proc or not mine or self._lives(left.daemon):
+    async def _resolve(self, job: Job, open_run: OpenRun) -> None:
+        is_local = open_run.host == self._hostname or not self._state.shared
+        if open_run.proc == self._proc or not is_local or self._is_alive(open_run.daemon):
             return
-        if self._lives(left.process):
-            self._adopt(job, left)
+        if self._is_alive(open_run.process):
+            self._adopt(job, open_run)
             return
-        await self._write_off(job, left, "reconciled-crash", LOST)
+        await self._close_as_lost(job, open_run, "reconciled-crash", LOST)
 
-    async def _write_off(self, job: Job, left: Left, reason: str, why: str) -> None:
-        """Nobody will say any more how the run ended: close its record, and give it a row unless it has one."""
-        self._close(job.name, left.proc, left.key.run_id, reason)
+    async def _close_as_lost(self, job: Job, open_run: OpenRun, reason: str, why: str) -> None:
+        """Close the record of a run whose result is lost, and add a history row unless it has one."""
+        self._close(job.name, open_run.proc, open_run.key.run_id, reason)
         rows = await self._history.last(job.name)
-        if rows is None or all(row.key.run_id != left.key.run_id for row in rows):
-            self._launcher.remember(self._lost(left, Outcome.UNKNOWN, why))
-            self._log.warning("job %s: run %s: %s", job.name, left.key.run_id, why)
+        if rows is None or all(row.key.run_id != open_run.key.run_id for row in rows):
+            self._launcher.remember(self._make_lost_record(open_run, Outcome.UNKNOWN, why))
+            self._log.warning("job %s: run %s: %s", job.name, open_run.key.run_id, why)
 
-    def taken_over(self, job: Job, holder: str) -> None:
-        """This node took the slot of ``job`` out of the hands of the node ``holder``, which seems to be dead.
+    def on_slot_takeover(self, job: Job, holder: str) -> None:
+        """Close the open run of the node ``holder``, whose expired slot this node has taken over.
 
-        It may never come back to say what became of its run; on this host its process would show that it lives.
+        That node may never return to close the run itself.
         """
-        if self._tasks is not None:
-            self._tasks.start_soon(self._take_over, job, holder)
+        self._tasks.start_soon(self._take_over, job, holder)
 
     async def _take_over(self, job: Job, holder: str) -> None:
-        records = await self._keeper.read(stream("inflight", job.name), limit=KEPT)
-        for left in unfinished(job.name, records or ()):
-            here = left.host == self._hostname
-            lives = here and (self._lives(left.daemon) or self._lives(left.process))
-            if left.node == holder and left.proc != self._proc and not lives:
-                await self._write_off(job, left, "reconciled-takeover", TAKEN_OVER)
+        records = await self._state.read(stream("inflight", job.name), limit=RECORDS_KEPT)
+        for open_run in unfinished(job.name, records or ()):
+            is_local = open_run.host == self._hostname
+            lives = is_local and (self._is_alive(open_run.daemon) or self._is_alive(open_run.process))
+            if open_run.node == holder and open_run.proc != self._proc and not lives:
+                await self._close_as_lost(job, open_run, "reconciled-takeover", TAKEN_OVER)
 
-    def _lives(self, process: tuple[int, str]) -> bool:
+    def _is_alive(self, process: tuple[int, str]) -> bool:
         pid, mark = process
         return mark != "" and self._table.mark(pid) == mark
 
-    def _lost(self, left: Left, outcome: Outcome, why: str = LOST) -> RunRecord:
+    def _make_lost_record(self, open_run: OpenRun, outcome: Outcome, why: str = LOST) -> RunRecord:
         now = self._clock.now().wall
-        return RunRecord(left.key, outcome, None, left.started_at, now, None, fail_reason=why, node=left.node)
+        return RunRecord(
+            open_run.key, outcome, None, open_run.started_at, now, None, fail_reason=why, node=open_run.node
+        )
 
     # -- survivors ----------------------------------------------------------------------------------------------------
 
-    def _adopt(self, job: Job, left: Left) -> None:
-        known = any(flight.key.run_id == left.key.run_id for flight in self._adopted)
-        if known or self._tasks is None or self._launcher.stopping:
+    def _adopt(self, job: Job, open_run: OpenRun) -> None:
+        known = any(active.key.run_id == open_run.key.run_id for active in self._adopted)
+        if known or self._launcher.stopping:
             return
-        pid = left.process[0]
-        self._log.warning("job %s: run %s of a daemon that died still lives (pid %d)", job.name, left.key.run_id, pid)
-        run = LiveRun(left.key, pid, left.started_at)
-        flight = self._launcher.adopt(job, run)
-        self._adopted.append(flight)
-        self._tasks.start_soon(self._watch, flight, left)
-        self.on_adopted(job, run)
+        pid = open_run.process[0]
+        self._log.warning(
+            "job %s: run %s of a daemon that died still lives (pid %d)", job.name, open_run.key.run_id, pid
+        )
+        run = LiveRun(open_run.key, pid, open_run.started_at)
+        active = self._launcher.adopt(job, run)
+        self._adopted.append(active)
+        self._tasks.start_soon(self._watch, active, open_run)
 
-    async def _watch(self, flight: ActiveRun, left: Left) -> None:
-        limit = flight.job.options.execution_timeout
-        with flight.cancellation.scope():
-            while self._lives(left.process) and flight in self._adopted:
-                if limit is not None and self._clock.now().wall > left.started_at + limit:
-                    flight.cancellation.request("executionTimeout")
-                await self._clock.sleep(LOOK_EVERY)
+    async def _watch(self, active: ActiveRun, open_run: OpenRun) -> None:
+        limit = active.job.options.execution_timeout
+        with active.cancellation.scope():
+            while self._is_alive(open_run.process) and active in self._adopted:
+                if limit is not None and self._clock.now().wall > open_run.started_at + limit:
+                    active.cancellation.request("executionTimeout")
+                await self._clock.sleep(POLL_INTERVAL)
         outcome = Outcome.UNKNOWN
-        if flight.cancellation.requested and flight in self._adopted:
+        if active.cancellation.requested and active in self._adopted:
             outcome = Outcome.CANCELLED
-            await self._end(flight, left)
-        if flight in self._adopted:
-            self._close(flight.job.name, left.proc, left.key.run_id, "gone")
-            self._release(flight, self._lost(left, outcome))
+            await self._end(active, open_run)
+        if active in self._adopted:
+            self._close(active.job.name, open_run.proc, open_run.key.run_id, "gone")
+            self._release(active, self._make_lost_record(open_run, outcome))
 
-    async def _end(self, flight: ActiveRun, left: Left) -> None:
-        """SIGTERM to its group, then SIGKILL to what is left of it; nothing when its process is not seen to live."""
-        pid, grace = left.process[0], flight.cancellation.grace
-        if not self._lives(left.process):
+    async def _end(self, active: ActiveRun, open_run: OpenRun) -> None:
+        """Send SIGTERM to the process group of an adopted run, and SIGKILL after the grace period."""
+        pid, grace = open_run.process[0], active.cancellation.grace
+        if not self._is_alive(open_run.process):
             return
-        patience = flight.job.options.kill_timeout
-        end = self._clock.now().boot + (patience if grace is None else min(grace, patience))
+        timeout = active.job.options.kill_timeout
+        end = self._clock.now().boot + (timeout if grace is None else min(grace, timeout))
 
-        def hasten(grace: Seconds) -> None:
+        def shorten(grace: Seconds) -> None:
             nonlocal end
             end = min(end, self._clock.now().boot + grace)
 
-        flight.cancellation.hastens(hasten)
+        active.cancellation.on_new_grace(shorten)
         self._table.signal_group(pid, signal.SIGTERM)
         while self._table.group_lives(pid) and self._clock.now().boot < end:
-            await self._clock.sleep(min(LOOK_OFTEN, max(0.001, end - self._clock.now().boot)))
-        # Looked at without a pause since its process was seen: as long as somebody is in it, it is the same group.
+            await self._clock.sleep(min(KILL_POLL_INTERVAL, max(0.001, end - self._clock.now().boot)))
+        # The group was polled continuously and never seen empty, so its id has not been reused.
         if self._table.group_lives(pid):
             self._table.signal_group(pid, signal.SIGKILL)
-        while self._lives(left.process) and flight in self._adopted:
-            await self._clock.sleep(LOOK_OFTEN)
+        while self._is_alive(open_run.process) and active in self._adopted:
+            await self._clock.sleep(KILL_POLL_INTERVAL)
 
-    def _release(self, flight: ActiveRun, record: RunRecord | None) -> None:
-        self._adopted.remove(flight)
-        self._launcher.release(flight, record)
-        self.on_gone(flight.key.run_id)
+    def _release(self, active: ActiveRun, record: RunRecord | None) -> None:
+        self._adopted.remove(active)
+        self._launcher.release(active, record)

@@ -1,7 +1,6 @@
-"""Leases of the state store for small things: a lock for a moment, a slot while runs live.
+"""Uses leases of the state store as short locks and as concurrency slots.
 
-The leader's lease has a machine of its own (``election.rules.lease``). What is here asks one question at a time, within
-a deadline, and remembers the nonces that it wrote and how long another's record has stood still.
+The leader's lease has its own state machine in ``election.rules.lease``.
 """
 
 from __future__ import annotations
@@ -23,18 +22,18 @@ from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.system import Ids
 from cronstable.state.rules.slots import SHORTEST_TTL
 
-DEADLINE: Final[Seconds] = 10.0
-"""For any one answer (reference 4)."""
-REMEMBERED: Final = 16
-"""Nonces of one lease: more than one lost answer after another is nothing to recover from."""
+CALL_TIMEOUT: Final[Seconds] = 10.0
+"""The timeout of one lease call."""
+NONCES_KEPT: Final = 16
+"""The number of recent nonces kept per lease, to recognize our own writes after lost answers."""
 
 Answer = TypeVar("Answer")
 FindLease = Callable[[str], LeaseStore | None]
-"""The lease of that name; None while the store is not open."""
+"""Returns the named lease, or None while the store is not open."""
 
 
 class Lock(Struct, frozen=True):
-    """A lock that is ours until ``until`` (boot seconds)."""
+    """A lock that this process holds until the boot time ``until``."""
 
     name: str
     grant: Grant
@@ -42,11 +41,11 @@ class Lock(Struct, frozen=True):
 
 
 class Busy(Struct, frozen=True):
-    """Another process has it, or seems to."""
+    """The lock appears to be held by another process."""
 
 
 class StoreLeases:
-    """Asks leases of the state store in the name of this process. None of its methods raises."""
+    """Acquires, renews and releases leases of the state store for this process. No method raises."""
 
     def __init__(
         self, *, find: FindLease, clock: Clock, ids: Ids, log: logging.Logger, node: Callable[[], str]
@@ -57,53 +56,49 @@ class StoreLeases:
         self._log = log
         self._node = node
         self._token = ids.token(8)
-        self._wrote: dict[str, tuple[str, ...]] = {}
+        self._nonces: dict[str, tuple[str, ...]] = {}
         self._standing: dict[str, Standing] = {}
 
-    # -- one question each --------------------------------------------------------------------------------------------
-
     async def acquire(self, name: str, ttl: Seconds, over: Seen | None = None) -> Observation | None:
-        """Ask for the lease; None when no answer came, and then it may be ours all the same."""
-        me = Holder(self._node(), self._token)
-        nonce = self._nonce(name)
-        return await self._ask(name, lambda lease: lease.acquire(me, ttl, nonce=nonce, over=over))
+        """Try to acquire the lease. Return None if the store did not answer, although the call may have succeeded."""
+        holder = Holder(self._node(), self._token)
+        nonce = self._make_nonce(name)
+        return await self._call(name, lambda lease: lease.acquire(holder, ttl, nonce=nonce, over=over))
 
     async def renew(self, name: str, grant: Grant) -> Observation | None:
-        """Extend what is held; None as above."""
+        """Renew the lease. Return None if the store did not answer."""
         known = self.known(name, grant)
-        nonce = self._nonce(name)
-        return await self._ask(name, lambda lease: lease.renew(known, nonce=nonce))
+        nonce = self._make_nonce(name)
+        return await self._call(name, lambda lease: lease.renew(known, nonce=nonce))
 
     def known(self, name: str, grant: Grant) -> Grant:
-        """``grant`` with the nonces of all writes whose fate is not known."""
-        return replace(grant, tried=self._wrote.get(name, ()))
+        """Return ``grant`` with the nonces of all writes that may have taken effect."""
+        return replace(grant, tried=self._nonces.get(name, ()))
 
     async def release(self, name: str, grant: Grant) -> None:
-        """Let go; best effort."""
+        """Release the lease, ignoring failures."""
         known = self.known(name, grant)
-        await self._ask(name, lambda lease: lease.release(known, ()))
+        await self._call(name, lambda lease: lease.release(known, ()))
 
     async def release_own(self, name: str) -> None:
-        """Let go of what this process may hold without knowing; best effort."""
-        found = await self._ask(name, lambda lease: lease.observe())
+        """Release the lease if an unanswered call acquired it, ignoring failures."""
+        found = await self._call(name, lambda lease: lease.observe())
         if isinstance(found, Seen) and found.record.nonce in self.wrote(name):
-            await self.release(name, _grant_of(found))
+            await self.release(name, _make_grant(found))
 
     def wrote(self, name: str) -> AbstractSet[str]:
-        """The nonces by which a record is known to be this process's own."""
-        return frozenset(self._wrote.get(name, ()))
-
-    # -- a lock -------------------------------------------------------------------------------------------------------
+        """Return the nonces that identify this process's writes to the lease."""
+        return frozenset(self._nonces.get(name, ()))
 
     async def lock(self, name: str, ttl: Seconds) -> Lock | Busy | None:
-        """Take the lease, also out of dead hands; None when nobody knows whose it is."""
+        """Acquire the lease as a lock, also from a dead holder. Return None if its state is unknown."""
         over: Seen | None = None
         while True:
             sent = self._clock.now().boot
             found = await self.acquire(name, ttl, over)
             if isinstance(found, Seen) and found.record.nonce in self.wrote(name):
                 sent = self._clock.now().boot
-                found = await self.renew(name, _grant_of(found))
+                found = await self.renew(name, _make_grant(found))
             match found:
                 case Held(grant):
                     self._standing.pop(name, None)
@@ -116,9 +111,9 @@ class StoreLeases:
                     return None
 
     async def unlock(self, lock: Lock) -> None:
-        """Give a lock back."""
+        """Release a lock."""
         await self.release(lock.name, lock.grant)
-        self._wrote.pop(lock.name, None)
+        self._nonces.pop(lock.name, None)
 
     def _is_dead(self, name: str, found: Seen, ttl: Seconds) -> bool:
         now = self._clock.now()
@@ -127,18 +122,16 @@ class StoreLeases:
             standing = self._standing[name] = Standing(found.record, now.boot)
         return now.boot >= dead_at(standing, bounded_ttl(found.record, ttl, SHORTEST_TTL), now)
 
-    # -- asking -------------------------------------------------------------------------------------------------------
-
-    def _nonce(self, name: str) -> str:
+    def _make_nonce(self, name: str) -> str:
         nonce = self._ids.token(8)
-        self._wrote[name] = (*self._wrote.get(name, ()), nonce)[-REMEMBERED:]
+        self._nonces[name] = (*self._nonces.get(name, ()), nonce)[-NONCES_KEPT:]
         return nonce
 
-    async def _ask(self, name: str, call: Callable[[LeaseStore], Awaitable[Answer]]) -> Answer | None:
+    async def _call(self, name: str, call: Callable[[LeaseStore], Awaitable[Answer]]) -> Answer | None:
         lease = self._find(name)
         if lease is None:
             return None
-        with anyio.move_on_after(DEADLINE):
+        with anyio.move_on_after(CALL_TIMEOUT):
             try:
                 return await call(lease)
             except StoreUnavailable as error:
@@ -148,6 +141,6 @@ class StoreLeases:
         return None
 
 
-def _grant_of(found: Seen) -> Grant:
+def _make_grant(found: Seen) -> Grant:
     record = found.record
     return Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)

@@ -1,4 +1,4 @@
-"""What a node keeps of itself besides its runs: its counts, and which jobs there were (reference 4.1 and 4.7)."""
+"""Stores each node's metric counters and its manifest, the list of its jobs."""
 
 from __future__ import annotations
 
@@ -16,24 +16,21 @@ from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest, manifests
 
 SNAPSHOT_EVERY: Final[Seconds] = 15.0
 NAMES: Final = 5000
-"""Jobs named in one record of a manifest; a larger set takes several."""
+"""The most job names in one manifest record. A larger job set takes several records."""
 
 
 class Counts(Protocol):
-    """Whoever counts."""
+    """The part of ``MetricsCollector`` whose counters are stored."""
 
     def view(self) -> Tally: ...
-
-    def restore(self, jobs: Mapping[str, JobTally]) -> None:
-        """Counts of before this start, to be added to those since."""
-        ...
+    def restore(self, jobs: Mapping[str, JobTally]) -> None: ...
 
 
 class Counters:
-    """Writes the counts of jobs that changed every 15 s, after those of before the start were read back."""
+    """Keeps the jobs' metric counters across restarts."""
 
-    def __init__(self, *, keeper: StateClient, counts: Counts, clock: Clock, node: Callable[[], str]) -> None:
-        self._keeper = keeper
+    def __init__(self, *, state: StateClient, counts: Counts, clock: Clock, node: Callable[[], str]) -> None:
+        self._state = state
         self._counts = counts
         self._clock = clock
         self._node = node
@@ -41,12 +38,12 @@ class Counters:
         self._written: Mapping[str, JobTally] = MappingProxyType({})
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Restore the stored counters, then save changes regularly until cancelled."""
         known = 0
         while True:
-            generation = await self._keeper.opened()
+            generation = await self._state.opened()
             if known not in (0, generation):
-                # Another store: what was counted goes there in full, and nothing comes back from it.
+                # A reload replaced the store. Write all counters to the new one, and restore none from it.
                 self._written = MappingProxyType({})
             known = generation
             if not await self._restore():
@@ -59,7 +56,7 @@ class Counters:
         for part in range(PARTS):
             if part in self._read:
                 continue
-            newest = await self._keeper.newest(self._stream(part), gaps=True)
+            newest = await self._state.newest(self._get_stream(part), gaps=True)
             if newest is None:
                 return False
             self._read.add(part)
@@ -67,50 +64,54 @@ class Counters:
                 self._counts.restore(jobs_of(newest.record))
         return True
 
+    async def finish(self) -> None:
+        """Save the last changes at shutdown."""
+        self.snapshot()
+
     def snapshot(self) -> None:
-        """Write what changed since the last time; nothing before what was is known."""
+        """Write the counters that changed. Nothing is written until the stored counters have been restored."""
         if len(self._read) < PARTS:
             return
         jobs = self._counts.view().jobs
         if jobs is self._written:
             return
-        changed = [name for name, tally in jobs.items() if self._written.get(name) is not tally]
+        changed = [name for name, counts in jobs.items() if self._written.get(name) is not counts]
         changed += [name for name in self._written if name not in jobs]
         names = by_part(jobs)
         for part in by_part(changed):
             data = record({name: jobs[name] for name in names.get(part, ())})
-            self._keeper.write(WriteKind.COUNTERS, self._stream(part), data, keep=KEEP[WriteKind.COUNTERS])
+            self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=KEEP[WriteKind.COUNTERS])
         self._written = jobs
 
-    def _stream(self, part: int) -> str:
+    def _get_stream(self, part: int) -> str:
         return stream("counters", self._node(), str(part))
 
 
 class Manifests:
-    """Says every six hours which jobs there are, so that a collection can tell what nobody has any more."""
+    """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs."""
 
     def __init__(
-        self, *, keeper: StateClient, config: Callable[[], Config], clock: Clock, node: Callable[[], str]
+        self, *, state: StateClient, config: Callable[[], Config], clock: Clock, node: Callable[[], str]
     ) -> None:
-        self._keeper = keeper
+        self._state = state
         self._config = config
         self._clock = clock
         self._node = node
 
     async def run(self) -> None:
-        """Until cancelled; each store that opens gets one at once."""
+        """Write a manifest when the store opens, and then regularly until cancelled."""
         while True:
-            await self._keeper.opened()
+            await self._state.opened()
             self.write()
             await self._clock.sleep(MANIFEST_EVERY)
 
     def write(self) -> None:
-        """One manifest, in as many records as it takes."""
+        """Write one manifest, split into as many records as it needs."""
         config, node, now = self._config(), self._node(), self._clock.now().wall
         names = sorted(job.name for job in config.jobs)
         pieces = [names[i : i + NAMES] for i in range(0, len(names), NAMES)] or [[]]
-        policy = self._keeper.policy
+        policy = self._state.policy
         keep = manifests_kept(policy.gc_grace if policy is not None else None) * len(pieces)
         for piece in pieces:
             manifest = Manifest(node, config.job_set_id, frozenset(piece), now)
-            self._keeper.write(WriteKind.MANIFEST, stream("manifests", node), manifest.row(), keep=keep)
+            self._state.write(WriteKind.MANIFEST, stream("manifests", node), manifest.row(), keep=keep)

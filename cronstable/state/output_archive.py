@@ -1,4 +1,4 @@
-"""Archived output: what jobs with ``archiveOutput`` wrote, kept in ``logs/<job>`` with its secrets taken out."""
+"""Implements ``archiveOutput``: stores the output of runs in ``logs/<job>``, with secrets redacted."""
 
 from __future__ import annotations
 
@@ -15,87 +15,94 @@ from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable, redact, sources
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
+from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, stream
 from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
 LONGEST: Final = 384 * 1024
-"""Bytes of one stream of one run; the end is kept, as it says how the run went."""
-READ_WITHIN: Final[Seconds] = 10.0
-LONGEST_SECRET: Final = 1 << 20
+"""The most bytes archived per output stream of a run. The end is kept, because it shows how the run went."""
+READ_TIMEOUT: Final[Seconds] = 10.0
+MAX_SECRET_BYTES: Final = 1 << 20
 
 
-class Archive:
-    """Implements the launcher's ``RunListener``. Nothing of a run is kept whose secrets could not be looked up."""
+class Archive(RunObserver):
+    """Archives the output of finished runs. Output is not stored if the secrets to redact cannot be read."""
 
     def __init__(
-        self, *, keeper: StateClient, host: Host, config: Callable[[], Config], environ: Mapping[str, str]
+        self,
+        *,
+        tasks: TaskGroup,
+        state: StateClient,
+        host: Host,
+        config: Callable[[], Config],
+        environ: Mapping[str, str],
     ) -> None:
-        self._keeper = keeper
+        self._state = state
         self._threads = host.threads
         self._config = config
         self._environ = environ
-        self._courier = DeliveryQueue("archived output", log=host.log, deadline=READ_WITHIN + 1)
-        self._at_start: dict[str, frozenset[str] | None] = {}
+        self._queue = DeliveryQueue("archived output", tasks=tasks, log=host.log, deadline=READ_TIMEOUT + 1)
+        self._secrets_at_start: dict[str, frozenset[str] | None] = {}
 
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group the work is done in."""
-        self._courier.bind(tasks)
+    async def finish(self) -> None:
+        """Wait briefly for queued output at shutdown."""
+        await self._queue.finish()
 
-    async def idle(self) -> None:
-        """Return once nothing is on its way."""
-        await self._courier.idle()
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        """Read the run's secrets now, because they may be rotated before it ends."""
+        if self._state.configured and job.options.raw.get("archiveOutput") and _should_redact(job):
+            self._secrets_at_start[run.key.run_id] = None
+            self._queue.submit(job.name, lambda: self._remember_secrets(job, run.key.run_id))
 
-    def started(self, job: Job, run: LiveRun) -> None:
-        """Learn the secrets that the run was given: at its end they may have been replaced by others."""
-        if self._keeper.configured and job.options.raw.get("archiveOutput") and _redacts(job):
-            self._at_start[run.key.run_id] = None
-            self._courier.post(job.name, lambda: self._learn(job, run.key.run_id))
-
-    def finished(self, job: Job, record: RunRecord) -> None:
-        """Keep what was captured, some time soon."""
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        """Queue the captured output for archiving."""
         captured = record.stdout is not None or record.stderr is not None
-        if captured and self._keeper.configured and job.options.raw.get("archiveOutput"):
-            self._courier.post(job.name, lambda: self._keep(job, record))
+        if captured and self._state.configured and job.options.raw.get("archiveOutput"):
+            self._queue.submit(job.name, lambda: self._store(job, record))
         else:
-            self._at_start.pop(record.key.run_id, None)
+            self._secrets_at_start.pop(record.key.run_id, None)
 
-    async def _learn(self, job: Job, run_id: str) -> None:
-        self._at_start[run_id] = await self._secrets(job)
+    async def _remember_secrets(self, job: Job, run_id: str) -> None:
+        self._secrets_at_start[run_id] = await self._read_secrets(job)
 
-    async def _secrets(self, job: Job) -> frozenset[str]:
+    async def _read_secrets(self, job: Job) -> frozenset[str]:
         config = self._config()
-        return await self._threads.run(lambda: self._known(job, config), timeout=READ_WITHIN, lane="archive")
+        return await self._threads.run(lambda: self._collect_secrets(job, config), timeout=READ_TIMEOUT, lane="archive")
 
-    def _known(self, job: Job, config: Config) -> frozenset[str]:
-        return frozenset([*_of_config(config, job, self._environ), *_of_environment(job, self._environ)])
+    def _collect_secrets(self, job: Job, config: Config) -> frozenset[str]:
+        return frozenset(
+            [*_find_config_secrets(config, job, self._environ), *_find_environment_secrets(job, self._environ)]
+        )
 
-    async def _keep(self, job: Job, record: RunRecord) -> None:
-        policy = self._keeper.policy
+    async def _store(self, job: Job, record: RunRecord) -> None:
+        policy = self._state.policy
         streams = {"stdout": record.stdout, "stderr": record.stderr}
         texts = {name: text for name, text in streams.items() if text is not None}
-        at_start = self._at_start.pop(record.key.run_id, frozenset())
-        if _redacts(job):
+        at_start = self._secrets_at_start.pop(record.key.run_id, frozenset())
+        if _should_redact(job):
             if at_start is None:
                 raise Refusal("the secrets of a run could not be looked up when it started")
-            known = at_start | await self._secrets(job)
+            known = at_start | await self._read_secrets(job)
             texts = await self._threads.run(
-                lambda: {name: redact(text, known) for name, text in texts.items()}, timeout=READ_WITHIN, lane="archive"
+                lambda: {name: redact(text, known) for name, text in texts.items()},
+                timeout=READ_TIMEOUT,
+                lane="archive",
             )
         data: dict[str, Json] = {"runId": record.key.run_id, "finishedAt": record.finished_at}
         for name, text in texts.items():
             data[name] = end_of(text)
         keep = policy.max_runs_per_job if policy is not None else None
-        self._keeper.write(WriteKind.LOG, stream("logs", job.name), data, keep=keep)
+        self._state.write(WriteKind.LOG, stream("logs", job.name), data, keep=keep)
 
 
-def _redacts(job: Job) -> bool:
+def _should_redact(job: Job) -> bool:
     return bool(job.options.raw.get("redactArchivedSecrets", True))
 
 
 def end_of(text: str) -> str:
-    """The end of ``text`` that fits, with a word about what does not."""
-    # A record is ASCII: what is not ASCII takes up to twelve bytes in it.
+    """Truncate ``text`` from the front to fit a record, and note how much was discarded."""
+    # Records are ASCII JSON, in which another character takes up to twelve bytes.
     size = len(text) if text.isascii() else len(text) * 12
     if size <= LONGEST:
         return text
@@ -103,21 +110,21 @@ def end_of(text: str) -> str:
     return f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"
 
 
-def _of_config(config: Config, job: Job, environ: Mapping[str, str]) -> Iterator[str]:
-    """The values of all sources of secrets: of the sections, and of the reports of this job."""
+def _find_config_secrets(config: Config, job: Job, environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield the secret values in the configuration's sections and in this job's keys."""
     cluster = config.cluster.section if config.cluster is not None else {}
     state = config.state.section if config.state is not None else {}
     for source in sources([config.sections, cluster, state, job.options.raw]):
         if isinstance(value := source.get("value"), str):
             yield value
         elif isinstance(path := source.get("fromFile"), str):
-            yield read_up_to(path, LONGEST_SECRET).decode("utf-8-sig", "replace").strip()
+            yield read_up_to(path, MAX_SECRET_BYTES).decode("utf-8-sig", "replace").strip()
         elif isinstance(name := source.get("fromEnvVar"), str):
             yield environ.get(name, "")
 
 
-def _of_environment(job: Job, environ: Mapping[str, str]) -> Iterator[str]:
-    """The values of variables whose names look secret: of the daemon, of ``env_file`` and of ``environment``."""
+def _find_environment_secrets(job: Job, environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield the values of secret-looking variables from the daemon, ``env_file`` and ``environment``."""
     variables = list(environ.items())
     if job.options.env_file is not None:
         text = read_up_to(job.options.env_file, LONGEST_ENV_FILE).decode("utf-8-sig")

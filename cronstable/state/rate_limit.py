@@ -1,4 +1,4 @@
-"""Calls of the state store: counted, timed, and held to ``maxOpsPerSecond``."""
+"""Counts and times the calls to the state store, and limits them to ``maxOpsPerSecond``."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from msgspec import Struct
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.host import OpCount
 
-BURST: Seconds = 1.0
-"""What was not used of the last second may be used at once."""
+BURST_WINDOW: Seconds = 1.0
+"""How many seconds of unused rate may be spent at once."""
 
 
-class _Tally(Struct):
+class _Totals(Struct):
     count: int = 0
     errors: int = 0
     seconds: float = 0.0
@@ -24,30 +24,30 @@ class Operations:
     """Counts per operation since the start of the daemon."""
 
     def __init__(self) -> None:
-        self._tallies: dict[str, _Tally] = {}
+        self._totals: dict[str, _Totals] = {}
         self.inflight = 0
         self.peak = 0
 
     def begin(self) -> None:
-        """A call is about to be made."""
+        """Count the start of a call."""
         self.inflight += 1
         self.peak = max(self.peak, self.inflight)
 
     def end(self, op: str, seconds: Seconds, *, failed: bool) -> None:
-        """It is over."""
+        """Count the end of a call."""
         self.inflight -= 1
-        tally = self._tallies.setdefault(op, _Tally())
-        tally.count += 1
-        tally.errors += failed
-        tally.seconds += seconds
+        totals = self._totals.setdefault(op, _Totals())
+        totals.count += 1
+        totals.errors += failed
+        totals.seconds += seconds
 
     def counts(self) -> Mapping[str, OpCount]:
-        """By operation, as they are now."""
-        return MappingProxyType({op: OpCount(t.count, t.errors, t.seconds) for op, t in self._tallies.items()})
+        """Return the current counts by operation."""
+        return MappingProxyType({op: OpCount(t.count, t.errors, t.seconds) for op, t in self._totals.items()})
 
 
 class Throttle:
-    """A bucket of tokens: ``rate`` operations a second and the burst of one second. ``rate`` 0: no bound."""
+    """A token bucket that allows ``rate`` operations per second. A rate of 0 means no limit."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -57,13 +57,13 @@ class Throttle:
         self.waited: Seconds = 0.0
 
     async def wait(self) -> None:
-        """Return when one more operation may be made."""
+        """Wait until one more operation is allowed."""
         if self.rate <= 0:
             return
         now = self._clock.now().boot
         due = max(self._due, now)
         self._due = due + 1 / self.rate
-        delay = due - now - BURST
+        delay = due - now - BURST_WINDOW
         if delay > 0:
             self.throttled += 1
             self.waited += delay

@@ -1,4 +1,4 @@
-"""Writes that wait for the state store: in order within a stream, side by side over streams, never without bound."""
+"""The bounded queue of writes to the state store. Writes are ordered per stream and concurrent across streams."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from msgspec import Struct, field
 from cronstable.state.rules.records import WriteKind
 
 LIMIT: Final = 8192
-"""Writes that may wait (reference 4)."""
+"""The most writes that may be queued."""
 
 
 class Write(Struct, eq=False):
-    """One record on its way. ``keep``: how many its stream holds; None for all. ``over``: it landed or never will."""
+    """A queued record. ``keep`` is its stream's retention in records. ``over`` is set when it is written or dropped."""
 
     kind: WriteKind
     stream: str
@@ -27,7 +27,7 @@ class Write(Struct, eq=False):
 
 
 class WriteQueue:
-    """Writes by stream. At most one write of a stream is under way, so that none overtakes the one before."""
+    """Hands out at most one write per stream at a time, which keeps each stream in order."""
 
     def __init__(self, limit: int = LIMIT) -> None:
         self._limit = limit
@@ -41,7 +41,7 @@ class WriteQueue:
         return self._size
 
     def add(self, write: Write, *, urgent: bool = False) -> bool:
-        """Queue it; False when there is no room. ``urgent``: its stream comes next, since somebody waits."""
+        """Queue a write, or return False if the queue is full. An ``urgent`` write's stream is served next."""
         if self._size >= self._limit:
             return False
         self._size += 1
@@ -57,7 +57,7 @@ class WriteQueue:
         return True
 
     async def take(self) -> Write:
-        """The next write, once there is one; then ``settle`` or ``put_back`` it."""
+        """Wait for the next write. The caller must pass it to ``settle`` or ``put_back``."""
         while not self._ready:
             if self._arrived.is_set():
                 self._arrived = anyio.Event()
@@ -65,11 +65,11 @@ class WriteQueue:
         return self._streams[self._ready.popleft()][0]
 
     def put_back(self, write: Write) -> None:
-        """It could not be made now: it stays the first of its stream."""
+        """Return a failed write to the front of its stream."""
         self._offer(write.stream, first=True)
 
     def settle(self, write: Write, *, landed: bool) -> None:
-        """It was made, or is given up."""
+        """Remove a write that succeeded or was dropped."""
         write.landed = landed
         write.over.set()
         self._size -= 1
@@ -83,7 +83,7 @@ class WriteQueue:
             self._emptied.set()
 
     async def empty(self) -> None:
-        """Return once nothing waits."""
+        """Wait until the queue is empty."""
         while self._size:
             if self._emptied.is_set():
                 self._emptied = anyio.Event()

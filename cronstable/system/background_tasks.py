@@ -1,4 +1,4 @@
-"""Short pieces of work beside everything else, which the daemon's stop waits for, though not for long."""
+"""Runs short background tasks that the daemon waits for briefly when it stops."""
 
 from __future__ import annotations
 
@@ -10,38 +10,35 @@ from anyio.abc import TaskGroup
 
 from cronstable.model.clock import Seconds
 
-Chore: TypeAlias = Callable[[], Coroutine[None, None, None]]
+FINISH_TIMEOUT: Seconds = 3.0
+
+Work: TypeAlias = Callable[[], Coroutine[None, None, None]]
 
 
 class BackgroundTasks:
-    """Starts them, and knows when none is left."""
+    """Starts tasks and counts the unfinished ones."""
 
-    def __init__(self) -> None:
-        self._tasks: TaskGroup | None = None
-        self._open = 0
+    def __init__(self, tasks: TaskGroup) -> None:
+        self._tasks = tasks
+        self._unfinished = 0
         self._done = anyio.Event()
 
-    def bind(self, tasks: TaskGroup) -> None:
-        """Say which task group they live in; once, before the first one. What came before is not done."""
-        self._tasks = tasks
+    def start(self, work: Work) -> None:
+        """Run ``work`` in a new task."""
+        self._unfinished += 1
+        self._tasks.start_soon(self._run, work)
 
-    def start(self, chore: Chore) -> None:
-        """Do it some time soon."""
-        if self._tasks is not None:
-            self._open += 1
-            self._tasks.start_soon(self._do, chore)
-
-    async def _do(self, chore: Chore) -> None:
+    async def _run(self, work: Work) -> None:
         try:
-            await chore()
+            await work()
         finally:
-            self._open -= 1
-            if self._open == 0:
+            self._unfinished -= 1
+            if self._unfinished == 0:
                 self._done.set()
 
-    async def idle(self, within: Seconds) -> None:
-        """Return when none is left, or after ``within`` seconds."""
+    async def finish(self, within: Seconds = FINISH_TIMEOUT) -> None:
+        """Wait for at most ``within`` seconds until all tasks have ended."""
         with anyio.move_on_after(within, shield=True):
-            while self._open:
+            while self._unfinished:
                 self._done = anyio.Event()
                 await self._done.wait()

@@ -1,4 +1,4 @@
-"""The seam to this machine: real clocks, randomness and identifiers. Nothing else in the host may call these."""
+"""The real clocks, randomness and identifiers. All other modules get them injected."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 
 from cronstable.model.clock import Instant, Seconds
 
-# CLOCK_BOOTTIME counts suspend; where there is none (macOS: its monotonic clock does) the monotonic clock stands in.
+# CLOCK_BOOTTIME keeps counting during suspend. macOS lacks it, but its monotonic clock does the same.
 _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", None) or getattr(time, "CLOCK_MONOTONIC", None)
 
 
@@ -17,29 +17,13 @@ class SystemClock:
     """The clocks of this machine."""
 
     def now(self) -> Instant:
-        """Wall and boot readings, taken one right after the other."""
+        """Read the wall clock and the boot clock."""
         boot = time.clock_gettime(_BOOT_CLOCK) if _BOOT_CLOCK is not None else time.monotonic()
         return Instant(wall=time.time(), boot=boot)
 
     async def sleep(self, seconds: Seconds) -> None:
-        """Sleep on the event loop's clock, which stands still during suspend: callers re-read the clock after."""
-        if not seconds > 0:  # so that a NaN is none either: among the loop's timers it would be before and after all
-            await asyncio.sleep(0)
-            return
-        # By hand, and not by anyio: it asks each time for the backend that runs, and this is what an idle daemon does.
-        loop = asyncio.get_running_loop()
-        over: asyncio.Future[None] = loop.create_future()
-        timer = loop.call_later(seconds, _end, over)
-        try:
-            await over
-        except asyncio.CancelledError:
-            timer.cancel()
-            raise
-
-
-def _end(wait: asyncio.Future[None]) -> None:
-    if not wait.done():
-        wait.set_result(None)
+        """Sleep on the event loop's clock. It stops during suspend, so callers must read the time again."""
+        await asyncio.sleep(seconds if seconds > 0 else 0)  # NaN counts as 0: it would corrupt the timer heap.
 
 
 class SystemRng:
@@ -49,7 +33,7 @@ class SystemRng:
         self._random = random.Random(os.urandom(16))
 
     def random(self) -> float:
-        """A number in [0, 1)."""
+        """Return a number in [0, 1)."""
         return self._random.random()
 
 
@@ -57,5 +41,5 @@ class SystemIds:
     """Unguessable identifiers from the operating system."""
 
     def token(self, nbytes: int = 6) -> str:
-        """``nbytes`` of fresh randomness as lower-case hex."""
+        """Return ``nbytes`` random bytes as lower-case hex."""
         return os.urandom(nbytes).hex()

@@ -1,4 +1,4 @@
-"""Writing to the daemon's own stdout and stderr without ever waiting for whoever reads them."""
+"""Writes to the daemon's stdout and stderr without blocking on a slow reader."""
 
 from __future__ import annotations
 
@@ -11,32 +11,31 @@ from collections import deque
 from cronstable.model.clock import Seconds
 
 BUFFERED_BYTES = 8 * 1024 * 1024
-"""What a slow reader may leave unread before output is dropped, per stream."""
+"""The most unread bytes buffered per stream before output is dropped."""
 
 
 def hold_standard_descriptors() -> None:
-    """Open the null device in the place of a closed stdin, stdout or stderr. Once, before anything else is opened.
+    """Open the null device for a closed stdin, stdout or stderr. Call this before opening anything else.
 
-    Else the first socket or file would get the number, and what a job prints would be written into it.
+    Otherwise the first socket or file would get that descriptor number, and would receive the output of jobs.
     """
     for fd in (0, 1, 2):
         try:
             os.fstat(fd)
         except OSError:
-            # The lowest free number is ours, since all below it are open by now.
+            # This gets the lowest free number, which is ``fd``.
             os.open(os.devnull, os.O_RDWR)
 
 
-GATHER: Seconds = 0.1
-"""How long a first line may wait for company. Each wake-up of the writing thread takes the interpreter lock from the
-event loop, and on a busy machine it is given back only when that thread was scheduled: ten a second are enough."""
+BATCH_DELAY: Seconds = 0.1
+"""How long output is collected before it is written. Each write takes the GIL from the event loop."""
 
 
 class Console:
-    """A thread that empties a bounded buffer into a file descriptor.
+    """A bounded buffer that a thread writes to a file descriptor.
 
-    A full pipe behind stdout would otherwise stop the event loop, and with it lease renewals (reference 13, row 69).
-    What does not fit is dropped and counted; a line says so once there is room again.
+    Writing to a full pipe directly would block the event loop, and with it the lease renewals. Output that does not fit
+    is dropped, and a later line reports the count.
     """
 
     def __init__(self, fd: int, *, limit: int = BUFFERED_BYTES) -> None:
@@ -50,7 +49,7 @@ class Console:
         self._thread: threading.Thread | None = None
 
     def write(self, data: bytes) -> None:
-        """Queue ``data``; returns at once."""
+        """Queue ``data`` without blocking."""
         with self._ready:
             if self._size + len(data) > self._limit:
                 self._dropped += 1
@@ -59,7 +58,7 @@ class Console:
             self._chunks.append(data)
             self._size += len(data)
             if self._thread is None:
-                # A daemon thread: a reader that never reads must not keep the process from exiting.
+                # Use a daemon thread, so that a blocked write cannot keep the process from exiting.
                 self._thread = threading.Thread(target=self._drain, name="cronstable-console", daemon=True)
                 self._thread.start()
             elif first:
@@ -67,7 +66,7 @@ class Console:
 
     @property
     def congested(self) -> bool:
-        """More than half of the buffer waits for a reader."""
+        """True if the buffer is more than half full."""
         return self._size > self._limit // 2
 
     def close(self, timeout: Seconds = 2.0) -> None:
@@ -87,8 +86,7 @@ class Console:
                 if not self._chunks:
                     return
                 if not self._closed:
-                    # Whatever else comes in this moment goes out in the same write: a burst of jobs wakes us once.
-                    self._ready.wait(GATHER)
+                    self._ready.wait(BATCH_DELAY)
                 data = b"".join(self._chunks)
                 self._chunks.clear()
                 self._size = 0
@@ -100,39 +98,11 @@ class Console:
                 try:
                     view = view[os.write(self._fd, view) :]
                 except BlockingIOError:
-                    # Somebody made the shared terminal non-blocking: wait for room like anybody else.
-                    _wait_writable(self._fd)
+                    # Another process made the shared descriptor non-blocking.
+                    select.select([], [self._fd], [], 1.0)
                 except OSError:
-                    # The reader is gone (EPIPE) or the disk is full: there is nowhere to say so.
+                    # The reader is gone or the disk is full. There is nowhere to report that.
                     break
-
-
-def _wait_writable(fd: int) -> None:
-    select.select([], [fd], [], 1.0)
-
-
-class SecondsFormatter(logging.Formatter):
-    """The text form of the log. Writes out each second once: a burst of runs says hundreds of lines in the same one."""
-
-    def __init__(self) -> None:
-        super().__init__("%(asctime)s %(levelname)s (%(name)s) %(message)s")
-        self._second = -1
-        self._text = ""
-
-    def format(self, record: logging.LogRecord) -> str:
-        """One line, or more when there is a traceback."""
-        if record.exc_info or record.exc_text or record.stack_info:
-            return super().format(record)
-        # What the format above says, at half its cost: nearly every line comes here.
-        return f"{self.formatTime(record)} {record.levelname} ({record.name}) {record.getMessage()}"
-
-    def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:
-        """The local time with milliseconds, as logging writes it by default."""
-        second = int(record.created)
-        if second != self._second:
-            self._text = super().formatTime(record, self.default_time_format)
-            self._second = second
-        return f"{self._text},{int(record.msecs):03d}"
 
 
 class ConsoleHandler(logging.Handler):
@@ -143,7 +113,6 @@ class ConsoleHandler(logging.Handler):
         self._console = console
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Format and queue."""
         try:
             self._console.write((self.format(record) + "\n").encode("utf-8", "backslashreplace"))
         except Exception:  # noqa: BLE001 - logging's own contract: a bad record is reported, never raised

@@ -1,4 +1,4 @@
-"""The event bus: what happened, to whoever listens, without ever making the sender wait."""
+"""Delivers events to subscribers without ever blocking the sender."""
 
 from __future__ import annotations
 
@@ -30,33 +30,27 @@ class _Subscriber:
 
 
 class EventBus:
-    """Fans events out to subscribers; a slow one loses its oldest events, which is logged."""
+    """Sends each event to its subscribers. A slow subscriber loses its oldest events, and the loss is logged.
 
-    def __init__(self, log: logging.Logger) -> None:
+    ``on_emit`` is called synchronously, so it misses no event. It must neither block nor raise.
+    """
+
+    def __init__(self, log: logging.Logger, on_emit: Callable[[Event], None] = lambda event: None) -> None:
         self._log = log
         self._subscribers: list[_Subscriber] = []
-        self._interested: dict[type[Event], tuple[_Subscriber, ...]] = {}
-        self.counts: Callable[[Event], None] | None = None
-        """Hears of every event at once, and must neither wait nor raise: a queue can drop what has to be counted."""
+        self._on_emit = on_emit
 
     def emit(self, event: Event) -> None:
-        """Hand ``event`` to every subscriber; never waits, never raises."""
-        if self.counts is not None:
-            self.counts(event)
-        kind = type(event)
-        interested = self._interested.get(kind)
-        if interested is None:
-            # Found out once: most subscribers wait for what is rare, and each run is three events.
-            interested = tuple(s for s in self._subscribers if not s.kinds or issubclass(kind, s.kinds))
-            self._interested[kind] = interested
-        for subscriber in interested:
-            subscriber.offer(event)
+        """Queue ``event`` for every subscriber of its kind."""
+        self._on_emit(event)
+        for subscriber in self._subscribers:
+            if not subscriber.kinds or isinstance(event, subscriber.kinds):
+                subscriber.offer(event)
 
     async def subscribe(self, *kinds: type[Event]) -> AsyncIterator[Event]:
-        """Events of ``kinds`` (none named: all) from now on."""
+        """Yield future events of the given kinds, or all events if no kind is given."""
         subscriber = _Subscriber(kinds)
         self._subscribers.append(subscriber)
-        self._interested.clear()
         try:
             while True:
                 while subscriber.queue:
@@ -69,4 +63,3 @@ class EventBus:
                     await subscriber.wake.wait()
         finally:
             self._subscribers.remove(subscriber)
-            self._interested.clear()

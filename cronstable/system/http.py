@@ -1,4 +1,4 @@
-"""The one HTTP client of the host. httpx is imported when the first request is made."""
+"""The HTTP client that the host shares with plugins. httpx is imported at the first request."""
 
 from __future__ import annotations
 
@@ -19,29 +19,28 @@ if TYPE_CHECKING:
     import httpx
 
 LONGEST_LINE: Final = 1 << 20
-"""Bytes of one line of a stream."""
+"""The most bytes in one line of a streamed response."""
 
 CONTEXTS_KEPT: Final = 16
-"""The least recently used one beyond these is closed."""
+"""The number of TLS contexts that keep a connection pool. The least recently used pool is closed first."""
 
 
 _COMMAND_LINE: Final = "httpx._main"
-_ASKED_FOR: Final = "sniffio"
-"""Imported anew for each request by what httpx stands on. Where it is not installed that is a walk along the whole path
-for nothing, a quarter of what a request costs, unless the import system knows that there is none."""
+_OPTIONAL_MODULE: Final = "sniffio"
+"""A module that httpcore tries to import for every request. Marking it as missing saves a quarter of the CPU."""
 
 
 def import_httpx() -> ModuleType:
-    """httpx without its command line, which would keep click, rich and pygments in the daemon: 5 MiB, 0.1 s of CPU.
+    """Import httpx without its optional command line, which loads click, rich and pygments (5 MiB, 0.1 s of CPU).
 
-    httpx does without where that module is missing, and None is how the import system is told that it is.
+    A None entry in ``sys.modules`` makes the import of that module fail, which httpx tolerates.
     """
     loaded = sys.modules.get("httpx")
     if loaded is not None:
         return loaded
     sys.modules[_COMMAND_LINE] = None  # type: ignore[assignment]  # see above
-    if find_spec(_ASKED_FOR) is None:
-        sys.modules[_ASKED_FOR] = None  # type: ignore[assignment]
+    if find_spec(_OPTIONAL_MODULE) is None:
+        sys.modules[_OPTIONAL_MODULE] = None  # type: ignore[assignment]
     try:
         return import_module("httpx")
     finally:
@@ -51,23 +50,22 @@ def import_httpx() -> ModuleType:
 class HttpxClient:
     """Implements ``cronstable.api.Http`` and ``HttpStreams``.
 
-    TLS is verified, proxies of the environment are not used, redirects not followed. Connections are pooled for each
-    TLS context; of contexts that were replaced, as rotated certificates are, only a few are kept.
+    It verifies TLS, ignores proxy variables and does not follow redirects. Connections are pooled per TLS context.
     """
 
     def __init__(self) -> None:
         self._clients: dict[ssl.SSLContext | None, httpx.AsyncClient] = {}
-        # For addresses that speak no TLS: to load the system's CAs takes longer than everything else at a start.
-        self._trusts_nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        # Plain HTTP uses an empty TLS context, because loading the system's CAs is slow.
+        self._empty_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
     async def _client(self, url: str, tls: ssl.SSLContext | None) -> httpx.AsyncClient:
         httpx = import_httpx()
         if tls is None and url.startswith("http://"):
-            tls = self._trusts_nobody
+            tls = self._empty_context
         client = self._clients.pop(tls, None)
         if client is None:
-            # These two log each request with its address, which can be the secret of a webhook.
-            logging.getLogger("httpx").addFilter(_nothing)
+            # These loggers record each request's URL, which may be a secret.
+            logging.getLogger("httpx").addFilter(_reject_record)
             logging.getLogger("httpcore").setLevel(logging.INFO)
             verify: ssl.SSLContext | bool = tls if tls is not None else True
             client = httpx.AsyncClient(verify=verify, trust_env=False, follow_redirects=False)
@@ -86,17 +84,17 @@ class HttpxClient:
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
-        """One exchange within ``timeout`` seconds; OSError when there is no complete answer."""
+        """Send a request. Raise ``OSError`` if no complete response arrives within ``timeout`` seconds."""
         import anyio
 
         httpx = import_httpx()
         try:
             with anyio.fail_after(timeout):
                 client = await self._client(url, tls)
-                answer = await client.request(method, url, headers=dict(headers), content=content, timeout=timeout)
+                response = await client.request(method, url, headers=dict(headers), content=content, timeout=timeout)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise _os_error(error) from error
-        return HttpResponse(answer.status_code, dict(answer.headers.items()), answer.content)
+            raise _to_os_error(error) from error
+        return HttpResponse(response.status_code, dict(response.headers.items()), response.content)
 
     @asynccontextmanager
     async def stream(
@@ -109,27 +107,27 @@ class HttpxClient:
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> AsyncIterator[HttpStream]:
-        """An answer that is read line by line; it must begin within ``timeout`` seconds."""
+        """Send a request and stream the response line by line. ``timeout`` limits the wait for the headers."""
         import anyio
 
         httpx = import_httpx()
         try:
             with anyio.fail_after(timeout):
                 client = await self._client(url, tls)
-                # Of the lines no deadline is known here.
+                # The caller decides how long to wait for lines.
                 limits = httpx.Timeout(timeout, read=None)
                 request = client.build_request(method, url, headers=dict(headers), content=content, timeout=limits)
-                answer = await client.send(request, stream=True)
+                response = await client.send(request, stream=True)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise _os_error(error) from error
-        lines = _lines(answer)
+            raise _to_os_error(error) from error
+        lines = _read_lines(response)
         try:
-            yield HttpStream(answer.status_code, dict(answer.headers.items()), lines)
+            yield HttpStream(response.status_code, dict(response.headers.items()), lines)
         finally:
-            # Closing sends nothing and waits for nobody: the connection is dropped with what was still to come.
+            # Closing drops the connection without reading the rest of the body.
             with anyio.CancelScope(shield=True), anyio.move_on_after(timeout):
                 await lines.aclose()
-                await answer.aclose()
+                await response.aclose()
 
     async def close(self) -> None:
         """Close all connections."""
@@ -138,23 +136,23 @@ class HttpxClient:
             await client.aclose()
 
 
-async def _lines(answer: httpx.Response) -> AsyncGenerator[bytes, None]:
+async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:
     httpx = import_httpx()
     rest = b""
     try:
-        async for piece in answer.aiter_bytes():
+        async for piece in response.aiter_bytes():
             *whole, rest = (rest + piece).split(b"\n")
             for line in whole:
                 yield line
             if len(rest) > LONGEST_LINE:
                 raise OSError(f"a line of the answer is longer than {LONGEST_LINE} bytes")
     except httpx.HTTPError as error:
-        raise _os_error(error) from error
+        raise _to_os_error(error) from error
     if rest:
         yield rest
 
 
-def _os_error(error: Exception) -> OSError:
+def _to_os_error(error: Exception) -> OSError:
     httpx = import_httpx()
     text = f"{type(error).__name__}: {error}"
     if isinstance(error, httpx.TimeoutException):
@@ -163,6 +161,5 @@ def _os_error(error: Exception) -> OSError:
     return ConnectionResetError(text) if isinstance(error, broke) else OSError(text)
 
 
-def _nothing(record: logging.LogRecord) -> bool:
-    """A filter that lets no record pass."""
+def _reject_record(record: logging.LogRecord) -> bool:
     return False

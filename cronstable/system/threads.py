@@ -1,4 +1,8 @@
-"""Blocking calls off the event loop, in threads that a hung call cannot take down with it."""
+"""Runs blocking calls in small, separate thread pools called lanes.
+
+A hung mount blocks only its own lane. The pools of the standard library and anyio are not used, because a thread that
+hangs in one of them keeps the process from exiting.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,14 @@ T = TypeVar("T")
 
 WORKERS_PER_LANE = 2
 IDLE_EXIT: Seconds = 10.0
-ALONE: Final = frozenset({"definitions"})
-"""Lanes with one worker: calls that take long, which anybody may ask for again and again."""
-RARE: Final = frozenset({"config"})
-"""Lanes that are used once a minute: a thread that waited there for more would only wake up to end."""
+SINGLE_WORKER_LANES: Final = frozenset({"definitions"})
+"""Lanes with one worker, for slow calls that API clients can trigger repeatedly."""
+RARELY_USED_LANES: Final = frozenset({"config"})
+"""Lanes that are used once a minute. Their threads exit at once instead of waiting for more work."""
 
 
 class _Call(Struct, eq=False):
-    """``run`` None: nobody waits any more. What it held is let go, as it may stand behind calls that hang for days."""
+    """A queued call. ``run`` is cleared when the caller stops waiting, which frees the memory that it refers to."""
 
     run: Callable[[], None] | None
 
@@ -42,17 +46,16 @@ class _Lane:
         self._idle = 0
 
     def submit(self, call: _Call) -> None:
-        """Raises ``TimeoutError`` when no thread can be started, and none of before is there to come to it."""
+        """Queue a call. Raise ``TimeoutError`` if the lane has no thread and none can be started."""
         with self._lock:
             self._calls.put(call)
             if self._idle < self._calls.qsize() and self._alive < self._workers:
-                # Nobody joins it: a call that hangs in the kernel must not keep the process from exiting. And nobody
-                # waits until it runs, as ``threading`` does.
+                # Unlike ``threading``, this does not block until the thread runs. The thread is never joined.
                 try:
                     start_new_thread(self._work, ())
                 except RuntimeError as error:
-                    # A limit of the machine that may be lifted again. A thread that is there comes to the call itself;
-                    # one ends only when nothing is queued, so that without any this call is alone in the queue.
+                    # The system's thread limit is reached. An existing worker will take the call. Without one, this is
+                    # the only queued call, because workers exit only when the queue is empty.
                     if not self._alive:
                         self._calls.get_nowait()
                         raise TimeoutError(str(error)) from error
@@ -77,7 +80,7 @@ class _Lane:
             run = call.run
             if run is not None:
                 run()
-            # Not until the next call comes: that may be long.
+            # Free the call's memory before waiting for the next one.
             del call, run
 
 
@@ -88,9 +91,10 @@ class ThreadLanes:
         self._lanes: dict[str, _Lane] = {}
 
     async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
-        """Run ``call`` in a thread of ``lane``; TimeoutError after ``timeout`` seconds, the call then abandoned.
+        """Run ``call`` in a thread of ``lane``, and return its result.
 
-        Also when no thread can be started for it, at once: whoever calls is prepared for a call that does not answer.
+        After ``timeout`` seconds, abandon the call and raise ``TimeoutError``. The same error is raised at once if no
+        thread can be started.
         """
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
@@ -99,13 +103,15 @@ class ThreadLanes:
             try:
                 result = call()
             except BaseException as error:  # noqa: BLE001 - it is handed to the waiting task, whatever it is
-                _post(loop, future, None, error)
+                _deliver(loop, future, None, error)
             else:
-                _post(loop, future, result, None)
+                _deliver(loop, future, result, None)
 
         entry = _Call(work)
         if lane not in self._lanes:
-            self._lanes[lane] = _Lane(1 if lane in ALONE else WORKERS_PER_LANE, 0.0 if lane in RARE else IDLE_EXIT)
+            self._lanes[lane] = _Lane(
+                1 if lane in SINGLE_WORKER_LANES else WORKERS_PER_LANE, 0.0 if lane in RARELY_USED_LANES else IDLE_EXIT
+            )
         self._lanes[lane].submit(entry)
         try:
             with anyio.fail_after(timeout):
@@ -114,7 +120,7 @@ class ThreadLanes:
             entry.run = None
 
 
-def _post(
+def _deliver(
     loop: asyncio.AbstractEventLoop, future: asyncio.Future[T], result: T | None, error: BaseException | None
 ) -> None:
     def settle() -> None:
@@ -128,5 +134,5 @@ def _post(
     try:
         loop.call_soon_threadsafe(settle)
     except RuntimeError:
-        # The loop is closed: the daemon is gone and nobody waits for this answer any more.
+        # The loop is closed, so no task waits for the result.
         return

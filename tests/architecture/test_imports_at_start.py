@@ -62,11 +62,3 @@ def test_a_schedule_loads_no_bridge_to_c(imported_by: ImportedBy, one_job: str) 
     loaded = imported_by("-m", "cronstable", "--validate-config", "-c", one_job)
     assert "croniter" in loaded
     assert "ctypes" not in loaded
-
-
-def test_a_daemon_loads_no_claims_and_no_slots_before_it_has_where_to_keep_them(imported_by: ImportedBy) -> None:
-    """A megabyte in each node of a gossip cluster."""
-    loaded = imported_by("-c", "import cronstable.cli.serve")
-    assert "cronstable.daemon.daemon" in loaded
-    late = {"claims.driver", "claims.active_log", "claims.rules", "state.slots"}
-    assert not loaded & {f"cronstable.{name}" for name in late}

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from types import MappingProxyType
 from typing import Any, cast
+from unittest.mock import Mock
 
 import anyio
 import pytest
 
 from cronstable.claims.driver import ClaimsDriver
-from cronstable.claims.lazy_driver import LazyClaimsDriver
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.handover import LOOK_EVERY
 from cronstable.claims.rules.pending import PendingClaims
@@ -33,6 +33,7 @@ from cronstable.plugin.descriptors import Capability
 from cronstable.retry.retries import Retries
 from cronstable.retry.rules.policy import Resumed, retry_policy
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
@@ -112,40 +113,46 @@ class Node:
         members: Any = Cluster(self.backend, catch_up)
         self.members: Cluster = members
         bus = EventBus(LOG)
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self.execute,
             clock=self.clock,
             ids=self.host.ids,
             bus=bus,
             hub=RecentOutput(),
             log=LOG,
-            node=name,
+            node=lambda: name,
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
-        self.scheduler = Scheduler(clock=self.clock, cluster=members, launcher=self.launcher, log=LOG)
-        self.claims = LazyClaimsDriver(self.clock, members, self.make_claims)
-        self.scheduler.claimer = self.claims
+        self.scheduler = Scheduler(
+            clock=self.clock, cluster=members, launcher=self.launcher, log=LOG, claimer=lambda: self.claims
+        )
+        self.claims = self.make_claims()
         self.retries = Retries(
-            clock=self.clock, scheduler=self.scheduler, cluster=members, launcher=self.launcher, log=LOG
+            clock=self.clock,
+            scheduler=self.scheduler,
+            cluster=members,
+            launcher=self.launcher,
+            log=LOG,
+            claimer=self.claims,
         )
-        self.retries.claimer = self.claims
-        self.launcher.admission = self.retries
-        self.launcher.listeners += (self.claims, self.retries)
+        self.observers = [self.claims, self.retries]
         self.scope = anyio.CancelScope()
         self.over = anyio.Event()
 
     def make_claims(self) -> ClaimsDriver:
-        driver = ClaimsDriver(
+        return ClaimsDriver(
             clock=self.clock,
             ids=self.host.ids,
             gate=self.scheduler,
             cluster=cast("Any", self.members),
             launcher=self.launcher,
             log=LOG,
+            on_retry_refused=lambda job: self.retries.refused(job),
+            on_retry_spent=lambda job: self.retries.spent(job),
         )
-        driver.retry_refused = self.retries.refused
-        driver.retry_spent = self.retries.spent
-        return driver
 
     def make_backend(self) -> LeaseBackend:
         return LeaseBackend(
@@ -203,8 +210,7 @@ class Node:
 
     async def run(self) -> None:
         with self.scope:
-            async with anyio.create_task_group() as runs:
-                self.launcher.bind(runs)
+            async with self.tasks:
                 async with anyio.create_task_group() as election:
                     status = Status()
                     election.start_soon(self.elect, status)
@@ -1164,7 +1170,7 @@ def test_a_log_that_stays_full_is_asked_once_in_two_seconds_and_told_once_of_eac
                 if record.decision.reason is Reason.LOG_FULL:
                     told[record.scheduled_at or 0] += 1
 
-            node.launcher.decided = decided
+            node.observers.append(Mock(RunObserver, on_decided=decided))
             await f.until_wall(10)
             has_room = False
             await f.until_wall(50)

@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 
 from cronstable.config import load
-from cronstable.daemon.daemon import Daemon, Parts
+from cronstable.daemon.assembly import assemble
+from cronstable.daemon.components import Dependencies
+from cronstable.daemon.daemon import Daemon
 from cronstable.daemon.host import Seams
 from cronstable.plugin.manager import load_plugins
 from cronstable.process.reaper import Reaper
@@ -39,7 +41,7 @@ def lone_daemon(config: Path) -> Callable[[VirtualClock], Daemon]:
         plugins = load_plugins({})
         first = load(str(config), plugins=plugins, environ={}, hostname="node-a")
         assert first.config is not None, first.findings
-        parts = Parts(
+        parts = Dependencies(
             seams=Seams(
                 clock=clock,
                 rng=SeededRng(),
@@ -61,6 +63,6 @@ def lone_daemon(config: Path) -> Callable[[VirtualClock], Daemon]:
             configure_logging=lambda section: None,
             reaper=Reaper(frozenset, clock),
         )
-        return Daemon(first, first.config, parts)
+        return assemble(first, first.config, parts)
 
     return make

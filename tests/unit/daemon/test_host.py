@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from cronstable.daemon.host import DaemonHost, Seams
+from cronstable.daemon.host import DaemonAccess, DaemonHost, Seams
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Done
@@ -21,7 +21,6 @@ from cronstable.testing.host import FakeHost
 def daemon_host(ring: DecisionRing, window: Callable[[str], float] | None = None) -> Host:
     fake = FakeHost(VirtualClock(), fs=SystemFiles())
     seams = Seams(fake.clock, fake.rng, fake.ids, fake.fs, fake.http, fake.threads, fake.processes)
-    host = DaemonHost(seams=seams, log=fake.log, bus=EventBus(fake.log), hub=RecentOutput())
 
     def snapshot() -> HostSnapshot:
         return fake.snapshot()
@@ -32,8 +31,8 @@ def daemon_host(ring: DecisionRing, window: Callable[[str], float] | None = None
     async def runs(job: str, limit: int) -> Sequence[RunRecord]:
         return await fake.runs(job, limit)
 
-    host.connect(snapshot, do, ring, runs, window=window)
-    return host
+    access = DaemonAccess(snapshot, do, ring, runs, fake.stored, window or (lambda job: 0.0))
+    return DaemonHost(seams=seams, log=fake.log, bus=EventBus(fake.log), hub=RecentOutput(), daemon=lambda: access)
 
 
 def fake_host(ring: DecisionRing) -> Host:

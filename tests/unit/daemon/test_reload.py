@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from cronstable.config import Config, LoadResult
-from cronstable.daemon.reload import EARLY, Reloader
+from cronstable.daemon.reload import CHECK_LEAD_TIME, Reloader
 from cronstable.model.finding import Finding
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads
@@ -70,7 +70,7 @@ def config(tmp_path: Path) -> Path:
 def test_unchanged_files_are_not_read_again(config: Path) -> None:
     async def body(bench: Bench) -> None:
         for _ in range(5):
-            assert await bench.reloader.next_look() is None
+            assert await bench.reloader.wait_and_check() is None
 
     assert scenario(body, config).loads == 0
 
@@ -78,11 +78,11 @@ def test_unchanged_files_are_not_read_again(config: Path) -> None:
 def test_an_edit_counts_just_before_the_next_full_minute(config: Path) -> None:
     async def body(bench: Bench) -> None:
         config.write_text("two")
-        result = await bench.reloader.next_look()
+        result = await bench.reloader.wait_and_check()
         assert result is not None
         assert result.config is not None
         assert result.config.job_set_id == "two"
-        assert bench.clock.now().wall == pytest.approx(MINUTE_START + 60 - EARLY)
+        assert bench.clock.now().wall == pytest.approx(MINUTE_START + 60 - CHECK_LEAD_TIME)
 
     scenario(body, config)
 
@@ -92,13 +92,13 @@ def test_a_bad_edit_keeps_the_old_set_is_loud_and_a_mended_one_counts(
 ) -> None:
     async def body(bench: Bench) -> None:
         config.write_text("bad")
-        assert await bench.reloader.next_look() is None
+        assert await bench.reloader.wait_and_check() is None
         health = bench.reloader.health
         assert not health.ok
         assert health.error is not None
         assert "c.yaml:3:1" in health.error
         config.write_text("three")
-        assert await bench.reloader.next_look() is not None
+        assert await bench.reloader.wait_and_check() is not None
         assert bench.reloader.health.ok
 
     scenario(body, config)
@@ -110,7 +110,7 @@ def test_what_was_read_and_is_not_all_in_force_is_a_reload_that_failed_until_it_
     async def body(bench: Bench) -> None:
         reloader = bench.reloader
         config.write_text("two")
-        assert await reloader.next_look() is not None
+        assert await reloader.wait_and_check() is not None
         read = reloader.health.at
         for why in ("the key does not load", "the certificate does not load"):
             reloader.postpone(why)
@@ -120,7 +120,7 @@ def test_what_was_read_and_is_not_all_in_force_is_a_reload_that_failed_until_it_
                 MINUTE_START,
                 why,
             )
-        assert await reloader.next_look() is None
+        assert await reloader.wait_and_check() is None
         reloader.postpone(None)
         now = bench.clock.now().wall
         assert (reloader.health.ok, reloader.health.at, reloader.health.last_success) == (True, now, now)
@@ -135,7 +135,7 @@ def test_a_look_that_fails_is_not_mended_by_what_was_read_before_it(config: Path
     async def body(bench: Bench) -> None:
         bench.reloader.postpone("the key does not load")
         config.write_text("bad")
-        assert await bench.reloader.next_look() is None
+        assert await bench.reloader.wait_and_check() is None
         failed = bench.reloader.health
         for why in ("the key does not load", None):
             bench.reloader.postpone(why)
@@ -148,7 +148,7 @@ def test_a_bad_edit_is_not_read_every_minute_while_it_stays_as_it_is(config: Pat
     async def body(bench: Bench) -> None:
         config.write_text("bad")
         for _ in range(4):
-            await bench.reloader.next_look()
+            await bench.reloader.wait_and_check()
 
     assert scenario(body, config).loads == 1
 
@@ -156,7 +156,7 @@ def test_a_bad_edit_is_not_read_every_minute_while_it_stays_as_it_is(config: Pat
 def test_sighup_reads_at_once_even_what_did_not_change(config: Path) -> None:
     async def body(bench: Bench) -> None:
         bench.reloader.force()
-        assert await bench.reloader.next_look() is not None
+        assert await bench.reloader.wait_and_check() is not None
         assert bench.clock.now().wall < MINUTE_START + 1
 
     assert scenario(body, config).loads == 1
@@ -166,10 +166,10 @@ def test_a_sighup_that_met_a_bad_file_is_repeated_until_a_read_succeeds(config: 
     async def body(bench: Bench) -> None:
         config.write_text("bad")
         bench.reloader.force()
-        assert await bench.reloader.next_look() is None
-        assert await bench.reloader.next_look() is None
+        assert await bench.reloader.wait_and_check() is None
+        assert await bench.reloader.wait_and_check() is None
         config.write_text("good again")
-        assert await bench.reloader.next_look() is not None
+        assert await bench.reloader.wait_and_check() is not None
 
     assert scenario(body, config).loads == 3
 
@@ -178,7 +178,7 @@ def test_a_loader_that_blows_up_never_ends_the_daemon(config: Path, caplog: pyte
     async def body(bench: Bench) -> None:
         bench.explode = RecursionError("too deep")
         config.write_text("two")
-        assert await bench.reloader.next_look() is None
+        assert await bench.reloader.wait_and_check() is None
         assert bench.reloader.health.error == "RecursionError: too deep"
 
     scenario(body, config)
@@ -191,7 +191,7 @@ def test_an_edited_env_file_alone_is_noticed(config: Path, tmp_path: Path) -> No
 
     async def body(bench: Bench) -> None:
         env.write_text("A=2\n")
-        assert await bench.reloader.next_look() is not None
+        assert await bench.reloader.wait_and_check() is not None
 
     scenario(body, config, env)
 
@@ -207,7 +207,7 @@ def test_a_configmap_whose_data_link_is_swapped_is_noticed(tmp_path: Path) -> No
     async def body(bench: Bench) -> None:
         (tmp_path / "..data_tmp").symlink_to("v2")
         os.rename(tmp_path / "..data_tmp", tmp_path / "..data")
-        result = await bench.reloader.next_look()
+        result = await bench.reloader.wait_and_check()
         assert result is not None
         assert result.config is not None
         assert result.config.job_set_id == "v2"
@@ -218,11 +218,11 @@ def test_a_configmap_whose_data_link_is_swapped_is_noticed(tmp_path: Path) -> No
 def test_a_request_made_while_a_look_is_under_way_is_not_lost(config: Path) -> None:
     async def body(bench: Bench) -> None:
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(bench.reloader.next_look)
+            tasks.start_soon(bench.reloader.wait_and_check)
             await anyio.sleep(0.001)
             bench.reloader.force()
         bench.reloader.force()
         with anyio.fail_after(5):
-            await bench.reloader.next_look()
+            await bench.reloader.wait_and_check()
 
     assert scenario(body, config).loads == 2

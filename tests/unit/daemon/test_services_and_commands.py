@@ -70,9 +70,9 @@ def services(body: Callable[[Services], Awaitable[None]]) -> list[str]:
         def make(provided: Provided[ServiceProvider], settings: object, host: Host) -> Service:
             return FakeService(log, settings)
 
-        supervisor = Services(providers={"web": provider}, make=make, host=cast(Host, None), log=LOG)
-        async with anyio.create_task_group() as tasks:
-            supervisor.bind(tasks)
+        tasks = anyio.create_task_group()
+        supervisor = Services(tasks=tasks, providers={"web": provider}, make=make, host=cast(Host, None), log=LOG)
+        async with tasks:
             await body(supervisor)
             await anyio.sleep(1)
             tasks.cancel_scope.cancel()
@@ -115,14 +115,16 @@ class Bench:
                 self.n += 1
                 return f"run{self.n}"
 
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=Ids(),
             bus=bus,
             hub=RecentOutput(),
             log=LOG,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
         )
         cluster = ClusterManager(
@@ -159,8 +161,7 @@ class Bench:
 def commands(body: Callable[[Bench], Awaitable[None]], *jobs: Job) -> Bench:
     async def run() -> Bench:
         bench = Bench()
-        async with anyio.create_task_group() as tasks:
-            bench.launcher.bind(tasks)
+        async with bench.tasks as tasks:
             bench.scheduler.load(jobs)
             await body(bench)
             tasks.cancel_scope.cancel()

@@ -19,17 +19,16 @@ from cronstable.testing.clock import VirtualClock, run_virtual
 async def test_the_ends_that_a_burst_holds_back_are_told_as_from_before_the_stop() -> None:
     launcher = SimpleNamespace(ends=DeferredEnds(), stopping=False, busy=1)
     nothing = SimpleNamespace(
-        stop=lambda: None, let_go=lambda keep: None, wake=lambda: None, must_end_before_release=lambda run_id: False
+        stop=lambda: None,
+        release_adopted=lambda keep: None,
+        wake=lambda: None,
+        must_end_before_release=lambda run_id: False,
     )
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),
         _stop=anyio.Event(),
         _clock=SimpleNamespace(now=lambda: SimpleNamespace(boot=7.0)),
-        launcher=launcher,
-        retries=nothing,
-        durable=SimpleNamespace(inflight=nothing),
-        guard=nothing,
-        scheduler=nothing,
+        parts=SimpleNamespace(launcher=launcher, retries=nothing, in_flight=nothing, guard=nothing, scheduler=nothing),
     )
     told: list[bool] = []
     launcher.ends.hold()
@@ -45,8 +44,9 @@ def test_a_daemon_that_is_told_twice_to_stop_ends_its_runs_and_waits_for_no_stor
     done: list[str] = []
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),
-        launcher=SimpleNamespace(stopping=True, busy=1),
-        cluster=SimpleNamespace(hurry=lambda: done.append("hurry")),
+        parts=SimpleNamespace(
+            launcher=SimpleNamespace(stopping=True, busy=1), cluster=SimpleNamespace(hurry=lambda: done.append("hurry"))
+        ),
         _end_runs=lambda: done.append("end"),
     )
     Daemon.request_stop(daemon)
@@ -54,7 +54,7 @@ def test_a_daemon_that_is_told_twice_to_stop_ends_its_runs_and_waits_for_no_stor
 
 
 @pytest.mark.parametrize(("began", "patience"), [(7.0, 8.0), (12.0, 3.0), (20.0, 0.0)])
-def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: float, patience: float) -> None:
+def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: float, remaining: float) -> None:
     ended: list[float] = []
 
     async def story() -> None:
@@ -73,15 +73,15 @@ def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: 
             _clock=clock,
             _forced=False,
             _stop_asked_at=asked,
-            _parts=SimpleNamespace(shutdown_grace=15.0),
-            launcher=launcher,
+            _deps=SimpleNamespace(shutdown_grace=15.0),
+            parts=SimpleNamespace(launcher=launcher),
             _end_runs=end_runs,
         )
         await clock.sleep(began)
         await Daemon._drain(daemon, anyio.CancelScope())
 
     run_virtual(story)
-    assert ended == [began + patience]
+    assert ended == [began + remaining]
 
 
 @pytest.mark.parametrize("runs_end_after", [0.0, 3.0, 20.0])
@@ -110,10 +110,10 @@ def test_the_time_that_runs_have_to_end_begins_at_once_and_not_after_the_release
             finally:
                 note("inform over")
 
-        monkeypatch.setattr(daemon.claims, "stop", lambda: takes(1.0, "settle"))
-        monkeypatch.setattr(daemon.cluster, "stop", lambda reason: takes(4.0, "release"))
-        monkeypatch.setattr(daemon.claims, "drain", drain_claims)
-        monkeypatch.setattr(daemon.claims, "leave", lambda: takes(0.0, "leave"))
+        monkeypatch.setattr(daemon.parts.claims, "stop", lambda: takes(1.0, "settle"))
+        monkeypatch.setattr(daemon.parts.cluster, "stop", lambda reason: takes(4.0, "release"))
+        monkeypatch.setattr(daemon.parts.claims, "drain", drain_claims)
+        monkeypatch.setattr(daemon.parts.claims, "leave", lambda: takes(0.0, "leave"))
         monkeypatch.setattr(daemon, "_drain", lambda scope: takes(runs_end_after, "runs"))
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(daemon.run)

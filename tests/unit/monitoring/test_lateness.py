@@ -72,27 +72,30 @@ class World:
         self.cluster = Cluster()
         self.reports = Reports()
         log = logging.Logger("test")
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=SeededIds(),
             bus=EventBus(log),
             hub=RecentOutput(),
             log=log,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
         cluster: object = self.cluster
-        self.scheduler = Scheduler(clock=self.clock, cluster=cluster, launcher=self.launcher, log=log)  # type: ignore[arg-type]  # two members of it are used
+        self.scheduler = Scheduler(clock=self.clock, cluster=cluster, launcher=self.launcher, log=log)
         self.watch = LatenessWatch(
             clock=self.clock,
             scheduler=self.scheduler,
-            cluster=cluster,  # type: ignore[arg-type]  # as above
+            cluster=cluster,
             launcher=self.launcher,
             log=log,
             reports=self.reports,
         )
-        self.launcher.listeners = (self.watch,)
+        self.observers = (self.watch,)
 
     async def _execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
@@ -114,8 +117,7 @@ def play(seconds: float, job: Job, script: Callable[[World], Awaitable[None]]) -
     async def scenario() -> World:
         world = World()
         world.scheduler.load([job])
-        async with anyio.create_task_group() as runs:
-            world.launcher.bind(runs)
+        async with world.tasks as runs:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(world.scheduler.run)
                 tasks.start_soon(world.watch.run)
@@ -355,7 +357,7 @@ def test_a_restart_does_not_make_a_stale_job_fresh() -> None:
             RunRecord(key, Outcome.SUCCESS, 0, now - 7300, now - 7200, 100.0),
             RunRecord(key, Outcome.FAILURE, 1, now - 60, now - 50, 10.0),
         ]
-        world.watch.recalled("a", rows)
+        world.watch.restore("a", rows)
 
     world = play(300, job({"maxTimeSinceSuccessSeconds": 3600, "minRuntimeSeconds": 200}), script)
     assert world.reports.checks == ["maxTimeSinceSuccess"]

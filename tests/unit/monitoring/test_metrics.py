@@ -26,7 +26,7 @@ from cronstable.testing.clock import VirtualClock
 NOON = 1_800_000_000.0
 
 
-def keeper() -> MetricsCollector:
+def make_collector() -> MetricsCollector:
     return MetricsCollector(clock=VirtualClock(wall=NOON))
 
 
@@ -51,7 +51,7 @@ def report(event: JobEvent, facts: Lateness | None = None) -> Report:
 
 
 def test_runs_are_counted_by_their_end_with_how_long_they_took() -> None:
-    tally = keeper()
+    metrics = make_collector()
     for event in (
         finished(took=0.1),
         finished(took=99_999.0),
@@ -61,8 +61,8 @@ def test_runs_are_counted_by_their_end_with_how_long_they_took() -> None:
         finished(Outcome.CANCELLED),
         finished(Outcome.UNKNOWN),
     ):
-        tally.heard(event)
-    job = tally.view().jobs["a"]
+        metrics.record_event(event)
+    job = metrics.view().jobs["a"]
     assert (job.success, job.failure, job.cancelled, job.unknown, job.skipped) == (2, 3, 1, 1, 0)
     assert job.start_failures == 1
     assert job.duration is not None
@@ -73,12 +73,12 @@ def test_runs_are_counted_by_their_end_with_how_long_they_took() -> None:
 
 
 def test_decisions_are_counted_by_verdict_reason_and_whether_they_are_final() -> None:
-    tally = keeper()
-    tally.heard(decided(Verdict.RUN, Reason.LEADER, late=0.2))
-    tally.heard(decided(Verdict.SKIP, Reason.NOT_LEADER, final=False))
-    tally.heard(decided(Verdict.SKIP, Reason.PAUSED))
-    tally.heard(decided(Verdict.SKIP, Reason.PAUSED))
-    seen = tally.view()
+    metrics = make_collector()
+    metrics.record_event(decided(Verdict.RUN, Reason.LEADER, late=0.2))
+    metrics.record_event(decided(Verdict.SKIP, Reason.NOT_LEADER, final=False))
+    metrics.record_event(decided(Verdict.SKIP, Reason.PAUSED))
+    metrics.record_event(decided(Verdict.SKIP, Reason.PAUSED))
+    seen = metrics.view()
     assert seen.decisions == {
         ("run", "leader", True): 1,
         ("skip", "not-leader", False): 1,
@@ -91,16 +91,16 @@ def test_decisions_are_counted_by_verdict_reason_and_whether_they_are_final() ->
 
 def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
     counts = {"mail": Counts(sent=3, failed=1, dropped=2)}
-    tally = MetricsCollector(clock=VirtualClock(wall=NOON), transitions=lambda: (4, 5), delivered=lambda: counts)
+    metrics = MetricsCollector(clock=VirtualClock(wall=NOON), transitions=lambda: (4, 5), delivered=lambda: counts)
     for trigger in (Trigger.RETRY, Trigger.CATCHUP, Trigger.SCHEDULE):
-        tally.heard(RunStarted(LiveRun(RunKey("r", "a", None, 1, trigger), 7, NOON)))
-    tally.heard(LeaderChanged(True, "n", "elected", NOON, "n"))
-    tally.reported(report("onPermanentFailure"))
-    tally.reported(report("onFailure"))
-    tally.reported(report("onLate", Lateness("lateAfter", 1.0, 2.0)))
-    tally.claimed(0.02, "won")
-    tally.claimed(7.0, "unknown")
-    seen = tally.view()
+        metrics.record_event(RunStarted(LiveRun(RunKey("r", "a", None, 1, trigger), 7, NOON)))
+    metrics.record_event(LeaderChanged(True, "n", "elected", NOON, "n"))
+    metrics.record_report(report("onPermanentFailure"))
+    metrics.record_report(report("onFailure"))
+    metrics.record_report(report("onLate", Lateness("lateAfter", 1.0, 2.0)))
+    metrics.record_append(0.02, "won")
+    metrics.record_append(7.0, "unknown")
+    seen = metrics.view()
     job = seen.jobs["a"]
     assert (job.retries, job.permanent_failures, job.breaches) == (1, 1, {"lateAfter": 1})
     assert (seen.catch_ups, seen.leader_transitions, seen.quorum_transitions) == (1, 4, 5)
@@ -110,23 +110,23 @@ def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
 
 
 def test_a_job_that_is_gone_takes_its_numbers_along_and_one_that_did_not_change_is_the_same_object() -> None:
-    tally = keeper()
-    tally.heard(finished())
-    first = tally.view()
-    assert tally.view().jobs is first.jobs
-    tally.configure({}, {"a"})
-    assert tally.view().jobs["a"] == first.jobs["a"]
-    tally.configure({}, {"b"})
-    assert tally.view().jobs == {}
+    metrics = make_collector()
+    metrics.record_event(finished())
+    first = metrics.view()
+    assert metrics.view().jobs is first.jobs
+    metrics.configure({}, {"a"})
+    assert metrics.view().jobs["a"] == first.jobs["a"]
+    metrics.configure({}, {"b"})
+    assert metrics.view().jobs == {}
     assert first.jobs["a"].success == 1
 
 
 def test_other_buckets_count_durations_anew_and_nothing_else() -> None:
-    tally = keeper()
-    tally.heard(finished())
-    tally.configure({"metrics": {"durationBuckets": [1, 10]}}, {"a"})
-    tally.heard(finished(took=10.0))
-    seen = tally.view()
+    metrics = make_collector()
+    metrics.record_event(finished())
+    metrics.configure({"metrics": {"durationBuckets": [1, 10]}}, {"a"})
+    metrics.record_event(finished(took=10.0))
+    seen = metrics.view()
     assert seen.bounds == (1.0, 10.0)
     assert seen.jobs["a"] == JobTally(success=2, duration=Histogram((1.0, 10.0), (0, 1, 0), 10.0), last_success=NOON)
 
@@ -154,11 +154,11 @@ def test_a_bucket_holds_what_is_at_most_its_bound() -> None:
 
 
 def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
-    bus, tally = EventBus(logging.getLogger("test")), keeper()
-    bus.counts = tally.heard
+    metrics = make_collector()
+    bus = EventBus(logging.getLogger("test"), on_emit=metrics.record_event)
     for _ in range(BACKLOG + 10):
         bus.emit(finished())
-    assert tally.view().jobs["a"].success == BACKLOG + 10
+    assert metrics.view().jobs["a"].success == BACKLOG + 10
 
 
 class LateClock:
@@ -180,12 +180,12 @@ class LateClock:
 @pytest.mark.anyio
 async def test_the_lag_of_the_event_loop_is_the_last_one_and_the_worst_of_a_minute() -> None:
     async def seen(*late: float) -> tuple[float, float]:
-        tally = MetricsCollector(clock=LateClock(*late))
+        metrics = MetricsCollector(clock=LateClock(*late))
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(tally.run)
+            tasks.start_soon(metrics.run)
             await anyio.wait_all_tasks_blocked()
             tasks.cancel_scope.cancel()
-        return tally.view().loop_lag
+        return metrics.view().loop_lag
 
     assert await seen() == (0.0, 0.0)
     assert list(await seen(0.0, 0.5, 0.25)) == pytest.approx([0.25, 0.5])

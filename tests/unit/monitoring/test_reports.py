@@ -95,7 +95,9 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
                 raise ImportError("no module named sesame")
             return Post(made, str(settings))
 
+        tasks = anyio.create_task_group()
         reports = Reports(
+            tasks=tasks,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
             make=make,
             host=host,
@@ -105,9 +107,8 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             stopping=lambda: made.stopping,
         )
         made = World(host, bus, reports)
-        async with anyio.create_task_group() as tasks:
-            reports.bind(tasks)
-            tasks.start_soon(reports.follow)
+        async with tasks:
+            tasks.start_soon(reports.run)
             await anyio.lowlevel.checkpoint()
             await body(made)
             tasks.cancel_scope.cancel()
@@ -198,7 +199,9 @@ def test_a_report_without_a_host_gets_the_name_of_this_one() -> None:
     async def run() -> None:
         host = FakeHost(VirtualClock.of_loop())
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
+        tasks = anyio.create_task_group()
         reports = Reports(
+            tasks=tasks,
             notifiers={"post": backend},
             make=lambda provided, settings, host: Seeing(),
             host=host,
@@ -206,8 +209,7 @@ def test_a_report_without_a_host_gets_the_name_of_this_one() -> None:
             log=host.log,
             hostname="host-1",
         )
-        async with anyio.create_task_group() as tasks:
-            reports.bind(tasks)
+        async with tasks:
             reports.report(Report("onLate", job(onLate=to("x")), record()))
             await until(lambda: seen, within=10)
 
@@ -312,7 +314,9 @@ def test_a_notifier_that_bounds_itself_is_given_its_time() -> None:
     async def run() -> None:
         host = FakeHost(VirtualClock.of_loop())
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
+        tasks = anyio.create_task_group()
         reports = Reports(
+            tasks=tasks,
             notifiers={"post": backend},
             make=lambda provided, settings, host: Patient(),
             host=host,
@@ -320,8 +324,7 @@ def test_a_notifier_that_bounds_itself_is_given_its_time() -> None:
             log=host.log,
             hostname="h",
         )
-        async with anyio.create_task_group() as tasks:
-            reports.bind(tasks)
+        async with tasks:
             reports.report(Report("onLate", job(onLate=to("x")), record()))
             await until(lambda: done, within=400, every=1)
 
@@ -341,7 +344,9 @@ def test_a_notifier_whose_bound_breaks_costs_its_message_only() -> None:
     async def run() -> Reports:
         host = FakeHost(VirtualClock.of_loop())
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
+        tasks = anyio.create_task_group()
         reports = Reports(
+            tasks=tasks,
             notifiers={"post": backend},
             make=lambda provided, settings, host: Broken(),
             host=host,
@@ -349,8 +354,7 @@ def test_a_notifier_whose_bound_breaks_costs_its_message_only() -> None:
             log=host.log,
             hostname="h",
         )
-        async with anyio.create_task_group() as tasks:
-            reports.bind(tasks)
+        async with tasks:
             reports.report(Report("onLate", job(onLate=to("x")), record()))
             await until(lambda: not reports.waiting, within=400, every=1)
         return reports

@@ -18,7 +18,6 @@ from cronstable.monitoring.check_ins import TAIL, CheckIns, address, monitor_of,
 from cronstable.monitoring.resources import Monitoring, ResourceMonitor, Usage, monitoring_of
 from cronstable.monitoring.statsd import Statsd, end_figures, start_figures
 from cronstable.plugin.contract.system import HttpResponse
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, InlineThreads
 
@@ -32,7 +31,7 @@ def job(**raw: Json) -> Job:
 
 
 def record(outcome: Outcome = Outcome.SUCCESS, **facts: object) -> RunRecord:
-    return RunRecord(KEY, outcome, 0, 100.0, 101.5, 1.5, **facts)  # type: ignore[arg-type]  # the test's own keywords
+    return RunRecord(KEY, outcome, 0, 100.0, 101.5, 1.5, **facts)
 
 
 # -- statsd -----------------------------------------------------------------------------------------------------------
@@ -60,14 +59,12 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
 
         async def scenario() -> None:
             host = FakeHost(VirtualClock.of_loop())
-            courier = DeliveryQueue("statsd", log=host.log, deadline=3)
             async with anyio.create_task_group() as tasks:
-                courier.bind(tasks)
-                sender = Statsd(courier=courier, threads=host.threads)
+                sender = Statsd(tasks=tasks, host=host)
                 for each in (job(statsd=statsd), job()):
-                    sender.started(each, LIVE)
-                    sender.finished(each, record())
-                await courier.idle()
+                    sender.on_started(each, LIVE)
+                    sender.on_finished(each, record())
+                await sender.finish()
 
         run_virtual(scenario)
         assert [server.recv(1000), server.recv(1000)] == [
@@ -113,15 +110,13 @@ def check_in(monitor: Json, *ends: RunRecord, switch: Switch | None = None) -> t
 
     async def scenario() -> FakeHost:
         host = FakeHost(VirtualClock.of_loop(), http=to)
-        courier = DeliveryQueue("check-in", log=host.log, deadline=15)
         async with anyio.create_task_group() as tasks:
-            courier.bind(tasks)
-            listener = CheckIns(courier=courier, host=host)
-            listener.started(job(monitor=monitor), LIVE)
+            listener = CheckIns(tasks=tasks, host=host)
+            listener.on_started(job(monitor=monitor), LIVE)
             for end in ends:
-                listener.finished(job(monitor=monitor), end)
+                listener.on_finished(job(monitor=monitor), end)
             with anyio.fail_after(100):
-                await courier.idle()
+                await listener._queue.finish(200)
         return host
 
     return to, run_virtual(scenario)
@@ -195,10 +190,12 @@ def sampled(
 
     async def scenario() -> RunRecord:
         clock = VirtualClock.of_loop()
-        monitor = ResourceMonitor(clock=clock, threads=InlineThreads(clock), log=FakeHost(clock).log, sample=sample)
-        async with anyio.create_task_group() as tasks:
-            monitor.bind(tasks)
-            monitor.started(job(monitorResources=raw), LIVE)
+        tasks = anyio.create_task_group()
+        monitor = ResourceMonitor(
+            tasks=tasks, clock=clock, threads=InlineThreads(clock), log=FakeHost(clock).log, sample=sample
+        )
+        async with tasks:
+            monitor.on_started(job(monitorResources=raw), LIVE)
             await script(monitor)
             done = monitor.complete(record())
         assert monitor.live() == {}
@@ -235,10 +232,12 @@ def test_a_sample_that_breaks_costs_the_sample_only() -> None:
             return Usage(1.0, 0.5, 100)
 
         clock = VirtualClock.of_loop()
-        monitor = ResourceMonitor(clock=clock, threads=InlineThreads(clock), log=FakeHost(clock).log, sample=sample)
-        async with anyio.create_task_group() as tasks:
-            monitor.bind(tasks)
-            monitor.started(job(monitorResources={"interval": 1}), LIVE)
+        tasks = anyio.create_task_group()
+        monitor = ResourceMonitor(
+            tasks=tasks, clock=clock, threads=InlineThreads(clock), log=FakeHost(clock).log, sample=sample
+        )
+        async with tasks:
+            monitor.on_started(job(monitorResources={"interval": 1}), LIVE)
             await anyio.sleep(1.5)
             done.append(monitor.complete(record()))
 

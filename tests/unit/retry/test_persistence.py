@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC
 from types import MappingProxyType
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -26,6 +27,7 @@ from cronstable.retry.record_log import RetryLog
 from cronstable.retry.retries import Retries
 from cronstable.retry.scan import RetryScan, ScanContext
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
@@ -39,7 +41,7 @@ NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 OPERATOR = Actor("operator", "test")
 
 
-class Keeper:
+class FakeStateClient:
     """A state keeper over a store that all nodes share. ``broken``: it does not answer; ``slow``: seconds a write."""
 
     def __init__(self, contents: Contents, clock: VirtualClock, *, shared: bool, fail_closed: bool) -> None:
@@ -184,24 +186,40 @@ class Node:
         self.log_lines: list[str] = []
         log = logging.Logger("test", logging.DEBUG)
         log.addHandler(_Collect(self.log_lines))
-        self.keeper = Keeper(fleet.contents, clock, shared=fleet.shared, fail_closed=fleet.fail_closed)
+        self.client = FakeStateClient(fleet.contents, clock, shared=fleet.shared, fail_closed=fleet.fail_closed)
         ids = Ids(f"{name}{fleet.serial}-")
         cluster: object = Cluster(fleet, name)
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=clock,
             ids=ids,
             bus=EventBus(log),
             hub=RecentOutput(),
             log=log,
-            node=name,
+            node=lambda: name,
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
-        self.scheduler = Scheduler(clock=clock, cluster=cluster, launcher=self.launcher, log=log)  # type: ignore[arg-type]  # two members of it are used
-        self.retries = Retries(clock=clock, scheduler=self.scheduler, cluster=cluster, launcher=self.launcher, log=log)  # type: ignore[arg-type]  # as above
-        self.launcher.admission = self.retries
-        self.launcher.listeners = (self.retries,)
-        self.launcher.remembered = self._remember
+        self.scheduler = Scheduler(clock=clock, cluster=cluster, launcher=self.launcher, log=log)
+        retry_log = RetryLog(
+            state=self.client,
+            cluster=cluster,
+            jobs=lambda: self.scheduler.jobs,
+            clock=clock,
+            ids=ids,
+            log=log,
+            node=lambda: name,
+        )
+        self.background = BackgroundTasks(self.tasks)
+        self.store = SavedRetries(
+            retry_log=retry_log, retries=lambda: self.retries, background=self.background, clock=clock
+        )
+        self.retries = Retries(
+            clock=clock, scheduler=self.scheduler, cluster=cluster, launcher=self.launcher, log=log, saved=self.store
+        )
+        self.observers = (self.retries, Mock(RunObserver, on_recorded=self._remember))
         self.commands = Commands(
             scheduler=self.scheduler,
             launcher=self.launcher,
@@ -209,20 +227,8 @@ class Node:
             shutdown=self.stop,
             cancel_retry=self.retries.cancel,
         )
-        door = RetryLog(
-            keeper=self.keeper,
-            cluster=cluster,  # type: ignore[arg-type]  # as above
-            jobs=lambda: self.scheduler.jobs,
-            clock=clock,
-            ids=ids,
-            log=log,
-            node=lambda: name,
-        )
-        self.chores = BackgroundTasks()
-        self.store = SavedRetries(door=door, ladders=self.retries, chores=self.chores, clock=clock)
-        around = ScanContext(self.scheduler, cluster, self.retries, self._last, self._boot_id)  # type: ignore[arg-type]  # as above
-        self.scan = RetryScan(door=door, store=self.store, around=around, rng=Rng(), log=log)
-        self.retries.memory = self.store
+        context = ScanContext(self.scheduler, cluster, self.retries, self._last, self._boot_id)
+        self.scan = RetryScan(retry_log=retry_log, saved=self.store, context=context, rng=Rng(), log=log)
         self._scope = anyio.CancelScope()
         self.scheduler.load(jobs)
 
@@ -231,10 +237,10 @@ class Node:
 
     def _remember(self, record: RunRecord) -> None:
         row = records.run_row(record, self.name)
-        self.keeper.write(WriteKind.RUN_RECORD, f"runs/{record.key.job}", row)
+        self.client.write(WriteKind.RUN_RECORD, f"runs/{record.key.job}", row)
 
     async def _last(self, job: str) -> Sequence[RunRecord] | None:
-        rows = await self.keeper.read(f"runs/{job}")
+        rows = await self.client.read(f"runs/{job}")
         return None if rows is None else [run for row in rows if (run := records.run_of(job, row)) is not None]
 
     async def _execute(
@@ -255,9 +261,7 @@ class Node:
 
     async def live(self) -> None:
         with self._scope:
-            async with anyio.create_task_group() as tasks:
-                self.launcher.bind(tasks)
-                self.chores.bind(tasks)
+            async with self.tasks as tasks:
                 tasks.start_soon(self.scheduler.run)
                 tasks.start_soon(self.retries.run)
                 tasks.start_soon(self.scan.run)
@@ -283,7 +287,7 @@ def job(
 ) -> Job:
     retry = {"maximumRetries": retries, "initialDelay": delay, "maximumDelay": delay, "backoffMultiplier": 1}
     raw = {"onFailure": {"retry": retry}}
-    made = JobOptions(raw=MappingProxyType(raw), **options)  # type: ignore[arg-type]  # the test's own keywords
+    made = JobOptions(raw=MappingProxyType(raw), **options)
     return Job("job", command, Schedule.parse(schedule, job_name="job", zone=UTC), made)
 
 
@@ -295,7 +299,7 @@ def play(script: Script, **facts: object) -> Fleet:
 
     async def scenario() -> Fleet:
         clock = VirtualClock.of_loop(wall=NOON - 0.5)
-        fleet = Fleet(clock, **facts)  # type: ignore[arg-type]  # the test's own keywords
+        fleet = Fleet(clock, **facts)
 
         async def till(second: float) -> None:
             await clock.sleep(NOON + second - clock.now().wall)
@@ -363,10 +367,10 @@ def test_a_store_that_does_not_answer_at_the_start_is_asked_again() -> None:
         await till(20)
         first.kill()
         second = Node(fleet, "a", job(retries=1))
-        second.keeper.broken = True
+        second.client.broken = True
         tasks.start_soon(second.live)
         await till(80)
-        second.keeper.broken = False
+        second.client.broken = False
         await till(90)
 
     fleet = play(script, **ALONE)
@@ -439,12 +443,12 @@ def test_without_an_answer_of_the_store_a_retry_is_made_or_waits_as_configured(
         node = Node(fleet, "a", job(retries=1))
         tasks.start_soon(node.live)
         await till(20)
-        node.keeper.broken = True
+        node.client.broken = True
         await till(310)
-        node.keeper.broken = False
+        node.client.broken = False
         # A store that is back may be looked into before the queue is through.
         await till(500)
-        node.keeper.flush()
+        node.client.flush()
         await till(600)
 
     fleet = play(script, fail_closed=fail_closed)
@@ -525,7 +529,7 @@ def test_a_living_node_that_lost_the_job_hands_the_rest_over_and_has_no_row_of_i
 def test_two_nodes_that_both_may_start_a_job_never_make_an_attempt_twice() -> None:
     async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
         nodes = {name: Node(fleet, name, job(delay=40)) for name in "abc"}
-        nodes["a"].keeper.slow = 3.0
+        nodes["a"].client.slow = 3.0
         for node in nodes.values():
             tasks.start_soon(node.live)
         await till(10)
@@ -549,7 +553,7 @@ def test_an_attempt_that_something_kept_from_starting_is_not_lost_for_the_others
         for node in nodes.values():
             tasks.start_soon(node.live)
         await till(20)
-        nodes["a"].retries.claimer = _Refuses(nodes["a"].retries)
+        nodes["a"].retries._claimer = _Refuses(nodes["a"].retries)
         await till(70)
         nodes["a"].kill()
         fleet.leader = "b"
@@ -580,7 +584,7 @@ def test_a_number_that_the_claim_log_has_already_makes_way_for_the_next_one() ->
         node = Node(fleet, "a", job())
         tasks.start_soon(node.live)
         await till(20)
-        node.retries.claimer = _Spent(node.retries)
+        node.retries._claimer = _Spent(node.retries)
         await till(125)
 
     fleet = play(script)
@@ -633,11 +637,11 @@ def test_an_attempt_that_a_stop_overtakes_is_put_back(slow: float) -> None:
         first = Node(fleet, "a", job(retries=1))
         tasks.start_soon(first.live)
         await till(20)
-        first.keeper.slow = slow
-        first.retries.claimer = _Silent()
+        first.client.slow = slow
+        first.retries._claimer = _Silent()
         await till(61)
         first.stop()
-        await first.chores.idle(10)
+        await first.background.finish(10)
         first.kill()
         tasks.start_soon(Node(fleet, "a", job(retries=1)).live)
         await till(120)

@@ -88,28 +88,30 @@ class World:
         self.log_lines: list[logging.LogRecord] = []
         log = logging.Logger("test", logging.DEBUG)
         log.addHandler(_Collect(self.log_lines))
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=Ids(),
             bus=EventBus(log),
             hub=RecentOutput(),
             log=log,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
         cluster: object = self.cluster
-        self.scheduler = Scheduler(clock=self.clock, cluster=cluster, launcher=self.launcher, log=log)  # type: ignore[arg-type]  # two members of it are used
+        self.scheduler = Scheduler(clock=self.clock, cluster=cluster, launcher=self.launcher, log=log)
         self.retries = Retries(
             clock=self.clock,
             scheduler=self.scheduler,
-            cluster=cluster,  # type: ignore[arg-type]  # as above
+            cluster=cluster,
             launcher=self.launcher,
             log=log,
             reports=self.reports,
         )
-        self.launcher.admission = self.retries
-        self.launcher.listeners = (self.retries,)
+        self.observers = (self.retries,)
         self.commands = Commands(
             scheduler=self.scheduler,
             launcher=self.launcher,
@@ -147,8 +149,7 @@ class World:
             if during is not None:
                 await during()
 
-        async with anyio.create_task_group() as runs:
-            self.launcher.bind(runs)
+        async with self.tasks as runs:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self.scheduler.run)
                 tasks.start_soon(self.retries.run)
@@ -180,13 +181,13 @@ def job(schedule: str = "0 12 * * *", *, command: str = "false", retries: int = 
             "retry": {"maximumRetries": retries, "initialDelay": 2, "maximumDelay": 60, "backoffMultiplier": 2}
         }
     }
-    made = JobOptions(raw=MappingProxyType(raw), **options)  # type: ignore[arg-type]  # the test's own keywords
+    made = JobOptions(raw=MappingProxyType(raw), **options)
     return Job("a", command, Schedule.parse(schedule, job_name="a", zone=UTC), made)
 
 
 def view(**facts: object) -> ClusterView:
     base = {"backend": "filesystem", "node_name": "node-a", "job_set_id": "v1:0", "quorate": True}
-    return ClusterView(**{**base, **facts})  # type: ignore[arg-type]  # the test's own keywords
+    return ClusterView(**{**base, **facts})
 
 
 LEADER = {"leader": "node-a", "is_leader": True, "available": True}
@@ -197,7 +198,7 @@ def play(
     seconds: float, script: Callable[[World], Awaitable[object]] | None = None, *jobs: Job, **kind: object
 ) -> World:
     async def scenario() -> World:
-        world = World(**kind)  # type: ignore[arg-type]  # the test's own keywords
+        world = World(**kind)
         world.load(*(jobs or (job(),)))
         await world.run(seconds, None if script is None else lambda: script(world))
         return world

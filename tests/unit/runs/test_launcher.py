@@ -14,6 +14,7 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.system.event_bus import EventBus
@@ -32,7 +33,7 @@ class Ids:
         return f"{self._n:0{nbytes * 2}x}"
 
 
-class Heard:
+class RecordingObserver(RunObserver):
     """A listener that remembers, and breaks when told to."""
 
     def __init__(self, *, breaks: bool = False) -> None:
@@ -40,12 +41,12 @@ class Heard:
         self.records: list[RunRecord] = []
         self.starts: list[str] = []
 
-    def started(self, job: Job, run: LiveRun) -> None:
+    def on_started(self, job: Job, run: LiveRun) -> None:
         self.starts.append(run.key.job)
         if self.breaks:
             raise RuntimeError("a listener broke")
 
-    def finished(self, job: Job, record: RunRecord) -> None:
+    def on_finished(self, job: Job, record: RunRecord) -> None:
         self.records.append(record)
         if self.breaks:
             raise RuntimeError("a listener broke")
@@ -55,7 +56,7 @@ def job(name: str) -> Job:
     return Job(name, "true", Schedule.parse("* * * * *", job_name=name, zone=UTC), JobOptions())
 
 
-def play(*listeners: Heard, spawned: bool = False) -> Launcher:
+def play(*listeners: RecordingObserver, spawned: bool = False) -> Launcher:
     """Runs of ``bad`` and ``good`` side by side; the runner breaks in the first. ``spawned``: after its spawn."""
 
     async def scenario() -> Launcher:
@@ -74,19 +75,20 @@ def play(*listeners: Heard, spawned: bool = False) -> Launcher:
                 raise ZeroDivisionError("something secret")
             return RunRecord(request.key, Outcome.SUCCESS, 0, now, clock.now().wall, clock.now().wall - now)
 
+        tasks = anyio.create_task_group()
         launcher = Launcher(
+            tasks=tasks,
             execute=execute,
             clock=clock,
             ids=Ids(),
             bus=EventBus(LOG),
             hub=RecentOutput(),
             log=LOG,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: listeners,
         )
-        launcher.listeners = listeners
-        async with anyio.create_task_group() as runs:
-            launcher.bind(runs)
+        async with tasks:
             for name in ("bad", "good"):
                 launcher.start(job(name), GO, scheduled_at=None, trigger=Trigger.MANUAL, recheck=lambda: GO)
             await launcher.idle()
@@ -97,7 +99,7 @@ def play(*listeners: Heard, spawned: bool = False) -> Launcher:
 
 @pytest.mark.parametrize("spawned", [False, True])
 def test_a_defect_in_one_run_costs_that_run_only(caplog: pytest.LogCaptureFixture, *, spawned: bool) -> None:
-    heard = Heard()
+    heard = RecordingObserver()
     launcher = play(heard, spawned=spawned)
     (bad,) = launcher.history()["bad"]
     (good,) = launcher.history()["good"]
@@ -112,12 +114,12 @@ def test_a_defect_in_one_run_costs_that_run_only(caplog: pytest.LogCaptureFixtur
 
 
 def test_a_listener_that_breaks_costs_neither_the_daemon_nor_the_others(caplog: pytest.LogCaptureFixture) -> None:
-    heard = Heard()
-    launcher = play(Heard(breaks=True), heard, spawned=True)
+    heard = RecordingObserver()
+    launcher = play(RecordingObserver(breaks=True), heard, spawned=True)
     assert [run.outcome for run in launcher.history()["good"]] == [Outcome.SUCCESS]
     assert heard.starts == ["bad", "good"]
     assert [record.key.job for record in heard.records] == ["bad", "good"]
-    assert sum("a listener of runs broke" in record.getMessage() for record in caplog.records) == 4
+    assert sum("a run observer failed" in record.getMessage() for record in caplog.records) == 4
 
 
 def test_a_run_that_ended_in_a_defect_frees_its_job_for_the_next() -> None:

@@ -49,7 +49,7 @@ class World:
             clock=self.clock,
             gate=self,
             cluster=self,
-            launcher=self,  # type: ignore[arg-type]  # one method of it is used
+            launcher=self,
             log=logging.Logger("test"),
         )
 
@@ -89,8 +89,8 @@ class World:
 
     def start(self, mode: str | None = "kill", trigger: Trigger = Trigger.SCHEDULE, **options: object) -> Job:
         raw = MappingProxyType({} if mode is None else {"onLeaseLost": mode})
-        one = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions(raw=raw, **options))  # type: ignore[arg-type]  # of the test's own making
-        self.guard.started(one, LiveRun(RunKey("run", "a", 0, 0, trigger), 1, 0.0))
+        one = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions(raw=raw, **options))
+        self.guard.on_started(one, LiveRun(RunKey("run", "a", 0, 0, trigger), 1, 0.0))
         return one
 
     def adopt(self, mode: str = "kill") -> None:
@@ -98,11 +98,11 @@ class World:
         raw = MappingProxyType({"onLeaseLost": mode})
         options = JobOptions(raw=raw, cluster_policy=ClusterPolicy.LEADER, kill_timeout=30.0)
         one = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), options)
-        self.guard.adopted(one, LiveRun(RunKey("run", "a", 0, 0, Trigger.SCHEDULE), 1, 0.0))
+        self.guard.on_adopted(one, LiveRun(RunKey("run", "a", 0, 0, Trigger.SCHEDULE), 1, 0.0))
 
     def finish(self, job: Job) -> None:
         record = RunRecord(RunKey("run", "a", 0), Outcome.SUCCESS, 0, 0.0, 1.0, 1.0)
-        self.guard.finished(job, record)
+        self.guard.on_finished(job, record)
 
 
 def play(scene: Callable[[World], Awaitable[None]]) -> World:
@@ -192,7 +192,7 @@ def test_what_has_no_lease_to_lose_goes_on(mode: str | None, trigger: Trigger, p
         world.start(mode, trigger, cluster_policy=policy)
         world.lose()
         await anyio.sleep(60)
-        await world.guard.let_go()
+        await world.guard.end_runs_before_release()
 
     assert play(scene).endings == []
 
@@ -249,7 +249,7 @@ def test_an_orderly_stop_keeps_the_lease_until_the_killed_are_gone() -> None:
 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(dies)
-            await world.guard.let_go()
+            await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(0.2)
 
     assert [e.grace for e in play(scene).endings] == [0.0]
@@ -258,11 +258,11 @@ def test_an_orderly_stop_keeps_the_lease_until_the_killed_are_gone() -> None:
 def test_an_orderly_stop_does_not_wait_for_the_told_nor_for_the_unkillable() -> None:
     async def scene(world: World) -> None:
         world.start("term")
-        await world.guard.let_go()
+        await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(0)
         world.finish(world.start("term"))
         world.start("kill")
-        await world.guard.let_go()
+        await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(2)
 
     assert [e.grace for e in play(scene).endings] == [None, 0.0]
@@ -300,7 +300,7 @@ def test_a_survivor_on_a_node_that_leads_goes_on_until_that_lease_is_lost() -> N
         assert world.guard.must_end_before_release("run")
         world.lose()
         await anyio.sleep(1)
-        world.guard.gone("run")
+        world.guard.on_released("run")
         assert not world.guard.must_end_before_release("run")
 
     (ended,) = (world := play(scene)).endings

@@ -139,7 +139,7 @@ class Stage:
         self.failure: str | None = None
         self.specs: list[SpawnSpec] = []
         self.started: list[LiveRun] = []
-        self.job = Job("job", "command", Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))  # type: ignore[arg-type]
+        self.job = Job("job", "command", Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))
 
     def spawn(self, spec: SpawnSpec) -> Pretender:
         self.specs.append(spec)

@@ -87,14 +87,16 @@ class Daemon:
         self.ledger = None
         me: Any = self
         files: Any = _Files(machine)
-        self.keeper = RebootJobs(clock=VirtualClock.of_loop(), scheduler=me, cluster=me, launcher=me, log=LOG)
-        self.keeper.marks = BootMarkers(
-            keeper=machine,
+        markers = BootMarkers(
+            state=machine,
             clock=VirtualClock.of_loop(),
             fs=files,
             threads=machine,
             node=lambda: node,
             survives=lambda name: name in machine.survivors,
+        )
+        self.reboot = RebootJobs(
+            clock=VirtualClock.of_loop(), scheduler=me, cluster=me, launcher=me, log=LOG, markers=markers
         )
 
     def view(self) -> None:
@@ -115,14 +117,14 @@ class Daemon:
         self.machine.records.append((job.name, decision.reason))
 
     async def live(self, body: Callable[[Daemon], Awaitable[None]] | None = None) -> None:
-        self.keeper.boot(self.jobs)
+        self.reboot.boot(self.jobs)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self.keeper.run)
+            tasks.start_soon(self.reboot.run)
             if body is not None:
                 await body(self)
             await anyio.sleep(5)
             self.stopping = True
-            self.keeper.wake()
+            self.reboot.wake()
 
 
 def live(machine: Machine, *daemons: Callable[[], Daemon]) -> Machine:
@@ -202,7 +204,7 @@ def test_a_pause_at_boot_defers_the_run_and_burns_no_marker() -> None:
     async def body(daemon: Daemon) -> None:
         await anyio.sleep(60)
         assert (machine.started, machine.streams) == ([], {})
-        assert daemon.keeper.pending == {"a"}
+        assert daemon.reboot.pending == {"a"}
         daemon.pauses.clear()
 
     async def run() -> None:
@@ -229,14 +231,14 @@ def test_a_job_that_changes_while_it_waits_is_dropped_or_keeps_its_place(gone: b
         kept = daemon.jobs.pop("a")
         daemon.pauses.clear()
         await anyio.sleep(5)
-        assert daemon.keeper.pending == {"a"}
+        assert daemon.reboot.pending == {"a"}
         daemon.jobs["a"] = replace(kept, options=replace(kept.options, enabled=not gone))
 
     async def run() -> None:
         daemon = Daemon(machine, reboot())
         daemon.pauses.add("a")
         await daemon.live(body)
-        assert daemon.keeper.pending == set()
+        assert daemon.reboot.pending == set()
 
     run_virtual(run)
     assert machine.started == ([] if gone else ["a"])

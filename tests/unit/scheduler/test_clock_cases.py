@@ -64,17 +64,19 @@ def starts(given: Mapping[str, Any]) -> list[float]:
             return RunRecord(request.key, Outcome.SUCCESS, 0, now, now, 0.0)
 
         log = logging.getLogger("test")
+        tasks = anyio.create_task_group()
         launcher = Launcher(
+            tasks=tasks,
             execute=execute,
             clock=clock,
             ids=SeededIds(),
             bus=EventBus(log),
             hub=RecentOutput(),
             log=log,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
         )
-        scheduler = Scheduler(clock=clock, cluster=Alone(), launcher=launcher, log=log)  # type: ignore[arg-type]  # two members of it are used
+        scheduler = Scheduler(clock=clock, cluster=Alone(), launcher=launcher, log=log)
         schedule = Schedule.parse(given["job"]["schedule"], job_name="a", zone=UTC)
         scheduler.load([Job("a", "true", schedule, JobOptions())])
 
@@ -86,8 +88,7 @@ def starts(given: Mapping[str, Any]) -> list[float]:
                 if "pause_s" in one:
                     scheduler.pauses = MappingProxyType({"a": Pause("a", clock.now().wall + one["pause_s"])})
 
-        async with anyio.create_task_group() as runs:
-            launcher.bind(runs)
+        async with tasks as runs:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(scheduler.run)
                 tasks.start_soon(steps)

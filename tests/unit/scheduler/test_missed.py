@@ -108,34 +108,43 @@ class World:
         self.runs: list[tuple[str, int | None, Trigger]] = []
         self.cluster, self.claimer = Cluster(), Claimer()
         self.store = Store(self.clock, contents)
-        self.keeper = StateClient(
+        self.client = StateClient(
             make=lambda policy, host: self.store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
-        self.keeper.configure(StateConfig(BACKEND, None, {}, fail_closed=fail_closed))
+        self.client.configure(StateConfig(BACKEND, None, {}, fail_closed=fail_closed))
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=SeededIds(f"{node}{at}"),
             bus=EventBus(self.host.log),
             hub=RecentOutput(),
             log=self.host.log,
-            node=node,
+            node=lambda: node,
             decisions=DecisionRing(),
+            observers=lambda: (self.missed, self.history),
         )
         cluster: Any = self.cluster
-        self.scheduler = Scheduler(clock=self.clock, cluster=cluster, launcher=self.launcher, log=self.host.log)
+        self.scheduler = Scheduler(
+            after_success=lambda job: self.history.after_success(job),
+            paused_since=lambda job, at: self.pauses.paused_since(job, at),
+            clock=self.clock,
+            cluster=cluster,
+            launcher=self.launcher,
+            log=self.host.log,
+        )
         self.jobs = jobs
         self.history = RunHistory(
-            keeper=self.keeper,
+            state=self.client,
             launcher=self.launcher,
             clock=self.clock,
             jobs=lambda: {one.name: one for one in self.jobs},
             log=self.host.log,
         )
-        self.scheduler.after_success = self.history.after_success
-        self.pauses = Pauses(keeper=self.keeper, scheduler=self.scheduler, clock=self.clock)
+        self.pauses = Pauses(state=self.client, scheduler=self.scheduler, clock=self.clock)
         self.missed = MissedRuns(
-            keeper=self.keeper,
+            state=self.client,
             scheduler=self.scheduler,
             cluster=cluster,
             launcher=self.launcher,
@@ -203,14 +212,15 @@ def live(
         before(world)
         await world.clock.sleep(begins)
         world.scheduler.load(jobs)
-        async with anyio.create_task_group() as tasks:
-            world.launcher.bind(tasks)
-            tasks.start_soon(world.keeper.run)
+        async with world.tasks as tasks:
+            tasks.start_soon(world.client.run)
             tasks.start_soon(world.history.run)
             tasks.start_soon(world.pauses.run)
-            await world.keeper.settled(5)
-            await world.pauses.settled(1)
-            await world.history.settled(1)
+            await world.client.settled(5)
+            with anyio.move_on_after(1):
+                await world.pauses.wait_restored()
+            with anyio.move_on_after(1):
+                await world.history.wait_restored()
             tasks.start_soon(world.missed.run)
             tasks.start_soon(world.scheduler.run)
             tasks.start_soon(_await, scene(world))
@@ -365,10 +375,10 @@ def test_a_pause_of_another_node_counts_here_where_they_share_the_store() -> Non
         there = World(contents, [one], NOON - 20, node="node-b", fail_closed=False)
         there.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(there.keeper.run)
-            await there.keeper.settled(5)
+            tasks.start_soon(there.client.run)
+            await there.client.settled(5)
             await there.commands.do(Pause("a", NOON + 7200), OPERATOR)
-            await there.keeper.flush()
+            await there.client.flush()
             tasks.cancel_scope.cancel()
 
     world = live(contents, [one], NOON - 30, 100, other, before=shared)
@@ -386,10 +396,10 @@ def test_pauses_and_their_ends_count_in_the_order_they_were_made_whatever_the_cl
         other = World(contents, [one], at, node="node-b", fail_closed=False)
         other.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(other.keeper.run)
-            await other.keeper.settled(5)
+            tasks.start_soon(other.client.run)
+            await other.client.settled(5)
             await other.commands.do(command, OPERATOR)
-            await other.keeper.flush()
+            await other.client.flush()
             tasks.cancel_scope.cancel()
 
     async def scene(world: World) -> None:

@@ -61,7 +61,9 @@ class World:
         self.started: list[str] = []
         self.records: list[tuple[str, Reason]] = []
         seen: Any = self
-        self.keeper = RebootJobs(clock=VirtualClock.of_loop(), scheduler=seen, cluster=seen, launcher=seen, log=LOG)
+        self.reboot_jobs = RebootJobs(
+            clock=VirtualClock.of_loop(), scheduler=seen, cluster=seen, launcher=seen, log=LOG
+        )
 
     def view(self) -> ClusterView:
         return ClusterView("fake", "n", "v1:0", quorate=self.quorate)
@@ -85,13 +87,13 @@ class World:
 def scenario(world: Callable[[], World], body: Callable[[World], Awaitable[None]]) -> World:
     async def run() -> World:
         made = world()
-        made.keeper.boot(made.jobs)
+        made.reboot_jobs.boot(made.jobs)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(made.keeper.run)
+            tasks.start_soon(made.reboot_jobs.run)
             await body(made)
             await anyio.sleep(3)
             made.stopping = True
-            made.keeper.wake()
+            made.reboot_jobs.wake()
         return made
 
     return run_virtual(run)
@@ -111,8 +113,8 @@ def test_a_deferred_job_runs_once_and_only_when_the_gate_opens() -> None:
     world = scenario(lambda: World(reboot("a")), body)
     assert world.started == ["a"]
     assert world.records == [("a", Reason.REBOOT_DEFERRED)]
-    assert world.keeper.pending == set()
-    assert world.keeper.ran == {"a"}
+    assert world.reboot_jobs.pending == set()
+    assert world.reboot_jobs.ran == {"a"}
 
 
 def test_every_node_and_a_node_without_an_election_do_not_wait() -> None:
@@ -122,7 +124,7 @@ def test_every_node_and_a_node_without_an_election_do_not_wait() -> None:
     every = scenario(lambda: World(reboot("a", ClusterPolicy.EVERY_NODE)), body)
     alone = scenario(lambda: World(reboot("a"), elects=False), body)
     assert alone.started == ["a"]
-    assert every.keeper.pending == frozenset()
+    assert every.reboot_jobs.pending == frozenset()
 
 
 def test_what_another_node_ran_is_dropped() -> None:
@@ -156,7 +158,7 @@ def test_a_mark_that_is_refused_starts_nothing() -> None:
 
     world = scenario(lambda: World(reboot("a"), reboot("b")), body)
     assert world.started == ["b"]
-    assert world.keeper.pending == {"a"}
+    assert world.reboot_jobs.pending == {"a"}
 
 
 def test_prefer_leader_runs_unrecorded_while_the_store_cannot_be_asked() -> None:
@@ -173,7 +175,7 @@ def test_a_job_that_is_absent_for_a_while_keeps_its_place() -> None:
         kept = world.jobs.pop("a")
         await become_leader(world)
         await anyio.sleep(5)
-        assert world.keeper.pending == {"a"}
+        assert world.reboot_jobs.pending == {"a"}
         world.jobs["a"] = replace(kept, command="false")
 
     assert scenario(lambda: World(reboot("a")), body).started == ["a"]
@@ -185,7 +187,7 @@ def test_a_start_that_the_last_look_at_the_gate_forbids_does_not_count_as_a_run(
         await become_leader(world)
 
     world = scenario(lambda: World(reboot("a")), body)
-    assert (world.started, world.keeper.ran) == ([], frozenset())
+    assert (world.started, world.reboot_jobs.ran) == ([], frozenset())
 
 
 def test_a_ledger_that_fails_for_one_job_costs_that_job_a_wait_and_the_daemon_nothing(

@@ -19,6 +19,7 @@ from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptio
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.scheduler import scheduler as scheduler_module
@@ -70,15 +71,19 @@ class World:
         self.lasts = lasts
         self.starts: list[tuple[str, int | None, float]] = []
         bus = EventBus(LOG)
+        self.observers = ()
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=Ids(),
             bus=bus,
             hub=RecentOutput(),
             log=LOG,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
         members: Any = self.cluster
         self.scheduler = Scheduler(
@@ -102,8 +107,7 @@ class World:
         return RunRecord(request.key, outcome, 0, now, self.clock.now().wall, self.clock.now().wall - now)
 
     async def run(self, seconds: float, during: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
-        async with anyio.create_task_group() as runs:
-            self.launcher.bind(runs)
+        async with self.tasks as runs:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self.scheduler.run)
                 if during is not None:
@@ -117,7 +121,7 @@ class World:
 
 
 def job(name: str = "a", schedule: str = "* * * * *", **options: object) -> Job:
-    return Job(name, "true", Schedule.parse(schedule, job_name=name, zone=UTC), JobOptions(**options))  # type: ignore[arg-type]
+    return Job(name, "true", Schedule.parse(schedule, job_name=name, zone=UTC), JobOptions(**options))
 
 
 def leader(*, is_leader: bool, deadline: float | None = None) -> ClusterView:
@@ -418,23 +422,23 @@ def test_an_occurrence_of_before_the_term_is_skipped() -> None:
     assert record.decision.reason is Reason.DUE_BEFORE_TERM
 
 
-class Order:
+class Order(RunObserver):
     """A listener that remembers what came after what."""
 
     def __init__(self) -> None:
         self.heard: list[str] = []
 
-    def started(self, job: Job, run: LiveRun) -> None:
+    def on_started(self, job: Job, run: LiveRun) -> None:
         self.heard.append("start")
 
-    def finished(self, job: Job, record: RunRecord) -> None:
+    def on_finished(self, job: Job, record: RunRecord) -> None:
         self.heard.append("end")
 
 
 async def burst() -> tuple[World, list[str]]:
     """A hundred jobs that are due together and end at once."""
     world, order = World(), Order()
-    world.launcher.listeners = (order,)
+    world.observers = (order,)
     world.scheduler.load([job(f"job{number}") for number in range(100)])
     await world.run(1)
     return world, order.heard
@@ -459,8 +463,7 @@ def test_a_job_is_decided_on_after_the_end_of_its_last_run_was_told() -> None:
         world = World()
         forbids = job(concurrency_policy=ConcurrencyPolicy.FORBID)
         world.scheduler.load([forbids])
-        async with anyio.create_task_group() as runs:
-            world.launcher.bind(runs)
+        async with world.tasks:
             world.launcher.ends.hold()
             for at in (NOON, NOON + 60):
                 world.scheduler.launch(forbids, Trigger.SCHEDULE, at)

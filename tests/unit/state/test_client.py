@@ -133,7 +133,7 @@ class World:
         self.host = FakeHost(self.clock)
         self.stores = [store(self.clock)]
         self.made = 0
-        self.keeper = StateClient(
+        self.client = StateClient(
             make=self._make, host=self.host, clock=self.clock, rng=SeededRng("s"), log=self.host.log
         )
 
@@ -163,11 +163,11 @@ def play(
 
     async def main() -> World:
         world = World(store)
-        world.keeper.configure(policy() if config is None else config)
+        world.client.configure(policy() if config is None else config)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(world.keeper.run)
+            tasks.start_soon(world.client.run)
             if settled:
-                await world.keeper.settled(5.0)
+                await world.client.settled(5.0)
             await scene(world)
             tasks.cancel_scope.cancel()
         return world
@@ -178,22 +178,22 @@ def play(
 def test_what_is_written_stands_in_its_stream_in_order() -> None:
     async def scene(world: World) -> None:
         for number in range(20):
-            world.keeper.write(RUNS, "runs/a", {"n": number})
-            world.keeper.write(RUNS, "runs/b", {"n": -number})
-        await world.keeper.flush()
+            world.client.write(RUNS, "runs/a", {"n": number})
+            world.client.write(RUNS, "runs/b", {"n": -number})
+        await world.client.flush()
         assert world.store.of("runs/a") == [encode({"n": n}) for n in range(20)]
         assert world.store.of("runs/b") == [encode({"n": -n}) for n in range(20)]
-        assert await world.keeper.newest("runs/a") == Newest({"n": 19})
-        assert await world.keeper.newest("runs/c") == Newest(None)
-        assert [r["n"] for r in await world.keeper.read("runs/a", limit=2) or ()] == [18, 19]
+        assert await world.client.newest("runs/a") == Newest({"n": 19})
+        assert await world.client.newest("runs/c") == Newest(None)
+        assert [r["n"] for r in await world.client.read("runs/a", limit=2) or ()] == [18, 19]
 
     play(scene)
 
 
 def test_an_acknowledged_append_is_there_when_it_returns() -> None:
     async def scene(world: World) -> None:
-        world.keeper.write(RUNS, "runs/a", {"n": 1})
-        assert await world.keeper.append(RUNS, "runs/a", {"n": 2})
+        world.client.write(RUNS, "runs/a", {"n": 1})
+        assert await world.client.append(RUNS, "runs/a", {"n": 2})
         assert world.store.of("runs/a") == [encode({"n": 1}), encode({"n": 2})]
 
     play(scene)
@@ -203,12 +203,12 @@ def test_without_a_section_nothing_is_kept_and_nothing_counts_as_dropped() -> No
     async def main() -> None:
         world = World()
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(world.keeper.run)
-            world.keeper.write(RUNS, "runs/a", {})
-            assert not await world.keeper.append(RUNS, "runs/a", {})
-            assert await world.keeper.read("runs/a") is None
-            assert world.keeper.status() is None
-            assert not world.keeper.dropped
+            tasks.start_soon(world.client.run)
+            world.client.write(RUNS, "runs/a", {})
+            assert not await world.client.append(RUNS, "runs/a", {})
+            assert await world.client.read("runs/a") is None
+            assert world.client.status() is None
+            assert not world.client.dropped
             assert world.made == 0
             tasks.cancel_scope.cancel()
 
@@ -219,17 +219,17 @@ def test_a_store_that_fails_is_asked_at_most_twice_a_second_and_then_gets_what_w
     async def scene(world: World) -> None:
         world.store.down = True
         for number in range(50):
-            world.keeper.write(RUNS, f"runs/{number}", {"n": number})
+            world.client.write(RUNS, f"runs/{number}", {"n": number})
         await anyio.sleep(0.1)
         first = len(world.store.asked)
         await anyio.sleep(60)
         assert len(world.store.asked) - first <= 120
-        assert world.keeper.error == "down"
-        assert await world.keeper.read("runs/1") is None
-        assert world.keeper.lease("x") is None
+        assert world.client.error == "down"
+        assert await world.client.read("runs/1") is None
+        assert world.client.lease("x") is None
         world.store.down = False
         await until(lambda: len(world.store.streams_) == 50, within=30)
-        assert not world.keeper.dropped
+        assert not world.client.dropped
         assert len(world.host.logged("the store failed")) == 1
         assert len(world.host.logged("answers again")) == 1
 
@@ -239,15 +239,15 @@ def test_a_store_that_fails_is_asked_at_most_twice_a_second_and_then_gets_what_w
 def test_a_full_disk_costs_the_writes_that_it_refuses_and_they_are_counted() -> None:
     async def scene(world: World) -> None:
         world.store.full = True
-        world.keeper.write(RUNS, "runs/a", {"n": 1})
-        world.keeper.write(LOG, "logs/a", {"n": 1})
+        world.client.write(RUNS, "runs/a", {"n": 1})
+        world.client.write(LOG, "logs/a", {"n": 1})
         start = len(world.store.asked)
         began = world.clock.now().boot
-        await until(lambda: sum(world.keeper.dropped.values()) == 2, within=300)
-        assert world.keeper.dropped == {"run-record": 1, "log": 1}
+        await until(lambda: sum(world.client.dropped.values()) == 2, within=300)
+        assert world.client.dropped == {"run-record": 1, "log": 1}
         assert len(world.store.asked) - start <= 2 * (world.clock.now().boot - began) + 2
         world.store.full = False
-        world.keeper.write(RUNS, "runs/a", {"n": 2})
+        world.client.write(RUNS, "runs/a", {"n": 2})
         await until(lambda: world.store.of("runs/a") == [encode({"n": 2})], within=60)
 
     play(scene)
@@ -257,13 +257,13 @@ def test_a_full_disk_costs_the_writes_that_it_refuses_and_they_are_counted() -> 
 def test_what_waits_at_a_stop_is_written_when_somebody_just_made_room(room: bool) -> None:
     async def scene(world: World) -> None:
         world.store.down = True
-        world.keeper.write(RUNS, "runs/a", {"n": 0})
+        world.client.write(RUNS, "runs/a", {"n": 0})
         await anyio.sleep(300)
-        world.keeper.write(RUNS, "runs/b", {"n": 1})
+        world.client.write(RUNS, "runs/b", {"n": 1})
         await anyio.sleep(0.2)
         world.store.down = not room
         began = world.clock.now().boot
-        await world.keeper.finish()
+        await world.client.finish()
         assert world.clock.now().boot - began <= 5.0
         assert world.store.of("runs/b") == ([encode({"n": 1})] if room else [])
         assert bool(world.host.logged("are lost")) is not room
@@ -275,11 +275,11 @@ def test_a_hung_store_holds_up_no_writer_and_every_reader_for_ten_seconds_at_mos
     async def scene(world: World) -> None:
         world.store.hung = True
         began = world.clock.now().boot
-        world.keeper.write(RUNS, "runs/a", {})
+        world.client.write(RUNS, "runs/a", {})
         assert world.clock.now().boot == began
-        assert await world.keeper.newest("runs/a") is None
-        assert not await world.keeper.append(RUNS, "runs/a", {})
-        assert isinstance(await world.keeper.get("doc"), Unavailable)
+        assert await world.client.newest("runs/a") is None
+        assert not await world.client.append(RUNS, "runs/a", {})
+        assert isinstance(await world.client.get("doc"), Unavailable)
         assert world.clock.now().boot - began <= 20.1
         world.store.hung = False
         await until(lambda: len(world.store.of("runs/a")) == 1, within=60)
@@ -291,7 +291,7 @@ def test_a_store_that_hangs_at_the_start_is_waited_for_as_long_as_was_said() -> 
     async def scene(world: World) -> None:
         world.store.hung = True
         began = world.clock.now().boot
-        assert not await world.keeper.settled(5.0)
+        assert not await world.client.settled(5.0)
         assert world.clock.now().boot - began == pytest.approx(5.0)
 
     play(scene, settled=False)
@@ -301,10 +301,10 @@ def test_no_more_than_the_limit_waits_and_what_comes_then_is_dropped_and_counted
     async def scene(world: World) -> None:
         world.store.down = True
         for number in range(8200):
-            world.keeper.write(RUNS, "runs/a", {"n": number})
-        assert world.keeper.dropped == {"run-record": 8}
+            world.client.write(RUNS, "runs/a", {"n": number})
+        assert world.client.dropped == {"run-record": 8}
         assert len(world.host.logged("dropped")) == 1
-        status = world.keeper.status()
+        status = world.client.status()
         assert status is not None
         assert status.pending == 8192
 
@@ -316,35 +316,35 @@ def test_what_cannot_be_read_is_put_aside_and_not_in_the_way() -> None:
         bad = [b"", b"{", b"[]", b'{"schemaVersion":"v2","data":{}}', b'{"schemaVersion":"v1","data":3}']
         for raw in (encode({"n": 1}), *bad):
             await world.store.append("runs/a", raw)
-        assert await world.keeper.newest("runs/a") == Newest({"n": 1})
+        assert await world.client.newest("runs/a") == Newest({"n": 1})
         assert len(world.store.aside) == len(bad)
-        assert await world.keeper.read("runs/a") == [{"n": 1}]
+        assert await world.client.read("runs/a") == [{"n": 1}]
 
     play(scene)
 
 
 def test_a_record_that_the_medium_does_not_give_away_is_no_answer_and_costs_no_other_stream_anything() -> None:
     async def scene(world: World) -> None:
-        keeper = world.keeper
+        client = world.client
         for stream in ("retries/a", "retries/b"):
-            assert await keeper.append(WriteKind.RETRY, stream, {"n": 1})
-            assert await keeper.append(WriteKind.RETRY, stream, {"n": 2})
+            assert await client.append(WriteKind.RETRY, stream, {"n": 1})
+            assert await client.append(WriteKind.RETRY, stream, {"n": 2})
         world.store.unreadable = {"00000002"}
         opened = [op for _, op in world.store.asked].count("open")
         for _ in range(3):
-            assert await keeper.read("retries/a") is None
-            assert await keeper.newest("retries/a") is None
-            assert await keeper.read("retries/a", gaps=True) == [{"n": 1}]
-            assert await keeper.newest("retries/a", gaps=True) == Newest({"n": 1})
+            assert await client.read("retries/a") is None
+            assert await client.newest("retries/a") is None
+            assert await client.read("retries/a", gaps=True) == [{"n": 1}]
+            assert await client.newest("retries/a", gaps=True) == Newest({"n": 1})
         # Nothing else is in doubt, and nothing is thrown away that another read may find.
-        assert keeper.is_open
-        assert await keeper.newest("retries/b") == Newest({"n": 2})
+        assert client.is_open
+        assert await client.newest("retries/b") == Newest({"n": 2})
         assert [op for _, op in world.store.asked].count("open") == opened
         assert not world.store.aside
         world.store.unreadable = {"00000001", "00000002"}
-        assert await keeper.read("retries/a", gaps=True) is None
+        assert await client.read("retries/a", gaps=True) is None
         world.store.unreadable = set()
-        assert await keeper.newest("retries/a") == Newest({"n": 2})
+        assert await client.newest("retries/a") == Newest({"n": 2})
 
     world = play(scene)
     assert world.host.logged("EIO") == ["state: EIO"]
@@ -352,19 +352,19 @@ def test_a_record_that_the_medium_does_not_give_away_is_no_answer_and_costs_no_o
 
 def test_documents_change_only_as_expected() -> None:
     async def scene(world: World) -> None:
-        keeper = world.keeper
-        assert isinstance(await keeper.get("d"), Absent)
-        first = await keeper.put("d", {"n": 1}, None)
+        client = world.client
+        assert isinstance(await client.get("d"), Absent)
+        first = await client.put("d", {"n": 1}, None)
         assert isinstance(first, Stored)
-        assert isinstance(await keeper.put("d", {"n": 2}, None), Conflict)
-        second = await keeper.put("d", {"n": 2}, first.version)
+        assert isinstance(await client.put("d", {"n": 2}, None), Conflict)
+        second = await client.put("d", {"n": 2}, first.version)
         assert isinstance(second, Stored)
-        assert await keeper.get("d") == second
-        assert isinstance(await keeper.delete("d", first.version), Conflict)
-        assert isinstance(await keeper.delete("d", second.version), Absent)
-        assert isinstance(await keeper.put("d", {"n": float("inf")}, None), Unavailable)
+        assert await client.get("d") == second
+        assert isinstance(await client.delete("d", first.version), Conflict)
+        assert isinstance(await client.delete("d", second.version), Absent)
+        assert isinstance(await client.put("d", {"n": float("inf")}, None), Unavailable)
         world.store.documents_["torn"] = Document(b"{", "1")
-        assert isinstance(await keeper.get("torn"), Unavailable)
+        assert isinstance(await client.get("torn"), Unavailable)
 
     play(scene)
 
@@ -372,9 +372,9 @@ def test_documents_change_only_as_expected() -> None:
 def test_streams_are_trimmed_now_and_then_and_never_below_what_they_keep() -> None:
     async def scene(world: World) -> None:
         for number in range(100):
-            world.keeper.write(RUNS, "runs/a", {"n": number}, keep=10)
-        await world.keeper.flush()
-        assert await world.keeper.append(RUNS, "runs/a", {"n": 100}, keep=10)
+            world.client.write(RUNS, "runs/a", {"n": number}, keep=10)
+        await world.client.flush()
+        assert await world.client.append(RUNS, "runs/a", {"n": 100}, keep=10)
         assert 10 <= len(world.store.of("runs/a")) <= 18
         assert world.store.of("runs/a")[-1] == encode({"n": 100})
         assert len(world.store.trims) < 20
@@ -392,8 +392,8 @@ def test_the_locks_of_a_store_that_counts_them_are_told_also_when_it_is_away() -
         assert isinstance(store, Counting)
         told = []
         for number in range(2):
-            await world.keeper.append(RUNS, f"runs/{number}", {})
-            status = world.keeper.status()
+            await world.client.append(RUNS, f"runs/{number}", {})
+            status = world.client.status()
             assert status is not None
             told.append(status.locks)
             store.down = True
@@ -406,10 +406,10 @@ def test_operations_are_held_to_their_rate_and_counted() -> None:
     async def scene(world: World) -> None:
         began = world.clock.now().boot
         for number in range(50):
-            world.keeper.write(RUNS, f"runs/{number}", {})
+            world.client.write(RUNS, f"runs/{number}", {})
         await until(lambda: len(world.store.streams_) == 50, within=60)
         assert 8 <= world.clock.now().boot - began <= 10
-        status = world.keeper.status()
+        status = world.client.status()
         assert status is not None
         assert status.operations["append"].count == 50
         assert status.throttled > 0
@@ -420,25 +420,25 @@ def test_operations_are_held_to_their_rate_and_counted() -> None:
 
 def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new() -> None:
     async def scene(world: World) -> None:
-        keeper, old = world.keeper, world.store
+        client, old = world.client, world.store
         old.slow = 0.5
-        keeper.write(RUNS, "runs/a", {"n": 1})
-        generation = keeper.generation
-        keeper.configure(policy())
+        client.write(RUNS, "runs/a", {"n": 1})
+        generation = client.generation
+        client.configure(policy())
         await anyio.sleep(0.1)
         assert world.made == 1
-        keeper.configure(policy(settings="elsewhere", fail_closed=True))
-        await keeper.opened(generation)
+        client.configure(policy(settings="elsewhere", fail_closed=True))
+        await client.opened(generation)
         assert old.of("runs/a") == [encode({"n": 1})]
         assert old.closed == 1
-        assert keeper.fail_closed
-        assert keeper.shared
-        assert await keeper.append(RUNS, "runs/a", {"n": 2})
+        assert client.fail_closed
+        assert client.shared
+        assert await client.append(RUNS, "runs/a", {"n": 2})
         assert world.stores[1].of("runs/a") == [encode({"n": 2})]
-        keeper.configure(None)
+        client.configure(None)
         await until(lambda: world.stores[1].closed == 1, within=10)
-        assert await keeper.read("runs/a") is None
-        assert keeper.info is None
+        assert await client.read("runs/a") is None
+        assert client.info is None
 
     play(scene)
 
@@ -446,21 +446,21 @@ def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new
 def test_a_store_with_a_bug_costs_an_answer_and_leaves_a_traceback() -> None:
     async def scene(world: World) -> None:
         world.store.buggy = True
-        assert await world.keeper.read("runs/a") is None
+        assert await world.client.read("runs/a") is None
         assert world.host.logged("a bug in the store")
         world.store.buggy = False
-        await until(lambda: world.keeper.error is None, within=10)
-        assert await world.keeper.read("runs/a") == []
+        await until(lambda: world.client.error is None, within=10)
+        assert await world.client.read("runs/a") == []
 
     play(scene)
 
 
 def test_a_record_that_is_too_long_or_no_json_is_dropped_at_once() -> None:
     async def scene(world: World) -> None:
-        world.keeper.write(LOG, "logs/a", {"text": "x" * (1 << 20)})
-        world.keeper.write(LOG, "logs/a", {"number": float("nan")})
-        assert world.keeper.dropped == {"log": 2}
-        await world.keeper.flush()
+        world.client.write(LOG, "logs/a", {"text": "x" * (1 << 20)})
+        world.client.write(LOG, "logs/a", {"number": float("nan")})
+        assert world.client.dropped == {"log": 2}
+        await world.client.flush()
         assert not world.store.streams_
 
     play(scene)
@@ -468,11 +468,11 @@ def test_a_record_that_is_too_long_or_no_json_is_dropped_at_once() -> None:
 
 def test_writes_of_many_streams_are_made_side_by_side() -> None:
     async def scene(world: World) -> None:
-        await world.keeper.streams()
+        await world.client.streams()
         world.store.slow = 1.0
         began = world.clock.now().boot
         for number in range(16):
-            world.keeper.write(RUNS, f"runs/{number}", {})
+            world.client.write(RUNS, f"runs/{number}", {})
         await until(lambda: len(world.store.streams_) == 16, within=60)
         assert world.clock.now().boot - began < 4
 

@@ -85,34 +85,39 @@ class World:
             tuple(jobs), None, {"web": {"authToken": {"value": "web-secret"}}}, {}, None, "id", (),
             StateConfig(BACKEND, None, {}, max_runs_per_job=max_runs),
         )  # fmt: skip
-        self.keeper = StateClient(
+        self.client = StateClient(
             make=lambda policy, host: self.store,
             host=self.host,
             clock=self.clock,
             rng=SeededRng(),
             log=self.host.log,
         )
-        self.keeper.configure(self.config.state)
+        self.client.configure(self.config.state)
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=SeededIds(str(len(contents.streams))),
             bus=EventBus(self.host.log),
             hub=RecentOutput(),
             log=self.host.log,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
         self.history = RunHistory(
-            keeper=self.keeper,
+            state=self.client,
             launcher=self.launcher,
             clock=self.clock,
             jobs=lambda: {job.name: job for job in jobs},
             log=self.host.log,
-            recalled=lambda name, rows: self.told.append((name, len(rows))),
+            on_restored=lambda name, rows: self.told.append((name, len(rows))),
         )
-        self.archive = Archive(keeper=self.keeper, host=self.host, config=lambda: self.config, environ=self.environ)
-        self.launcher.listeners += (self.archive,)
+        self.archive = Archive(
+            tasks=self.tasks, state=self.client, host=self.host, config=lambda: self.config, environ=self.environ
+        )
+        self.observers = (self.history, self.archive)
 
     async def _execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
@@ -145,15 +150,13 @@ def live(
     async def main() -> World:
         world = World(contents, jobs, **how)
         world.store.down, world.store.bad = down, bad
-        async with anyio.create_task_group() as tasks:
-            world.launcher.bind(tasks)
-            world.archive.bind(tasks)
-            tasks.start_soon(world.keeper.run)
+        async with world.tasks as tasks:
+            tasks.start_soon(world.client.run)
             tasks.start_soon(world.history.run)
-            await world.keeper.settled(5)
+            await world.client.settled(5)
             await scene(world)
-            await world.archive.idle()
-            await world.keeper.finish()
+            await world.archive.finish()
+            await world.client.finish()
             tasks.cancel_scope.cancel()
         return world
 
@@ -165,7 +168,7 @@ def test_a_job_may_be_removed_while_the_history_of_another_one_is_read() -> None
     jobs = [first, second]
 
     async def scene(world: World) -> None:
-        world.store.was_read = lambda stream: jobs.__delitem__(slice(1, None))  # type: ignore[method-assign]  # a hook
+        world.store.was_read = lambda stream: jobs.__delitem__(slice(1, None))
         await world.clock.sleep(10)
         assert jobs == [first]
         await world.once(first, at=60)
@@ -282,7 +285,7 @@ def test_more_rows_are_read_only_where_the_newest_ones_are_all_skips() -> None:
     reads: list[str] = []
 
     async def scene(world: World) -> None:
-        world.store.was_read = lambda stream: reads.append(stream)  # type: ignore[method-assign]  # a hook
+        world.store.was_read = lambda stream: reads.append(stream)
         await until(lambda: len(world.told) == 2, within=10)
         assert {name: last.run.finished_at for name, last in world.launcher.last_runs().items()} == {
             "skipped": 5.5,
@@ -346,7 +349,7 @@ def test_as_many_rows_are_kept_as_the_configuration_says() -> None:
     async def scene(world: World) -> None:
         for number in range(40):
             await world.once(one, at=60 * number)
-        await world.keeper.flush()
+        await world.client.flush()
 
     live(contents, [one], scene, max_runs=10)
     assert 10 <= len(contents.streams["runs/a"]) <= 18

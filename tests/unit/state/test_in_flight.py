@@ -10,6 +10,7 @@ from datetime import UTC
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -26,6 +27,7 @@ from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredReco
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher
+from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
@@ -91,6 +93,12 @@ def job(name: str = "a", policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID, *
     return Job(name, "true", Schedule.parse("* * * * *", job_name=name, zone=UTC), made)
 
 
+async def is_restored(world, within):
+    with anyio.move_on_after(within) as scope:
+        await world.inflight.wait_restored()
+    return not scope.cancelled_caught
+
+
 class World:
     """One daemon on a machine."""
 
@@ -101,26 +109,30 @@ class World:
         self.host = FakeHost(self.clock)
         self.lasts = 1.0
         self.store = Store(self.clock, contents)
-        self.keeper = StateClient(
+        self.client = StateClient(
             make=lambda policy, host: self.store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
-        self.keeper.configure(StateConfig(BACKEND, None, {}))
+        self.client.configure(StateConfig(BACKEND, None, {}))
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=self.clock,
             ids=SeededIds(f"{self.pid}"),
             bus=EventBus(self.host.log),
             hub=RecentOutput(),
             log=self.host.log,
-            node="node-a",
+            node=lambda: "node-a",
             decisions=DecisionRing(),
+            observers=lambda: self.observers,
         )
         named = MappingProxyType({one.name: one for one in jobs})
         self.history = RunHistory(
-            keeper=self.keeper, launcher=self.launcher, clock=self.clock, jobs=lambda: named, log=self.host.log
+            state=self.client, launcher=self.launcher, clock=self.clock, jobs=lambda: named, log=self.host.log
         )
         self.inflight = InFlight(
-            keeper=self.keeper,
+            tasks=self.tasks,
+            state=self.client,
             launcher=self.launcher,
             history=self.history,
             table=machine,
@@ -131,7 +143,7 @@ class World:
             pid=self.pid,
             log=self.host.log,
         )
-        self.launcher.listeners += (self.inflight,)
+        self.observers = [self.history, self.inflight]
 
     async def _execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
@@ -167,11 +179,10 @@ def live(
         world = World(contents, machine, jobs, hostname)
         world.store.topology = topology
         listen(world)
-        async with anyio.create_task_group() as tasks:
-            world.launcher.bind(tasks)
-            tasks.start_soon(world.keeper.run)
-            world.inflight.bind(tasks)
-            assert await world.inflight.settled(5) == (not world.store.unreadable)
+        async with world.tasks as tasks:
+            tasks.start_soon(world.client.run)
+            tasks.start_soon(world.inflight.run)
+            assert await is_restored(world, 5) == (not world.store.unreadable)
             await scene(world)
             tasks.cancel_scope.cancel()
         machine.marks.pop(world.pid, None)
@@ -200,7 +211,7 @@ def test_a_run_whose_process_is_gone_becomes_one_row_unknown_and_blocks_nothing(
         assert not world.inflight.survives("a")
         assert isinstance(world.start(one, 120), str)
         await world.launcher.idle()
-        await world.keeper.flush()
+        await world.client.flush()
 
     live(contents, machine, [one], after)
     assert kinds(contents) == ["open", "closed", "open", "closed"]
@@ -237,7 +248,7 @@ def test_one_stream_that_cannot_be_read_is_asked_for_again_and_no_other_one() ->
         world.store.unreadable = frozenset()
         await world.clock.sleep(5)
         assert world.outcomes("b") == [Outcome.UNKNOWN]
-        assert await world.inflight.settled(1)
+        assert await is_restored(world, 1)
 
     live(contents, machine, jobs, after, listen=listen)
 
@@ -257,7 +268,7 @@ def test_a_survivor_counts_for_forbid_until_it_is_gone() -> None:
         assert world.outcomes()[-1] is Outcome.UNKNOWN
         assert isinstance(world.start(one, 180), str)
         await world.launcher.idle()
-        await world.keeper.flush()
+        await world.client.flush()
 
     live(contents, machine, [one], after)
     assert kinds(contents)[-1] == "closed"
@@ -268,7 +279,7 @@ def test_a_survivor_is_found_again_by_the_daemon_after_the_next_one_and_holds_up
     live(contents, machine, [one], die_during_a_run)
 
     async def stopped(world: World) -> None:
-        world.inflight.let_go()
+        world.inflight.release_adopted()
         assert world.launcher.busy == 0
         await world.launcher.idle()
 
@@ -338,15 +349,20 @@ def test_whoever_minds_leases_is_told_of_a_survivor_and_of_its_end() -> None:
     async def after(world: World) -> None:
         (run,) = world.launcher.live()["a"]
         assert told == [f"adopted {run.key.run_id}"]
-        world.inflight.let_go(lambda run_id: run_id == run.key.run_id)
+        world.inflight.release_adopted(lambda run_id: run_id == run.key.run_id)
         assert world.launcher.busy == 1
         machine.marks = {world.pid: machine.marks[world.pid]}
         await until(lambda: not world.launcher.busy, within=5)
         assert told[1:] == [f"gone {run.key.run_id}"]
 
     def listen(world: World) -> None:
-        world.inflight.on_adopted = lambda job, run: told.append(f"adopted {run.key.run_id}")
-        world.inflight.on_gone = lambda run_id: told.append(f"gone {run_id}")
+        world.observers.append(
+            Mock(
+                RunObserver,
+                on_adopted=lambda job, run: told.append(f"adopted {run.key.run_id}"),
+                on_released=lambda run_id: told.append(f"gone {run_id}"),
+            )
+        )
 
     live(contents, machine, [one], after, listen=listen)
 
@@ -407,14 +423,14 @@ def test_whose_slot_was_taken_over_has_a_row_for_what_it_left_and_others_have_no
     async def after(world: World) -> None:
         await other()
         await world.clock.sleep(1)
-        world.inflight.taken_over(one, "another")
+        world.inflight.on_slot_takeover(one, "another")
         await world.clock.sleep(5)
         assert world.outcomes() == []
-        world.inflight.taken_over(one, "node-a")
+        world.inflight.on_slot_takeover(one, "node-a")
         await world.clock.sleep(5)
         assert world.outcomes() == ([] if hostname == "host" else [Outcome.UNKNOWN])
         machine.marks = {world.pid: machine.marks[world.pid]}
-        world.inflight.taken_over(one, "node-a")
+        world.inflight.on_slot_takeover(one, "node-a")
         await world.clock.sleep(5)
         assert world.outcomes() == [Outcome.UNKNOWN]
 
@@ -422,11 +438,10 @@ def test_whose_slot_was_taken_over_has_a_row_for_what_it_left_and_others_have_no
         # It starts its run after the first one looked at what was left, and dies without its machine.
         there = World(contents, machine, [one], hostname)
         there.store.topology = Topology.SHARED
-        async with anyio.create_task_group() as tasks:
-            there.launcher.bind(tasks)
-            tasks.start_soon(there.keeper.run)
-            there.inflight.bind(tasks)
-            assert await there.inflight.settled(5)
+        async with there.tasks as tasks:
+            tasks.start_soon(there.client.run)
+            tasks.start_soon(there.inflight.run)
+            assert await is_restored(there, 5)
             await die_during_a_run(there)
             tasks.cancel_scope.cancel()
         del machine.marks[there.pid]
@@ -441,7 +456,7 @@ def test_a_run_that_ended_between_its_row_and_its_record_gets_no_second_row() ->
     async def before(world: World) -> None:
         world.start(one)
         await world.launcher.idle()
-        await world.keeper.flush()
+        await world.client.flush()
 
     live(contents, machine, [one], before)
     last = sorted(contents.streams["inflight/a"])[-1]

@@ -21,7 +21,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.monitoring.metrics import MetricsCollector
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.state.client import StateClient
-from cronstable.state.garbage_collection import Collector
+from cronstable.state.garbage_collection import GarbageCollector
 from cronstable.state.node_records import Counters, Manifests
 from cronstable.state.rules.counters import PARTS, by_part, jobs_of, part_of, record
 from cronstable.state.rules.records import WriteKind, decode, encode
@@ -44,28 +44,28 @@ class World:
         self.clock = VirtualClock.of_loop()
         self.host = FakeHost(self.clock)
         store = MemoryStateStore(self.clock, contents)
-        self.keeper = StateClient(
+        self.client = StateClient(
             make=lambda policy, host: store, host=self.host, clock=self.clock, rng=SeededRng(), log=self.host.log
         )
-        self.keeper.configure(STATE)
-        self.tally = MetricsCollector(clock=self.clock)
-        self.tally.configure(None, names)
-        self.counters = Counters(keeper=self.keeper, counts=self.tally, clock=self.clock, node=lambda: "node-a")
+        self.client.configure(STATE)
+        self.metrics = MetricsCollector(clock=self.clock)
+        self.metrics.configure(None, names)
+        self.counters = Counters(state=self.client, counts=self.metrics, clock=self.clock, node=lambda: "node-a")
         jobs = [job(name) for name in names] + [job("every", ClusterPolicy.EVERY_NODE)]
         self.manifests = Manifests(
-            keeper=self.keeper, config=lambda: config(*jobs), clock=self.clock, node=lambda: "node-a"
+            state=self.client, config=lambda: config(*jobs), clock=self.clock, node=lambda: "node-a"
         )
 
     def ran(self, name: str, outcome: Outcome = Outcome.SUCCESS, took: float = 0.3) -> None:
         key = RunKey(f"{name}{self.clock.now().wall}", name, None)
-        self.tally.heard(RunFinished(RunRecord(key, outcome, 0, 0.0, 10.0, took)))
+        self.metrics.record_event(RunFinished(RunRecord(key, outcome, 0, 0.0, 10.0, took)))
 
 
 def live(contents: Contents, names: list[str], seconds: float, scene: Callable[[World], Awaitable[None]]) -> World:
     async def main() -> World:
         world = World(contents, names)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(world.keeper.run)
+            tasks.start_soon(world.client.run)
             tasks.start_soon(world.counters.run)
             tasks.start_soon(world.manifests.run)
             await scene(world)
@@ -90,7 +90,7 @@ def test_counts_go_on_where_they_were() -> None:
         world.ran("a")
 
     world = live(contents, ["a"], 40, second)
-    found = world.tally.view().jobs
+    found = world.metrics.view().jobs
     assert (found["a"].success, found["a"].failure) == (2, 1)
     assert found["a"].duration is not None
     assert sum(found["a"].duration.counts) == 3
@@ -161,13 +161,13 @@ def test_what_a_removed_job_left_goes_after_its_grace_and_not_before() -> None:
         now = world.clock.now().wall
         for name in ("a", "removed", "recent"):
             at = now - (1 if name == "recent" else 0)
-            world.keeper.write(WriteKind.RUN_RECORD, f"runs/{name}", {"finishedAt": at})
-        collector = Collector(keeper=world.keeper, clock=world.clock, rng=SeededRng(), log=world.host.log)
+            world.client.write(WriteKind.RUN_RECORD, f"runs/{name}", {"finishedAt": at})
+        collector = GarbageCollector(state=world.client, clock=world.clock, rng=SeededRng(), log=world.host.log)
         await world.clock.sleep(3 * DAY)
         assert await collector.collect() == 0
         await world.clock.sleep(5 * DAY)
-        world.keeper.write(WriteKind.RUN_RECORD, "runs/recent", {"finishedAt": world.clock.now().wall})
-        await world.keeper.flush()
+        world.client.write(WriteKind.RUN_RECORD, "runs/recent", {"finishedAt": world.clock.now().wall})
+        await world.client.flush()
         assert await collector.collect() == 1
         assert sorted(name for name in contents.streams if name.startswith("runs/")) == ["runs/a", "runs/recent"]
         assert await collector.collect() == 0
@@ -179,8 +179,8 @@ def test_the_collection_comes_once_a_day() -> None:
     contents = Contents()
 
     async def scene(world: World) -> None:
-        world.keeper.write(WriteKind.RUN_RECORD, "runs/removed", {"finishedAt": world.clock.now().wall})
-        collector = Collector(keeper=world.keeper, clock=world.clock, rng=SeededRng(), log=world.host.log)
+        world.client.write(WriteKind.RUN_RECORD, "runs/removed", {"finishedAt": world.clock.now().wall})
+        collector = GarbageCollector(state=world.client, clock=world.clock, rng=SeededRng(), log=world.host.log)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(collector.run)
             await world.clock.sleep(6 * DAY)

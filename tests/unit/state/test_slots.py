@@ -67,7 +67,7 @@ class _Slow:
         return call
 
 
-class Keeper:
+class FakeStateClient:
     def __init__(self, world: World) -> None:
         self._store = MemoryStateStore(world.clock, world.contents)
         self._world = world
@@ -123,39 +123,41 @@ class Node:
         self.lines: list[str] = []
         log = logging.Logger("test", logging.DEBUG)
         log.addHandler(_Collect(self.lines))
-        self.keeper = Keeper(world)
+        self.client = FakeStateClient(world)
         ids = Ids(f"{name}{world.serial}-")
+        self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
+            tasks=self.tasks,
             execute=self._execute,
             clock=world.clock,
             ids=ids,
             bus=EventBus(log),
             hub=RecentOutput(),
             log=log,
-            node=name,
+            node=lambda: name,
             decisions=DecisionRing(),
+            slots=lambda: self.slots,
         )
-        leases = StoreLeases(find=self.keeper.lease, clock=world.clock, ids=ids, log=log, node=lambda: name)
-        self.chores = BackgroundTasks()
+        leases = StoreLeases(find=self.client.lease, clock=world.clock, ids=ids, log=log, node=lambda: name)
+        self.background = BackgroundTasks(self.tasks)
         self.slots = Slots(
-            keeper=self.keeper,
+            tasks=self.tasks,
+            state=self.client,
             leases=leases,
             runs=self.launcher,
-            chores=self.chores,
+            background=self.background,
             clock=world.clock,
             log=log,
             node=lambda: name,
+            on_takeover=lambda job, holder: self.takeovers.append((job.name, holder)),
         )
-        self.launcher.slots = self.slots
+        self.takeovers = []
         self._scope = anyio.CancelScope()
         world.tasks.start_soon(self._live)
 
     async def _live(self) -> None:
         with self._scope:
-            async with anyio.create_task_group() as tasks:
-                self.launcher.bind(tasks)
-                self.slots.bind(tasks)
-                self.chores.bind(tasks)
+            async with self.tasks:
                 await anyio.sleep_forever()
 
     async def _execute(
@@ -293,7 +295,7 @@ def test_replace_gives_up_on_a_holder_that_does_not_answer() -> None:
         await anyio.sleep(0.1)
         a.start(ConcurrencyPolicy.REPLACE)
         await anyio.sleep(1)
-        a.slots._obeyed["job"] = 1
+        a.slots._cancelled_fences["job"] = 1
         b.start(ConcurrencyPolicy.REPLACE)
         await anyio.sleep(2 * TTL - 2)
         assert b.outcomes == []
@@ -316,8 +318,7 @@ def test_the_slot_of_a_killed_daemon_is_had_once_it_has_stood_still() -> None:
         await anyio.sleep(1)
         assert b.outcomes == ["slot-held"]
         await anyio.sleep(TTL)
-        told: list[tuple[str, str]] = []
-        b.slots.taken_over = lambda job, holder: told.append((job.name, holder))
+        told = b.takeovers
         b.start()
         await anyio.sleep(TTL + 5)
         assert world.living == ["b"]
@@ -333,7 +334,7 @@ def test_a_run_that_is_cancelled_while_it_waits_for_a_slot_starts_nothing_and_le
         await anyio.sleep(0.1)
         a.start(ConcurrencyPolicy.REPLACE)
         await anyio.sleep(1)
-        a.slots._obeyed["job"] = 1
+        a.slots._cancelled_fences["job"] = 1
         b.start(ConcurrencyPolicy.REPLACE)
         await anyio.sleep(5)
         assert b.launcher.cancel("job") == 1
@@ -349,7 +350,7 @@ def test_a_run_that_is_cancelled_while_it_waits_for_a_slot_starts_nothing_and_le
 def test_a_cancelled_question_whose_answer_was_yes_lets_the_slot_go_again() -> None:
     async def script(world: World) -> None:
         (a,) = world.nodes("a")
-        a.keeper.slow = 5.0
+        a.client.slow = 5.0
         await anyio.sleep(0.1)
         a.start()
         await anyio.sleep(2)
@@ -367,7 +368,7 @@ def test_without_an_answer_of_the_store_the_run_counts_here_alone_or_is_skipped(
 ) -> None:
     async def script(world: World) -> None:
         (a,) = world.nodes("a")
-        a.keeper.hangs, a.keeper.fail_closed = True, fail_closed
+        a.client.hangs, a.client.fail_closed = True, fail_closed
         await anyio.sleep(0.1)
         a.start()
         await anyio.sleep(5)
@@ -386,14 +387,14 @@ def test_losing_the_slot_is_said_and_never_ends_the_run() -> None:
         await anyio.sleep(0.1)
         a.start()
         await anyio.sleep(5)
-        a.keeper.hangs = True
+        a.client.hangs = True
         await anyio.sleep(2 * TTL)
         b.start()
         await anyio.sleep(TTL + 5)
         assert sorted(world.living) == ["a", "b"]
         assert a.said("its slot is lost, nobody can tell who has it")
         assert a.slots.view() == {"job": SlotView(False, None, 1)}
-        a.keeper.hangs = False
+        a.client.hangs = False
         await anyio.sleep(TTL)
         assert a.slots.view() == {"job": SlotView(False, "b", 1)}
         assert a.said("its slot is lost, b has it")
@@ -459,9 +460,9 @@ def test_a_slot_that_nobody_took_in_an_outage_is_ours_again() -> None:
         await anyio.sleep(0.1)
         a.start()
         await anyio.sleep(5)
-        a.keeper.hangs = True
+        a.client.hangs = True
         await anyio.sleep(3 * TTL)
-        a.keeper.hangs = False
+        a.client.hangs = False
         await anyio.sleep(TTL)
         assert a.said("its slot is ours again")
         assert a.slots.view() == {"job": SlotView(True, "a", 1)}
@@ -473,7 +474,7 @@ def test_runs_that_follow_one_another_at_once_each_have_the_slot() -> None:
     async def script(world: World) -> None:
         world.lasts = 2.0
         a, b = world.nodes("a", "b")
-        a.keeper.slow = 0.3
+        a.client.slow = 0.3
         await anyio.sleep(0.1)
         for n in range(40):
             (a, b)[n % 2].start()

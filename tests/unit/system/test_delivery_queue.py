@@ -17,10 +17,13 @@ class Bench:
         self.lines: list[tuple[str, str]] = []
         log = logging.Logger("test")
         log.addHandler(_Collect(self.lines))
-        self.courier = DeliveryQueue("check-in", log=log, deadline=5.0, limit=limit)
+        self.tasks = anyio.create_task_group()
+        self.queue = DeliveryQueue("check-in", tasks=self.tasks, log=log, deadline=5.0, limit=limit)
         self.done: list[str] = []
 
-    def errand(self, name: str, *, takes: float = 0.0, error: Exception | None = None) -> Callable[[], Awaitable[None]]:
+    def delivery(
+        self, name: str, *, takes: float = 0.0, error: Exception | None = None
+    ) -> Callable[[], Awaitable[None]]:
         async def run() -> None:
             await anyio.sleep(takes)
             if error is not None:
@@ -42,11 +45,10 @@ class _Collect(logging.Handler):
 def play(script: Callable[[Bench], Awaitable[None]], limit: int = 100) -> Bench:
     async def scenario() -> Bench:
         bench = Bench(limit)
-        async with anyio.create_task_group() as tasks:
-            bench.courier.bind(tasks)
+        async with bench.tasks:
             await script(bench)
             with anyio.fail_after(1000):
-                await bench.courier.idle()
+                await bench.queue.finish(2000)
         return bench
 
     return run_virtual(scenario)
@@ -54,17 +56,17 @@ def play(script: Callable[[Bench], Awaitable[None]], limit: int = 100) -> Bench:
 
 def test_errands_of_one_job_keep_their_order_and_do_not_wait_for_another_job() -> None:
     async def script(bench: Bench) -> None:
-        bench.courier.post("a", bench.errand("a1", takes=3))
-        bench.courier.post("a", bench.errand("a2"))
-        bench.courier.post("b", bench.errand("b1", takes=1))
+        bench.queue.submit("a", bench.delivery("a1", takes=3))
+        bench.queue.submit("a", bench.delivery("a2"))
+        bench.queue.submit("b", bench.delivery("b1", takes=1))
 
     assert play(script).done == ["b1", "a1", "a2"]
 
 
 def test_an_errand_that_hangs_is_given_up_and_the_next_goes_on() -> None:
     async def script(bench: Bench) -> None:
-        bench.courier.post("a", bench.errand("never", takes=1e6))
-        bench.courier.post("a", bench.errand("next"))
+        bench.queue.submit("a", bench.delivery("never", takes=1e6))
+        bench.queue.submit("a", bench.delivery("next"))
 
     bench = play(script)
     assert bench.done == ["next"]
@@ -74,11 +76,11 @@ def test_an_errand_that_hangs_is_given_up_and_the_next_goes_on() -> None:
 def test_more_than_the_limit_is_dropped_and_said_once() -> None:
     async def script(bench: Bench) -> None:
         for i in range(10):
-            bench.courier.post(f"job{i}", bench.errand(str(i)))
+            bench.queue.submit(f"job{i}", bench.delivery(str(i)))
 
     bench = play(script, limit=4)
     assert sorted(bench.done) == ["0", "1", "2", "3"]
-    assert bench.courier.dropped == 6
+    assert bench.queue.dropped == 6
     assert len(bench.lines) == 1
 
 
@@ -87,7 +89,7 @@ def test_jobs_that_start_in_the_same_minute_lose_no_errand_and_open_few_connecti
     under_way = 0
 
     async def script(bench: Bench) -> None:
-        async def errand() -> None:
+        async def delivery() -> None:
             nonlocal under_way
             under_way += 1
             at_once.append(under_way)
@@ -97,11 +99,11 @@ def test_jobs_that_start_in_the_same_minute_lose_no_errand_and_open_few_connecti
 
         for i in range(500):
             for _ in ("start", "log", "success"):
-                bench.courier.post(f"job{i}", errand)
+                bench.queue.submit(f"job{i}", delivery)
 
     bench = play(script, limit=LIMIT)
     assert len(bench.done) == 1500
-    assert bench.courier.dropped == 0
+    assert bench.queue.dropped == 0
     assert max(at_once) == ABREAST
 
 
@@ -112,18 +114,11 @@ def test_jobs_that_start_in_the_same_minute_lose_no_errand_and_open_few_connecti
 def test_a_failure_is_logged_once_per_episode_and_never_with_its_address(error: Exception, text: str) -> None:
     async def script(bench: Bench) -> None:
         for _ in range(3):
-            bench.courier.post("a", bench.errand("x", error=error))
-        bench.courier.post("a", bench.errand("well"))
-        bench.courier.post("a", bench.errand("x", error=error))
+            bench.queue.submit("a", bench.delivery("x", error=error))
+        bench.queue.submit("a", bench.delivery("well"))
+        bench.queue.submit("a", bench.delivery("x", error=error))
 
     lines = play(script).lines
     assert [level for level, _ in lines] == ["WARNING", "DEBUG", "DEBUG", "WARNING"]
     assert {line for _, line in lines} == {f"check-in of job a: {text}"}
     assert "secret-uuid" not in str(lines)
-
-
-def test_before_there_is_a_task_group_nothing_is_taken() -> None:
-    bench = Bench()
-    bench.courier.post("a", bench.errand("x"))
-    assert bench.courier.dropped == 0
-    assert bench.done == []
