@@ -20,14 +20,14 @@ from cronstable.plugin.contract.election import (
     Adjustable,
     Election,
     ElectionContext,
-    Hasty,
     Observable,
     RebootLedger,
     Refreshable,
-    Rehearsable,
+    SupportsFastStop,
+    SupportsPreflight,
 )
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.lease_store import Claimant, Claims
+from cronstable.plugin.contract.lease_store import Claims, HasClaimLog
 from cronstable.system.event_bus import EventBus
 
 STOP_DEADLINE: Seconds = 15.0
@@ -145,7 +145,7 @@ class ClusterManager:
     @property
     def claims(self) -> Claims | None:
         """The running election's claim log, if it has one."""
-        if self._running is not None and isinstance(self._running.election, Claimant):
+        if self._running is not None and isinstance(self._running.election, HasClaimLog):
             return self._running.election.claims
         return None
 
@@ -205,7 +205,7 @@ class ClusterManager:
 
         This keeps a half-written certificate from ending the running election.
         """
-        if not isinstance(election, Rehearsable):
+        if not isinstance(election, SupportsPreflight):
             return True
         try:
             with anyio.fail_after(FILE_CHECK_TIMEOUT):
@@ -294,7 +294,7 @@ class ClusterManager:
     def hurry(self) -> None:
         """Ask the election to cut its shutdown short. Never raises."""
         for running in (self._starting, self._running, self._leaving):
-            if running is not None and isinstance(running.election, Hasty):
+            if running is not None and isinstance(running.election, SupportsFastStop):
                 try:
                     running.election.hurry()
                 except Exception as error:  # noqa: BLE001 - a plugin's bug must not interrupt the shutdown

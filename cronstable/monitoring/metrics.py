@@ -12,7 +12,7 @@ from cronstable.model.clock import Clock, Seconds, until_next
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.events import Decided, Event, RunFinished, RunStarted
 from cronstable.model.job import Json
-from cronstable.model.metrics import DELAY_BOUNDS, DURATION_BOUNDS, JobTally, NotifierTally, Observed, Tally
+from cronstable.model.metrics import DELAY_BOUNDS, DURATION_BOUNDS, JobMetrics, Metrics, NotifierMetrics, Observed
 from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 
@@ -55,7 +55,7 @@ class _JobCounters:
         self.breaches: dict[str, int] = {}
         self.cpu = [0.0, 0.0]
 
-    def join(self, other: JobTally) -> None:
+    def join(self, other: JobMetrics) -> None:
         """Add counts that an earlier daemon stored."""
         for outcome in Outcome:
             self.outcomes[outcome] += getattr(other, outcome.value)
@@ -71,8 +71,8 @@ class _JobCounters:
             self.breaches[check] = self.breaches.get(check, 0) + count
         self.cpu = [self.cpu[0] + other.cpu_user, self.cpu[1] + other.cpu_system]
 
-    def value(self) -> JobTally:
-        return JobTally(
+    def value(self) -> JobMetrics:
+        return JobMetrics(
             **{outcome.value: count for outcome, count in self.outcomes.items()},
             retries=self.retries,
             permanent_failures=self.permanent_failures,
@@ -112,10 +112,10 @@ class MetricsCollector:
         self._claims: dict[str, int] = {}
         self._catch_ups = 0
         self._lags: deque[Seconds] = deque(maxlen=LOOKS)
-        self._job_views: dict[str, JobTally] = {}
+        self._job_views: dict[str, JobMetrics] = {}
         self._stale: set[str] = set()
-        self._jobs_view: Mapping[str, JobTally] = MappingProxyType({})
-        self._last: tuple[object, Tally] | None = None
+        self._jobs_view: Mapping[str, JobMetrics] = MappingProxyType({})
+        self._last: tuple[object, Metrics] | None = None
         self._version = 0
 
     def configure(self, web: object, jobs: Collection[str]) -> None:
@@ -163,7 +163,7 @@ class MetricsCollector:
         self._claim_delay.add(duration)
         self._claims[answer] = self._claims.get(answer, 0) + 1
 
-    def restore(self, jobs: Mapping[str, JobTally]) -> None:
+    def restore(self, jobs: Mapping[str, JobMetrics]) -> None:
         """Add the counts that an earlier daemon stored, for the jobs that still exist."""
         for name, counts in jobs.items():
             if name in self._names:
@@ -213,7 +213,7 @@ class MetricsCollector:
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
-    def view(self) -> Tally:
+    def view(self) -> Metrics:
         """Return the current metrics. The same object is returned until a number changes."""
         delivered = tuple(
             (name, counts.sent, counts.failed, counts.dropped) for name, counts in self._delivered().items()
@@ -223,7 +223,7 @@ class MetricsCollector:
             self._last = (state, self._build_view(delivered))
         return self._last[1]
 
-    def _build_view(self, delivered: tuple[tuple[str, int, int, int], ...]) -> Tally:
+    def _build_view(self, delivered: tuple[tuple[str, int, int, int], ...]) -> Metrics:
         if self._stale:
             for name in self._stale:
                 if name in self._jobs:
@@ -233,7 +233,7 @@ class MetricsCollector:
             self._stale.clear()
             self._jobs_view = MappingProxyType(dict(self._job_views))
         leader, quorum = self._transitions()
-        return Tally(
+        return Metrics(
             bounds=self._bounds,
             jobs=self._jobs_view,
             decisions=MappingProxyType(dict(self._decisions)),
@@ -244,7 +244,7 @@ class MetricsCollector:
             loop_lag=(self._lags[-1], max(self._lags)) if self._lags else (0.0, 0.0),
             leader_transitions=leader,
             quorum_transitions=quorum,
-            notifiers=MappingProxyType({name: NotifierTally(*counts) for name, *counts in delivered}),
+            notifiers=MappingProxyType({name: NotifierMetrics(*counts) for name, *counts in delivered}),
         )
 
 

@@ -24,7 +24,7 @@ from cronstable.model.hooks import hooks_of
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.notifier import Bounded, LeaderChange, Message, Notifier, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Message, Notifier, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
@@ -274,7 +274,7 @@ class Reports:
 
     async def _deliver(self, target: _Target, notifier: Notifier, message: Message) -> None:
         try:
-            deadline = notifier.longest_send + BOUNDED_EXTRA if isinstance(notifier, Bounded) else SEND_DEADLINE
+            deadline = notifier.longest_send + BOUNDED_EXTRA if isinstance(notifier, HasSendTimeout) else SEND_DEADLINE
         except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
             self._record_failure(target, message, _describe_error(error))
             return

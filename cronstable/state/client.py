@@ -25,7 +25,7 @@ from cronstable.plugin.contract.host import Host, StateStatus
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     Document,
-    Locking,
+    HasLockCounts,
     RecordsUnreadable,
     StateStore,
     StoredRecord,
@@ -106,7 +106,7 @@ class StateClient:
         self._tried = anyio.Event()
         self._reopen_now = anyio.Event()
         self._store: StateStore | None = None
-        self._locking: Locking | None = None  # the store that is or was open, if it counts its locks
+        self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
         self._healthy = False
         self._warned: set[str] = set()
         self.policy: StateConfig | None = None
@@ -468,7 +468,7 @@ class StateClient:
         self.info, self.error = info, None
         self._failed = anyio.Event()
         self._store = store
-        self._locking = store if isinstance(store, Locking) else None
+        self._locking = store if isinstance(store, HasLockCounts) else None
         self._wake_waiters()
         return True
 

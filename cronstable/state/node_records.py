@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from cronstable.config import Config
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.metrics import JobTally, Tally
+from cronstable.model.metrics import JobMetrics, Metrics
 from cronstable.state.client import StateClient
 from cronstable.state.rules.counters import PARTS, by_part, jobs_of, record
 from cronstable.state.rules.records import KEEP, WriteKind, stream
@@ -22,8 +22,8 @@ NAMES: Final = 5000
 class Counts(Protocol):
     """The part of ``MetricsCollector`` whose counters are stored."""
 
-    def view(self) -> Tally: ...
-    def restore(self, jobs: Mapping[str, JobTally]) -> None: ...
+    def view(self) -> Metrics: ...
+    def restore(self, jobs: Mapping[str, JobMetrics]) -> None: ...
 
 
 class Counters:
@@ -35,7 +35,7 @@ class Counters:
         self._clock = clock
         self._node = node
         self._read: set[int] = set()
-        self._written: Mapping[str, JobTally] = MappingProxyType({})
+        self._written: Mapping[str, JobMetrics] = MappingProxyType({})
 
     async def run(self) -> None:
         """Restore the stored counters, then save changes regularly until cancelled."""
