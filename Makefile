@@ -1,5 +1,5 @@
-# The house keeps itself: `make test` is what CI runs, on a bare checkout as well as on a used one.
-# PYTHON: which interpreter the environment is made of, 3.11 or newer.
+# `make test` is what CI runs. It works on a fresh checkout. `make help` lists the other targets.
+# PYTHON is the interpreter for .venv, version 3.11 or newer.
 
 PYTHON ?= python3
 VENV := .venv
@@ -10,7 +10,7 @@ PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
 SOURCES := $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 PYTEST_ARGS ?=
-# How many files of tests run at the same time: those with real daemons and servers mostly wait.
+# The number of test files that run at once. Tests with real daemons and servers mostly wait.
 WORKERS ?= 3
 MAKEFLAGS += --no-print-directory
 
@@ -18,12 +18,12 @@ MAKEFLAGS += --no-print-directory
 .DELETE_ON_ERROR:
 .PHONY: help venv lint format typecheck test pytest check years endurance test-kubernetes snapshot clean
 
-help: ## what there is to do
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
+help: ## list the targets
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
 
-venv: $(READY) ## the environment, made anew when a pyproject.toml changes
+venv: $(READY) ## create .venv; it is rebuilt when a pyproject.toml changes
 
-# The tools are read from [dependency-groups] by our own three lines: only a recent pip can read them itself.
+# Older versions of pip cannot read [dependency-groups], so the list is extracted first.
 $(READY): pyproject.toml $(PLUGINS)
 	rm -rf $(VENV)
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
@@ -33,36 +33,36 @@ $(READY): pyproject.toml $(PLUGINS)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
 	touch $@
 
-lint: $(READY) ## ruff, its formatter, mypy --strict, the layers
+lint: $(READY) ## run ruff, mypy --strict and the import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(MAKE) typecheck
 	$(BIN)/lint-imports
 
-typecheck: $(READY) ## mypy --strict alone
+typecheck: $(READY) ## run mypy --strict on the sources
 	$(BIN)/mypy cronstable $(SOURCES)
 
-format: $(READY) ## put the sources into shape
+format: $(READY) ## format the code and apply safe fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-pytest: $(READY) ## the tests alone; PYTEST_ARGS="tests/unit -x"
+pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 	$(BIN)/python -m pytest -n $(WORKERS) --dist loadfile $(PYTEST_ARGS)
 
-# Both halves run, whatever the first one says, and the last line is pytest's.
-test: $(READY) ## everything: lint, then all tests
+# The tests run even if lint fails, so the last line is always pytest's summary.
+test: $(READY) ## run lint and all tests
 	@status=0; $(MAKE) lint || status=$$?; $(MAKE) pytest || status=$$?; exit $$status
 
-check: $(READY) ## the quick half: lint and the tests that need no server
+check: $(READY) ## run lint and the tests that need no server
 	$(MAKE) lint
 	$(BIN)/python -m pytest -m "not integration" tests/unit tests/architecture $(TESTS)
 
-# REPEATS: how often each live test is run after the long rounds; flaky is broken.
+# How often `make endurance` repeats the live tests.
 REPEATS ?= 50
-# SEEDS: on how many seeds the simulator tries each backend; two thousand are half a cluster-month.
+# The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
 
-# YEARS: of a simulated cluster, a month at a time, the backends taking turns.
+# The number of simulated cluster-years. The backend changes each month.
 YEARS ?= 10
 
 years: $(READY) ## ten simulated cluster-years under faults, in two processes (about ten minutes)
@@ -85,10 +85,10 @@ else
 	CRONSTABLE_KUBE_APISERVER=$$server $(BIN)/python -m pytest tests/live/test_kubernetes.py $(PYTEST_ARGS)
 endif
 
-snapshot: $(READY) ## write the record of the public surface anew, after an intended change
+snapshot: $(READY) ## update the snapshot of the public API after an intended change
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
 
-clean: ## away with everything that was made here
+clean: ## remove .venv, build output and caches
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
@@ -97,23 +97,23 @@ clean: ## away with everything that was made here
 .PHONY: demo demo-etcd demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs
 NODES ?= 3
 
-demo: $(READY) ## three daemons elect a leader and you take it away; DEMO_SCRIPT="wait 5; kill; wait 10; quit" needs no keys
+demo: $(READY) ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
 	@$(BIN)/python example/demo/demo.py
 
-demo-gossip: $(READY) ## the same without a store, peer to peer, with drift, conflict, growth to five; NODES=5 for more of them
+demo-gossip: $(READY) ## run the demo peer to peer, with drift, conflict and growth; NODES=5 sets the size
 	@$(BIN)/python example/demo/demo.py --backend gossip --nodes $(NODES)
 
-demo-grand-tour: $(READY) ## peer to peer, five nodes, every job a node of its own (the twin of example/grand-tour)
+demo-grand-tour: $(READY) ## run five gossip nodes that spread the jobs, like example/grand-tour
 	@$(BIN)/python example/demo/demo.py --backend gossip --nodes 5 --spread
 
-demo-cluster-large: $(READY) ## the same with ten nodes (the twin of example/cluster-large)
+demo-cluster-large: $(READY) ## run ten gossip nodes, like example/cluster-large
 	@$(BIN)/python example/demo/demo.py --backend gossip --nodes 10 --spread
 
-demo-etcd: $(READY) ## the same over an etcd of its own (needs etcd-server), which you can take away too
+demo-etcd: $(READY) ## run the demo on a temporary etcd (needs etcd-server)
 	@$(BIN)/python example/demo/demo.py --backend etcd
 
-demo-kubernetes: $(READY) ## the same over a stand-in for an apiserver, which you can take away too
+demo-kubernetes: $(READY) ## run the demo on a fake Kubernetes API server
 	@$(BIN)/python example/demo/demo.py --backend kubernetes
 
-docs: $(READY) ## write tables and code of docs/ anew, after a change of a schema or an example
+docs: $(READY) ## regenerate the tables and code in docs/ from the schemas and examples
 	$(BIN)/python docs/build.py
