@@ -1,6 +1,6 @@
-"""The public contract kit: virtual time, fault injection, and the suites a backend must pass.
+"""The public test kit: virtual time, fault injection and the contract suites that a backend must pass.
 
-A lease backend's whole test module (install ``cronstable[testing]``)::
+Install ``cronstable[testing]``, subclass a suite, and return a harness for your store from the fixture ``door``::
 
     import pytest
     from cronstable.testing.lease_contract import LeaseStoreContract
@@ -10,12 +10,9 @@ A lease backend's whole test module (install ``cronstable[testing]``)::
         def door(self, tmp_path):
             return MyHarness(tmp_path)    # five methods: store, record, delete, garble, outage
 
-    # the host's driver over it, in virtual time: cronstable.testing.election_contract
-    # @reboot marks, where the store keeps them: cronstable.testing.marks_contract
-    # the claim log, where there is one: cronstable.testing.claims_contract
-    # a state store: cronstable.testing.state_contract
+Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_contract``, ``fault_contract`` and
+``state_contract``. ``levels`` checks that a backend runs the suites for its capabilities.
 
-``clock``: ``VirtualClock``, ``run_virtual``, ``until``, ``always``. ``host``: ``FakeHost`` with every seam.
-``memory``: the linearisable reference store. ``faults``: ``FaultyStore`` and its plans. ``planted``: broken stores
-that a test of the kit must catch. Only the contract modules and ``kit`` import pytest.
+Tools that do not import pytest: ``clock`` (virtual time), ``host`` (a fake host), ``memory`` (the reference store),
+``faults`` and ``http_faults`` (fault injection), ``planted`` (stores with deliberate bugs) and ``sim`` (the simulator).
 """

@@ -1,10 +1,4 @@
-"""The contract of a claim log, for lease stores with the capability OCCURRENCE_CLAIMS.
-
-class TestMyClaims(ClaimLogContract):
-    @pytest.fixture
-    def door(self, tmp_path):
-        return MyHarness(tmp_path)          # the same LeaseHarness as for LeaseStoreContract
-"""
+"""The contract of a claim log, for lease stores with the capability OCCURRENCE_CLAIMS."""
 
 from __future__ import annotations
 
@@ -14,54 +8,49 @@ import pytest
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
-from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held
+from cronstable.testing.kit import AsyncContractKit
+from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
 
 
 def log_of(store: LeaseStore) -> ClaimLog:
-    """The store as the keeper of claims that it must be."""
+    """Assert that the store implements ``ClaimLog``, and return it."""
     assert isinstance(store, ClaimLog), "OCCURRENCE_CLAIMS needs append, read, span, trim, put_entry and entries"
     return store
 
 
-class ClaimLogContract(ContractKit, suite=True):
-    """What every claim log must do (claims.md 1, 3 and 4).
+class ClaimLogContract(AsyncContractKit, suite=True):
+    """The tests that every claim log must pass. The fixture ``door`` must return a ``LeaseHarness``.
 
-    ``lies_in_the_lease``: the log is part of the lease object, and goes when somebody deletes that. Nothing may be left
-    of it then: a new log begins with number 1, which tells the host that it knows nothing (claims.md 8).
+    Set ``lies_in_the_lease`` if the log is stored in the lease object and is deleted with it. The next log must then be
+    empty and start at number 1, which tells the host that earlier claims are unknown.
     """
 
     ttl: Seconds = TTL
     lies_in_the_lease: bool = False
-    pytestmark = pytest.mark.anyio
-
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The host runs on asyncio."""
-        return "asyncio"
 
     async def leading(self, door: LeaseHarness) -> tuple[LeaseStore, ClaimLog, Grant]:
-        """A store whose process leads."""
+        """Acquire the lease as node A. Return the store, its claim log and the grant."""
         store = door.store()
         return store, log_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
     async def succeeded(self, door: LeaseHarness) -> tuple[ClaimLog, Grant]:
-        """A store whose process took the lease over from whoever had it."""
+        """Take the lease over as node B. Return B's claim log and grant."""
         store = door.store()
-        seen = await store.observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(store)
         return log_of(store), expect_held(await store.acquire(B, self.ttl, nonce="n2", over=seen))
 
     async def test_there_is_no_log_at_first(self, door: LeaseHarness) -> None:
+        """A new store has an empty log."""
         _, log, _ = await self.leading(door)
         span = await log.span()
         assert (span.first, span.last) == (0, 0)
         assert await log.read(1) is None
 
     async def test_a_record_is_read_as_it_was_written_by_all(self, door: LeaseHarness) -> None:
+        """Another handle reads each record byte for byte."""
         _, log, grant = await self.leading(door)
         data = bytes(range(256)) * 16
         assert isinstance(await log.append(grant, 1, data), Won)
@@ -72,12 +61,14 @@ class ClaimLogContract(ContractKit, suite=True):
         assert (span.first, span.last) == (1, 2)
 
     async def test_a_number_is_taken_once_and_for_all(self, door: LeaseHarness) -> None:
+        """An append to a used number returns ``Taken`` with the first record."""
         _, log, grant = await self.leading(door)
         assert isinstance(await log.append(grant, 1, RECORD), Won)
         assert await log.append(grant, 1, OTHER) == Taken(RECORD)
         assert await log.read(1) == RECORD
 
     async def test_an_append_that_is_sent_again_is_known_by_its_bytes(self, door: LeaseHarness) -> None:
+        """A repeated append returns ``Won``, or ``Taken`` with the same bytes."""
         _, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         again = await log.append(grant, 1, RECORD)
@@ -85,17 +76,20 @@ class ClaimLogContract(ContractKit, suite=True):
         assert await log.read(2) is None
 
     async def test_a_renewal_in_between_does_not_end_the_term(self, door: LeaseHarness) -> None:
+        """A grant from before a renewal can still append."""
         store, log, grant = await self.leading(door)
         expect_held(await store.renew(grant, nonce="n9"))
         assert isinstance(await log.append(grant, 1, RECORD), Won)
 
     async def test_appending_does_not_disturb_the_lease(self, door: LeaseHarness) -> None:
+        """The lease can be renewed after an append and an entry."""
         store, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         await log.put_entry(b"entry")
         expect_held(await store.renew(grant, nonce="n9"))
 
     async def test_a_term_that_was_taken_over_appends_nothing(self, door: LeaseHarness) -> None:
+        """An append after a takeover returns ``Fenced``."""
         _, log, old = await self.leading(door)
         await log.append(old, 1, RECORD)
         successor, grant = await self.succeeded(door)
@@ -104,12 +98,14 @@ class ClaimLogContract(ContractKit, suite=True):
         assert isinstance(await successor.append(grant, 2, RECORD), Won)
 
     async def test_a_term_that_was_released_appends_nothing(self, door: LeaseHarness) -> None:
+        """An append after a release returns ``Fenced``."""
         store, log, grant = await self.leading(door)
         await store.release(grant, ())
         assert await log.append(grant, 1, RECORD) == Fenced()
         assert await log.read(1) is None
 
     async def test_a_new_term_of_the_same_process_is_another_one(self, door: LeaseHarness) -> None:
+        """An old grant is fenced even if the same process holds the lease again."""
         store, log, old = await self.leading(door)
         await store.release(old, ())
         new = expect_held(await store.acquire(A, self.ttl, nonce="n2"))
@@ -117,11 +113,13 @@ class ClaimLogContract(ContractKit, suite=True):
         assert isinstance(await log.append(new, 1, RECORD), Won)
 
     async def test_a_deleted_lease_appends_nothing(self, door: LeaseHarness) -> None:
+        """An append after the lease was deleted returns ``Fenced``."""
         _, log, grant = await self.leading(door)
         await door.delete()
         assert await log.append(grant, 1, RECORD) == Fenced()
 
     async def test_the_log_outlives_the_term_and_the_lease(self, door: LeaseHarness) -> None:
+        """Deleting the lease keeps the whole log, or removes all of it with ``lies_in_the_lease``."""
         _, log, grant = await self.leading(door)
         await log.append(grant, 1, RECORD)
         await door.delete()
@@ -145,6 +143,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert isinstance(await log_of(other).append(second, 2, OTHER), Won)
 
     async def test_of_many_appends_of_one_number_exactly_one_lands(self, door: LeaseHarness) -> None:
+        """Exactly one of several concurrent appends to a number wins."""
         _, log, grant = await self.leading(door)
         answers: list[Appended] = []
 
@@ -159,6 +158,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert [answer for answer in answers if not isinstance(answer, Won)] == [Taken(landed or b"")] * 4
 
     async def test_trimmed_numbers_are_gone_and_not_free(self, door: LeaseHarness) -> None:
+        """A trimmed record number cannot be written again."""
         _, log, grant = await self.leading(door)
         for number in range(1, 8):
             await log.append(grant, number, b"record %d" % number)
@@ -171,6 +171,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert isinstance(await log.append(grant, 8, OTHER), Won)
 
     async def test_a_term_that_is_over_trims_nothing(self, door: LeaseHarness) -> None:
+        """A replaced leader cannot trim the log."""
         _, log, old = await self.leading(door)
         for number in range(1, 4):
             await log.append(old, number, RECORD)
@@ -179,11 +180,12 @@ class ClaimLogContract(ContractKit, suite=True):
         assert [await successor.read(number) for number in (1, 2, 3)] == [RECORD] * 3
 
     async def test_the_store_tells_its_own_clock(self, door: LeaseHarness) -> None:
+        """``span`` and ``append`` report the store's time."""
         _, log, grant = await self.leading(door)
         first = (await log.span()).at
         won = await log.append(grant, 1, RECORD)
         assert isinstance(won, Won)
-        assert first is not None, "without a clock of the store the log grows for ever (claims.md 8)"
+        assert first is not None, "span() must report the store's time, or the log is never trimmed"
         assert won.at is not None
         assert abs(won.at - first) < 600
 
@@ -197,6 +199,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert list(await one.entries()) == [b"one again"]
 
     async def test_entries_need_no_lease_and_outlive_it(self, door: LeaseHarness) -> None:
+        """A process can write its entry after it has released the lease."""
         store, log, grant = await self.leading(door)
         await log.put_entry(b"still draining")
         await store.release(grant, ())
@@ -204,6 +207,7 @@ class ClaimLogContract(ContractKit, suite=True):
         assert list(await log_of(door.store()).entries()) == [b"still draining, refreshed"]
 
     async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
+        """Calls during an outage raise ``StoreUnavailable``."""
         _, log, grant = await self.leading(door)
         async with door.outage():
             with pytest.raises(StoreUnavailable):

@@ -1,4 +1,4 @@
-"""Time under a test's control: a clock whose wall and boot readings are set, and an event loop that skips its waits."""
+"""Virtual time for tests: a clock that the test controls, and an event loop that skips its waits."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import heapq
 import selectors
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import anyio
 
@@ -16,44 +16,27 @@ T = TypeVar("T")
 
 
 class Deadlock(AssertionError):
-    """Every task waits for something that can never happen."""
+    """All tasks are waiting, and no timer is set that could wake one."""
 
 
-class _SkippingSelector(selectors.BaseSelector):
-    """Instead of waiting for a timeout, moves the loop's time past it."""
+class _SkippingSelector(selectors.DefaultSelector):
+    """A selector that advances ``now`` by the timeout instead of blocking."""
 
-    def __init__(self) -> None:
-        self.now = 0.0
-        self._real = selectors.DefaultSelector()
-
-    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self._real.register(fileobj, events, data)
-
-    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
-        return self._real.unregister(fileobj)
-
-    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self._real.modify(fileobj, events, data)
+    now = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        ready = self._real.select(0)
+        ready = super().select(0)
         if not ready:
             if timeout is None:
                 raise Deadlock("all tasks wait and no timer is set")
             self.now += max(0.0, timeout)
         return ready
 
-    def close(self) -> None:
-        self._real.close()
-
-    def get_map(self) -> Any:
-        return self._real.get_map()
-
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time moves only when nothing can run, and then at once to the next timer.
+    """An event loop that jumps to the next timer whenever no task can run.
 
-    Threads are invisible to it: code under test must not wait for one (``FakeHost`` runs blocking calls in line).
+    It does not wait for threads, so the code under test must not use them. ``FakeHost`` runs blocking calls inline.
     """
 
     def __init__(self) -> None:
@@ -61,12 +44,12 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         super().__init__(self._skipping)
 
     def time(self) -> float:
-        """Virtual seconds since the loop was made."""
+        """Return the virtual seconds since the loop was created."""
         return self._skipping.now
 
 
 def run_virtual(function: Callable[[], Awaitable[T]]) -> T:
-    """Run ``await function()`` on a ``VirtualLoop``. Hours pass in milliseconds; ``Deadlock`` when all tasks wait."""
+    """Run ``await function()`` on a ``VirtualLoop``. Raises ``Deadlock`` if no task can ever continue."""
 
     async def main() -> T:
         return await function()
@@ -76,10 +59,10 @@ def run_virtual(function: Callable[[], Awaitable[T]]) -> T:
 
 
 class VirtualClock:
-    """A ``Clock`` that a test sets. Wall and boot readings are independent.
+    """A ``Clock`` whose wall and boot readings a test controls independently.
 
-    ``time``: what drives it. Without, it stands still until ``advance``. ``VirtualClock.of_loop()`` follows the running
-    loop instead, so that inside ``run_virtual`` sleeping and deadlines agree.
+    It follows the function ``time`` if one is given, and otherwise moves only with ``advance``. Inside ``run_virtual``,
+    use ``of_loop`` so that the clock agrees with the loop's sleeps and timeouts.
     """
 
     def __init__(self, *, wall: float = 1_800_000_000.0, boot: float = 1000.0, time: Callable[[], float] | None = None):
@@ -93,20 +76,20 @@ class VirtualClock:
 
     @classmethod
     def of_loop(cls, *, wall: float = 1_800_000_000.0, boot: float = 1000.0) -> VirtualClock:
-        """A clock that follows the running event loop; call it inside ``run_virtual``."""
+        """Return a clock that follows the running event loop. Call it inside ``run_virtual``."""
         return cls(wall=wall, boot=boot, time=asyncio.get_running_loop().time)
 
     def _elapsed(self) -> float:
         return self._moved if self._time is None else self._time() + self._moved
 
     def now(self) -> Instant:
-        """Both readings."""
+        """Return the wall and boot readings."""
         elapsed = self._elapsed()
         boot = self._frozen if self._frozen is not None else self._boot + elapsed
         return Instant(wall=self._wall + elapsed, boot=boot)
 
     async def sleep(self, seconds: Seconds) -> None:
-        """Until ``seconds`` have been advanced, or have passed on the driving loop."""
+        """Wait until ``advance`` has added ``seconds``. A clock that follows a loop sleeps on that loop instead."""
         if self._time is not None or seconds <= 0:
             await anyio.sleep(max(0.0, seconds))
             return
@@ -116,21 +99,21 @@ class VirtualClock:
         await event.wait()
 
     def advance(self, seconds: Seconds) -> None:
-        """Let time pass for sleepers and both readings. Driven by a loop: both jump, as after suspend."""
+        """Move both readings forward and wake due sleepers. On a clock that follows a loop, this mimics a suspend."""
         self._moved += seconds
         while self._sleepers and self._sleepers[0][0] <= self._moved:
             heapq.heappop(self._sleepers)[2].set()
 
     def step_wall(self, seconds: Seconds) -> None:
-        """Somebody set the clock: the wall reading jumps, either way."""
+        """Step the wall reading forward or back. The boot reading does not change."""
         self._wall += seconds
 
     def freeze_boot(self) -> None:
-        """The boot reading stops (a clone resumed from a snapshot sees its clock like that)."""
+        """Stop the boot reading, as on a machine that was resumed from a snapshot."""
         self._frozen = self.now().boot
 
     def thaw_boot(self) -> None:
-        """The boot reading goes on from where it stopped."""
+        """Let the boot reading continue from where it stopped."""
         if self._frozen is not None:
             self._boot = self._frozen - self._elapsed()
             self._frozen = None
@@ -139,7 +122,7 @@ class VirtualClock:
 async def until(
     condition: Callable[[], object], *, within: Seconds, every: Seconds = 0.01, what: str = "the condition"
 ) -> None:
-    """Wait on the loop's time until ``condition()`` is true; ``AssertionError`` when it is not ``within`` seconds."""
+    """Wait until ``condition()`` is true. Raises ``AssertionError`` after ``within`` seconds of loop time."""
     loop = asyncio.get_running_loop()
     end = loop.time() + within
     while not condition():
@@ -151,7 +134,7 @@ async def until(
 async def always(
     condition: Callable[[], object], *, during: Seconds, every: Seconds = 0.2, what: str = "the condition"
 ) -> None:
-    """Watch for ``during`` seconds of the loop's time that ``condition()`` never ceases to be true."""
+    """Assert that ``condition()`` stays true for ``during`` seconds of loop time."""
     loop = asyncio.get_running_loop()
     start = loop.time()
     while loop.time() - start < during:

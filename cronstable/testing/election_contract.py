@@ -1,4 +1,4 @@
-"""The contract of an election: what the gate, the daemon and an operator rely on, in virtual time.
+"""The contract of an election, tested in virtual time.
 
     class TestMyElection(ElectionContract):
         @pytest.fixture
@@ -6,8 +6,8 @@
             lease = MemoryLease()
             return lambda: LeaseWorld(lambda host: MemoryLeaseStore(lease, clock=host.clock))
 
-``make_world`` is called inside the virtual loop. A backend that is not a lease writes an ``ElectionWorld`` of its own.
-Nothing in a world may use threads or real sockets.
+The factory is called inside the virtual loop. A backend without a lease implements its own ``ElectionWorld``.
+A world must not use threads or real sockets.
 """
 
 from __future__ import annotations
@@ -18,12 +18,13 @@ from typing import Protocol
 
 import anyio
 import anyio.lowlevel
-from anyio.abc import TaskGroup, TaskStatus
+from anyio.abc import TaskGroup
 
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.election import Election, Observable
 from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
 from cronstable.testing.clock import VirtualClock, always, run_virtual, until
 from cronstable.testing.faults import FaultyStore, Hang
@@ -32,28 +33,24 @@ from cronstable.testing.kit import ContractKit
 
 
 class ElectionWorld(Protocol):
-    """A cluster's surroundings: whatever nodes share, and the faults that can strike it."""
+    """The environment that the nodes of a test cluster share. It creates their elections and disconnects them."""
 
     @property
     def bound(self) -> Seconds:
-        """Within how long exactly one node leads after the last fault (L1)."""
-        ...
+        """The longest time from the last fault until exactly one node leads."""
 
     def election(self, host: FakeHost) -> Election:
-        """A new node's election; ``host.name`` is its name."""
-        ...
+        """Create the election of a new node named ``host.name``."""
 
     def cut(self, name: str, *, silent: bool) -> None:
-        """Node ``name`` reaches nobody any more: errors at once, or ``silent``: no answers."""
-        ...
+        """Disconnect a node. Its requests hang if ``silent``, and otherwise fail at once."""
 
     def heal(self, name: str) -> None:
-        """End of ``cut``."""
-        ...
+        """Reconnect a node after ``cut``."""
 
 
 class LeaseWorld:
-    """The world of a lease backend: ``make_store`` gives a node its handle on the one lease of this world."""
+    """The ``ElectionWorld`` of a lease backend. ``make_store`` returns a node's handle on the shared lease."""
 
     def __init__(
         self,
@@ -69,25 +66,23 @@ class LeaseWorld:
 
     @property
     def bound(self) -> Seconds:
-        """The filesystem bound of L1, plus what one request may take."""
+        """The takeover time of the filesystem backend, plus one request timeout."""
         return self.timing.ttl + 1 + max(1.0, self.timing.ttl / 3) + self.timing.op_timeout
 
     def election(self, host: FakeHost) -> Election:
-        """The host's own driver over the store under test."""
+        """Return the host's lease driver on top of the store under test."""
         store = FaultyStore(self._make_store(host), {}, host.clock)
         self.stores[host.name] = store
         context = host.context("under-test")
         return LeaseBackend(store, context, host, timing=self.timing, capabilities=self._capabilities)
 
     def cut(self, name: str, *, silent: bool) -> None:
-        """No request of this node comes back."""
         if silent:
             self.stores[name].plan = lambda operation, number: Hang()
         else:
             self.stores[name].down = True
 
     def heal(self, name: str) -> None:
-        """Requests come back."""
         self.stores[name].plan = {}
         self.stores[name].down = False
 
@@ -104,28 +99,20 @@ class Member:
 
     @property
     def leads(self) -> bool:
-        """What the gate would be told now."""
+        """True if this node would act as leader now."""
         return self.election.view().is_leader
 
-    async def run(self, *, task_status: TaskStatus[None]) -> None:
+    async def run(self, *, task_status: Started) -> None:
         """Run the election until ``scope`` is cancelled."""
         try:
             with self.scope:
-                await self.election.run(self.host, task_status=_Ready(task_status))
+                await self.election.run(self.host, task_status=task_status)
         finally:
             self.ended.set()
 
 
-class _Ready:
-    def __init__(self, status: TaskStatus[None]) -> None:
-        self._status = status
-
-    def started(self, value: None = None) -> None:
-        self._status.started(value)
-
-
 class Fleet:
-    """The nodes of one world."""
+    """The running nodes of a test cluster."""
 
     def __init__(self, world: ElectionWorld, tasks: TaskGroup) -> None:
         self.world = world
@@ -133,7 +120,7 @@ class Fleet:
         self._tasks = tasks
 
     async def start(self, name: str) -> Member:
-        """A new node, past its first round."""
+        """Start a node and wait for its first election round."""
         member = self.members[name] = Member(self.world, name)
         await self._tasks.start(member.run)
         return member
@@ -145,22 +132,22 @@ class Fleet:
         await member.ended.wait()
 
     def leaders(self) -> list[str]:
-        """Who leads now."""
+        """Return the names of the nodes that lead now."""
         return [name for name, member in self.members.items() if member.leads]
 
     async def leader(self, within: Seconds | None = None) -> Member:
-        """The one leader, once there is one."""
+        """Wait until exactly one node leads, and return it."""
         await until(lambda: len(self.leaders()) == 1, within=within or self.world.bound, what="exactly one leader")
         return self.members[self.leaders()[0]]
 
     def others(self, member: Member) -> list[Member]:
-        """Everybody else."""
+        """Return all nodes except ``member``."""
         return [other for other in self.members.values() if other is not member]
 
 
 @asynccontextmanager
 async def fleet_of(world: ElectionWorld, *names: str) -> AsyncIterator[Fleet]:
-    """A running fleet; stopped at the end."""
+    """Start a node for each name, and stop them all on exit."""
     async with anyio.create_task_group() as tasks:
         fleet = Fleet(world, tasks)
         for name in names:
@@ -173,7 +160,7 @@ MakeWorld = Callable[[], ElectionWorld]
 
 
 def in_virtual_time(make_world: MakeWorld, *names: str, story: Callable[[Fleet], Awaitable[None]]) -> None:
-    """Run ``story`` with a fresh fleet of ``names``."""
+    """Start a node for each name and run ``story`` on that cluster in virtual time."""
 
     async def main() -> None:
         async with fleet_of(make_world(), *names) as fleet:
@@ -183,9 +170,11 @@ def in_virtual_time(make_world: MakeWorld, *names: str, story: Callable[[Fleet],
 
 
 class ElectionContract(ContractKit, suite=True):
-    """What every election with at most one leader must do."""
+    """The tests that every single-leader election must pass. They need the fixture ``make_world``."""
 
     def test_one_node_leads_within_the_bound_and_stays(self, make_world: MakeWorld) -> None:
+        """One leader is elected in time and keeps leading, and all nodes name it."""
+
         async def story(fleet: Fleet) -> None:
             first = await fleet.leader()
             await always(lambda: fleet.leaders() == [first.host.name], during=4 * fleet.world.bound)
@@ -198,6 +187,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", "c", story=story)
 
     def test_a_view_before_the_start_leads_nothing(self, make_world: MakeWorld) -> None:
+        """An election that has not started reports neither leadership nor quorum."""
+
         async def story(fleet: Fleet) -> None:
             view = Member(fleet.world, "z").election.view()
             assert not view.is_leader
@@ -207,6 +198,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", story=story)
 
     def test_a_stopped_leader_hands_over_at_once_and_leads_no_more(self, make_world: MakeWorld) -> None:
+        """Another node leads within 1.5 s of a graceful stop."""
+
         async def story(fleet: Fleet) -> None:
             first = await fleet.leader()
             await fleet.stop(first.host.name)
@@ -218,12 +211,16 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", "c", story=story)
 
     def test_a_leader_that_hears_errors_stops_and_is_replaced(self, make_world: MakeWorld) -> None:
+        """A leader whose requests fail steps down before another node takes over."""
         in_virtual_time(make_world, "a", "b", "c", story=lambda fleet: _cut_leader(fleet, silent=False))
 
     def test_a_leader_that_hears_nothing_stops_and_is_replaced(self, make_world: MakeWorld) -> None:
+        """A leader whose requests hang steps down before another node takes over."""
         in_virtual_time(make_world, "a", "b", "c", story=lambda fleet: _cut_leader(fleet, silent=True))
 
     def test_a_node_that_is_cut_off_knows_it(self, make_world: MakeWorld) -> None:
+        """A disconnected follower reports no quorum until it is reconnected."""
+
         async def story(fleet: Fleet) -> None:
             first = await fleet.leader()
             follower = fleet.others(first)[0]
@@ -231,7 +228,7 @@ class ElectionContract(ContractKit, suite=True):
             await until(lambda: not follower.election.view().quorate, within=fleet.world.bound)
             view = follower.election.view()
             assert not view.is_leader
-            assert view.available, "PreferLeader never skips on doubt"
+            assert view.available, "PreferLeader jobs must run on a node without quorum"
             assert first.leads
             fleet.world.heal(follower.host.name)
             await until(lambda: follower.election.view().quorate, within=fleet.world.bound)
@@ -240,6 +237,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", "c", story=story)
 
     def test_a_node_that_starts_cut_off_starts_closed_and_joins_later(self, make_world: MakeWorld) -> None:
+        """A disconnected node still starts, without quorum, and joins once it is reconnected."""
+
         async def story(fleet: Fleet) -> None:
             late = Member(fleet.world, "z")
             fleet.world.cut("z", silent=True)
@@ -255,6 +254,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", "c", story=story)
 
     def test_nodes_that_come_and_go_never_lead_together(self, make_world: MakeWorld) -> None:
+        """Repeated partitions never produce two leaders."""
+
         async def story(fleet: Fleet) -> None:
             names = list(fleet.members)
             for turn in range(12):
@@ -288,6 +289,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", "c", story=story)
 
     def test_a_leaders_deadline_lies_ahead(self, make_world: MakeWorld) -> None:
+        """A leader never reports a deadline that has passed."""
+
         async def story(fleet: Fleet) -> None:
             first = await fleet.leader()
             end = first.clock.now().boot + 3 * fleet.world.bound
@@ -300,6 +303,8 @@ class ElectionContract(ContractKit, suite=True):
         in_virtual_time(make_world, "a", "b", story=story)
 
     def test_a_change_is_announced_at_once(self, make_world: MakeWorld) -> None:
+        """``wait_change`` returns as soon as the node becomes leader."""
+
         async def story(fleet: Fleet) -> None:
             first = await fleet.leader()
             election = fleet.others(first)[0].election

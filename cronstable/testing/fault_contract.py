@@ -1,18 +1,10 @@
-"""The contract of a lease store and of a claim log while things go wrong.
+"""The contracts of a lease store and a claim log under faults. The fixture ``door`` must return a ``LeaseHarness``.
 
-    class TestMyLeaseFaults(LeaseFaultContract):
-        @pytest.fixture
-        def door(self, tmp_path):
-            return MyHarness(tmp_path)          # the same LeaseHarness as for LeaseStoreContract
+The tests imitate network faults by ignoring an answer, repeating a call or making it late. The harness causes the
+store faults. Two class attributes of a suite declare the optional methods of its harness:
 
-What goes wrong on the way is played by calling the store as a network would: an answer that was lost is a call whose
-answer is not looked at, a repeated request the same call again, a late one a call after something else has happened.
-What goes wrong in the store comes through the back door. A door may have more than the five methods of ``LeaseHarness``:
-
-- ``rollback()``, an async context manager: what is written while it is entered is gone afterwards, as after a restore.
-- ``expire_now()``: the lease runs out at once, for stores that remove a dead holder's record (EXPIRES_ITSELF).
-
-A door without them is asked to say so: its class sets ``rolls_back`` or ``expires_itself`` to False.
+- ``rolls_back`` (default True): the harness is a ``RollbackHarness``.
+- ``expires_itself`` (default False): the harness is an ``ExpiryHarness``.
 """
 
 from __future__ import annotations
@@ -26,59 +18,61 @@ import pytest
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Fenced, Grant, Held, LeaseRecord, Seen, StoreUnavailable, Taken, Vacant, Won
 from cronstable.testing.claims_contract import OTHER, RECORD, log_of
-from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, expect_seen
+from cronstable.testing.kit import AsyncContractKit
+from cronstable.testing.lease_contract import (
+    TTL,
+    A,
+    B,
+    LeaseHarness,
+    expect_held,
+    expect_seen,
+    observe_held,
+    read_record,
+)
 
 
 @runtime_checkable
 class RollbackHarness(Protocol):
-    """A door to a store that can be restored from an older copy."""
+    """A harness that can restore its store from an older copy."""
 
     def rollback(self) -> AbstractAsyncContextManager[None]:
-        """What is written while it is entered is gone afterwards."""
-        ...
+        """Return a context manager that, on exit, undoes all writes made inside it."""
 
 
 @runtime_checkable
 class ExpiryHarness(Protocol):
-    """A door to a store that removes a dead holder's record by itself."""
+    """A harness for a store that removes a dead holder's record itself (the capability EXPIRES_ITSELF)."""
 
     async def expire_now(self) -> None:
-        """The lease runs out at once."""
-        ...
+        """Make the lease expire immediately."""
 
 
-def _grant_of(record: LeaseRecord) -> Grant:
-    """What a process that knows its own nonce makes of a record: it adopts the term."""
+def _rebuild_grant(record: LeaseRecord) -> Grant:
+    """Rebuild a grant from a record, as a process does when it recognises its own nonce."""
     return Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
 
 
-class _Faults(ContractKit):
-    """What both suites share."""
+class _FaultContract(AsyncContractKit):
+    """The settings that both fault suites share."""
 
     ttl: Seconds = TTL
     rolls_back: ClassVar[bool] = True
     expires_itself: ClassVar[bool] = False
-    pytestmark = pytest.mark.anyio
-
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The host runs on asyncio."""
-        return "asyncio"
 
 
-class LeaseFaultContract(_Faults, suite=True):
-    """What a lease store must do when requests are lost, late or repeated, and when the lease is meddled with."""
+class LeaseFaultContract(_FaultContract, suite=True):
+    """The tests of a lease store under lost, late and repeated requests and outside changes to the lease."""
 
-    # -- on the way ---------------------------------------------------------------------------------------------------
+    # -- network faults -----------------------------------------------------------------------------------------------
 
     async def test_an_acquisition_whose_answer_was_lost_is_shown_with_its_nonce_and_can_be_renewed(
         self, door: LeaseHarness
     ) -> None:
+        """After a lost answer, the holder can rebuild its grant from the record and renew it."""
         await door.store().acquire(A, self.ttl, nonce="n1")
         record = expect_seen(await door.store().observe())
         assert (record.holder, record.nonce) == (A, "n1")
-        from_record = expect_held(await door.store().renew(_grant_of(record), nonce="n2"))
+        from_record = expect_held(await door.store().renew(_rebuild_grant(record), nonce="n2"))
         assert from_record.fence == record.fence
 
     async def test_a_repeated_acquisition_gives_no_second_term(self, door: LeaseHarness) -> None:
@@ -91,6 +85,7 @@ class LeaseFaultContract(_Faults, suite=True):
             assert expect_seen(again).fence == first.fence
 
     async def test_a_renewal_whose_answer_was_lost_is_no_loss(self, door: LeaseHarness) -> None:
+        """The holder keeps its term after the answer to a renewal was lost."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await store.renew(grant, nonce="n2")
@@ -106,8 +101,7 @@ class LeaseFaultContract(_Faults, suite=True):
 
     async def test_a_renewal_that_arrives_after_a_takeover_changes_nothing(self, door: LeaseHarness) -> None:
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
         assert not isinstance(await door.store().renew(old, nonce="n3"), Held)
         record = expect_seen(await door.store().observe())
@@ -124,13 +118,10 @@ class LeaseFaultContract(_Faults, suite=True):
         self, door: LeaseHarness
     ) -> None:
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
         await door.store().release(old, ("run-1",))
-        record = await door.record()
-        assert record is not None
-        assert record.holder == B
+        assert (await read_record(door)).holder == B
 
     async def test_a_release_that_arrives_twice_does_not_end_the_next_term(self, door: LeaseHarness) -> None:
         store = door.store()
@@ -138,14 +129,12 @@ class LeaseFaultContract(_Faults, suite=True):
         await store.release(grant, ())
         expect_held(await door.store().acquire(B, self.ttl, nonce="n2"))
         await store.release(grant, ())
-        record = await door.record()
-        assert record is not None
-        assert record.holder == B
+        assert (await read_record(door)).holder == B
 
     async def test_a_takeover_by_a_stale_look_takes_nothing(self, door: LeaseHarness) -> None:
+        """A takeover based on an outdated observation fails."""
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        stale = await door.store().observe()
-        assert isinstance(stale, Seen)
+        stale = await observe_held(door.store())
         await door.store().release(grant, ())
         newer = expect_held(await door.store().acquire(B, self.ttl, nonce="n2"))
         assert not isinstance(await door.store().acquire(A, self.ttl, nonce="n3", over=stale), Held)
@@ -153,6 +142,7 @@ class LeaseFaultContract(_Faults, suite=True):
         assert (record.holder, record.fence) == (B, newer.fence)
 
     async def test_what_was_refused_during_an_outage_does_not_arrive_afterwards(self, door: LeaseHarness) -> None:
+        """An acquisition that failed unambiguously is not applied after the outage."""
         store = door.store()
         async with door.outage():
             with pytest.raises(StoreUnavailable) as caught:
@@ -161,9 +151,10 @@ class LeaseFaultContract(_Faults, suite=True):
             assert await door.record() is None
             assert isinstance(await door.store().observe(), Vacant)
 
-    # -- in the store -------------------------------------------------------------------------------------------------
+    # -- store faults -------------------------------------------------------------------------------------------------
 
     async def test_a_deleted_lease_is_not_renewed_into_being(self, door: LeaseHarness) -> None:
+        """A renewal does not recreate a deleted lease."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await door.delete()
@@ -171,20 +162,21 @@ class LeaseFaultContract(_Faults, suite=True):
         assert await door.record() is None
 
     async def test_a_term_of_before_a_deletion_is_over_for_good(self, door: LeaseHarness) -> None:
+        """A grant from before a deletion can neither renew nor release the next term."""
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         await door.delete()
-        # A store may show a deleted term until the host has judged it: its holder may still act.
+        # A store may keep showing a deleted lease until it is taken over, because its holder may still act.
         seen = await door.store().observe()
         over = seen if isinstance(seen, Seen) else None
         new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=over))
         assert new.fence >= old.fence
         assert not isinstance(await door.store().renew(old, nonce="n3"), Held)
         await door.store().release(old, ())
-        record = await door.record()
-        assert record is not None
+        record = await read_record(door)
         assert (record.holder, record.nonce) == (B, "n2")
 
     async def test_an_edited_lease_is_believed_by_nobody_who_does_not_know_the_edit(self, door: LeaseHarness) -> None:
+        """A corrupted lease cannot be renewed, released or acquired."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await door.garble()
@@ -193,10 +185,11 @@ class LeaseFaultContract(_Faults, suite=True):
         assert not isinstance(await door.store().acquire(B, self.ttl, nonce="n3"), Held), "a release made it free"
 
     async def test_a_lease_that_ran_out_early_is_lost_for_its_holder(self, door: LeaseHarness) -> None:
+        """A lease that expired early cannot be renewed, and the next term has a higher fence."""
         if not self.expires_itself:
-            assert not isinstance(door, ExpiryHarness), "the door can expire the lease: set expires_itself = True"
+            assert not isinstance(door, ExpiryHarness), "the harness can expire the lease: set expires_itself = True"
             return
-        assert isinstance(door, ExpiryHarness), "expires_itself needs a door with expire_now"
+        assert isinstance(door, ExpiryHarness), "expires_itself needs a harness with expire_now"
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await door.expire_now()
@@ -205,29 +198,31 @@ class LeaseFaultContract(_Faults, suite=True):
         assert new.fence > grant.fence
 
     async def test_a_lease_that_is_kept_too_long_is_not_taken_without_being_judged(self, door: LeaseHarness) -> None:
+        """Repeated acquisitions without ``over`` never win a lease that is still stored."""
         expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         for number in range(3):
             assert not isinstance(await door.store().acquire(B, self.ttl, nonce=f"b{number}"), Held)
 
     async def test_a_store_that_was_rolled_back_gives_the_term_of_then_to_nobody_else(self, door: LeaseHarness) -> None:
+        """After a rollback, neither the undone term nor a grant with a wrong nonce can renew."""
         if not self.rolls_back:
-            assert not isinstance(door, RollbackHarness), "the door can roll back: leave rolls_back at True"
+            assert not isinstance(door, RollbackHarness), "the harness can roll back: leave rolls_back at True"
             return
-        assert isinstance(door, RollbackHarness), "rolls_back needs a door with rollback, or to be set to False"
+        assert isinstance(door, RollbackHarness), "rolls_back needs a harness with rollback, or to be set to False"
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         async with door.rollback():
-            seen = await door.store().observe()
-            assert isinstance(seen, Seen)
+            seen = await observe_held(door.store())
             new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
-        assert not isinstance(await door.store().renew(new, nonce="n3"), Held), "a term that was rolled back goes on"
+        assert not isinstance(await door.store().renew(new, nonce="n3"), Held), "a rolled-back term was renewed"
         stranger = replace(old, nonce="n9", data=None)
         assert not isinstance(await door.store().renew(stranger, nonce="n4"), Held)
 
 
-class ClaimFaultContract(_Faults, suite=True):
-    """What a claim log must do when appends are lost, late or repeated, and when the lease is meddled with."""
+class ClaimFaultContract(_FaultContract, suite=True):
+    """The tests of a claim log under lost, late and repeated appends and outside changes to the lease."""
 
     async def test_an_append_that_arrives_twice_lands_once(self, door: LeaseHarness) -> None:
+        """A repeated append writes one record."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         log = log_of(store)
@@ -238,10 +233,10 @@ class ClaimFaultContract(_Faults, suite=True):
         assert [await log.read(number) for number in (1, 2)] == [RECORD, OTHER]
 
     async def test_an_append_that_arrives_after_a_takeover_does_not_land(self, door: LeaseHarness) -> None:
+        """A late append of a replaced leader returns ``Fenced``."""
         store = door.store()
         old = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         other = door.store()
         new = expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await log_of(store).append(old, 1, RECORD) == Fenced()
@@ -249,6 +244,7 @@ class ClaimFaultContract(_Faults, suite=True):
         assert await log_of(store).read(1) == OTHER
 
     async def test_an_append_that_arrives_after_the_release_does_not_land(self, door: LeaseHarness) -> None:
+        """A late append after a release returns ``Fenced``."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await log_of(store).append(grant, 1, RECORD)
@@ -257,6 +253,7 @@ class ClaimFaultContract(_Faults, suite=True):
         assert await log_of(door.store()).read(2) is None
 
     async def test_an_append_under_a_deleted_or_edited_lease_does_not_land(self, door: LeaseHarness) -> None:
+        """An append fails if the lease is corrupted or deleted."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await door.garble()
@@ -270,6 +267,7 @@ class ClaimFaultContract(_Faults, suite=True):
         assert await log_of(door.store()).read(1) is None
 
     async def test_an_append_that_was_refused_does_not_arrive_afterwards(self, door: LeaseHarness) -> None:
+        """An append that failed unambiguously is not applied after the outage, and can be retried."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         async with door.outage():
@@ -281,11 +279,11 @@ class ClaimFaultContract(_Faults, suite=True):
         assert isinstance(settled, Won) or settled == Taken(RECORD)
 
     async def test_the_record_of_a_lost_answer_is_found_by_whoever_leads_next(self, door: LeaseHarness) -> None:
+        """The next leader reads a record even if its writer never got the answer."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await log_of(store).append(grant, 1, RECORD)
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         other = door.store()
         new = expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await log_of(other).read(1) == RECORD

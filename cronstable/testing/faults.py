@@ -1,4 +1,4 @@
-"""Fault injection around any lease or state store: lost requests and answers, delays, stale reads, back doors."""
+"""Fault injection for any lease or state store: lost requests and answers, delays, stale reads and tampering."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class LoseRequest:
-    """The request never reaches the store; the caller hears so at once."""
+    """The call raises ``StoreUnavailable`` at once and does not reach the store."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoseAnswer:
-    """The store does it, the caller hears an ambiguous failure."""
+    """The store applies the request, but the call raises an ambiguous ``StoreUnavailable``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hang:
-    """Nothing comes back, ever. ``committed``: the store did it all the same."""
+    """The call never returns. If ``committed``, the store still applies the request."""
 
     committed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Delay:
-    """The request takes ``before`` seconds to get there and its answer ``after`` seconds to come back."""
+    """The request is delayed by ``before`` seconds and its answer by ``after`` seconds."""
 
     before: Seconds = 0.0
     after: Seconds = 0.0
@@ -43,19 +43,19 @@ class Delay:
 
 @dataclass(frozen=True, slots=True)
 class Stale:
-    """A read answers what the last one did (the first one is honest). Writes are let through."""
+    """``observe`` repeats its previous answer, if there is one. Other calls are not affected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Raise:
-    """The call raises this: for the wrong kind of exception."""
+    """The call raises ``error``. Use it to test unexpected exception types."""
 
     error: Exception
 
 
 @dataclass(frozen=True, slots=True)
 class Tamper:
-    """Somebody does ``act`` just before the request gets there: deletes, edits or rolls back the record."""
+    """``act`` runs just before the request reaches the store, for example to delete or edit the record."""
 
     act: Callable[[], object]
 
@@ -63,13 +63,13 @@ class Tamper:
 Fault: TypeAlias = LoseRequest | LoseAnswer | Hang | Delay | Stale | Raise | Tamper
 
 Plan: TypeAlias = "Mapping[tuple[str, int], Fault] | Callable[[str, int], Fault | None]"
-"""Which fault strikes the n-th call of an operation (the name of its method), each counted from 1."""
+"""The fault to inject, by method name and call number. The calls of each method are counted from 1."""
 
 
 class Faulty:
-    """What faulty stores share. ``down`` True: every call fails at once, whatever the plan says.
+    """The base class of stores that inject faults. While ``down`` is True, every call fails at once.
 
-    ``calls`` lists (boot seconds, operation).
+    ``calls`` records the boot time and the method name of each call.
     """
 
     def __init__(self, plan: Plan, clock: Clock) -> None:
@@ -79,10 +79,10 @@ class Faulty:
         self.calls: list[tuple[float, str]] = []
 
     def count(self, operation: str) -> int:
-        """How often ``operation`` was asked for."""
+        """Return how often the method ``operation`` was called."""
         return sum(1 for _, name in self.calls if name == operation)
 
-    def _strikes(self, operation: str) -> Fault | None:
+    def _next_fault(self, operation: str) -> Fault | None:
         self.calls.append((self.clock.now().boot, operation))
         if self.down:
             return LoseRequest()
@@ -91,10 +91,10 @@ class Faulty:
             return self.plan.get((operation, number))
         return self.plan(operation, number)
 
-    async def _through(self, operation: str, call: Callable[[], Awaitable[T]]) -> T:
-        return await self._with(self._strikes(operation), call)
+    async def _call(self, operation: str, call: Callable[[], Awaitable[T]]) -> T:
+        return await self._apply(self._next_fault(operation), call)
 
-    async def _with(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
+    async def _apply(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
         match fault:
             case None | Stale():
                 return await call()
@@ -123,7 +123,7 @@ class Faulty:
 
 
 class FaultyStore(Faulty):
-    """A ``LeaseStore`` that misbehaves by plan around one that does not."""
+    """A ``LeaseStore`` that wraps another one and injects the faults of a plan."""
 
     def __init__(self, store: LeaseStore, plan: Plan, clock: Clock) -> None:
         super().__init__(plan, clock)
@@ -131,30 +131,26 @@ class FaultyStore(Faulty):
         self._last_read: Observation | None = None
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
-        """See ``LeaseStore.acquire``."""
-        return await self._through("acquire", lambda: self.store.acquire(me, ttl, nonce=nonce, over=over))
+        return await self._call("acquire", lambda: self.store.acquire(me, ttl, nonce=nonce, over=over))
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """See ``LeaseStore.renew``."""
-        return await self._through("renew", lambda: self.store.renew(grant, nonce=nonce))
+        return await self._call("renew", lambda: self.store.renew(grant, nonce=nonce))
 
     async def observe(self) -> Observation:
-        """See ``LeaseStore.observe``."""
-        fault = self._strikes("observe")
+        fault = self._next_fault("observe")
         if isinstance(fault, Stale) and self._last_read is not None:
             return self._last_read
-        self._last_read = await self._with(fault, self.store.observe)
+        self._last_read = await self._apply(fault, self.store.observe)
         return self._last_read
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """See ``LeaseStore.release``."""
-        await self._through("release", lambda: self.store.release(grant, returned))
+        await self._call("release", lambda: self.store.release(grant, returned))
 
 
 class FaultyStateStore(Faulty):
-    """A ``StateStore`` that misbehaves by plan around one that does not; so do its leases, with this one's plan.
+    """A ``StateStore`` that wraps another one and injects the faults of a plan, also into its leases.
 
-    ``Stale`` lets calls through.
+    ``Stale`` does not affect streams and documents.
     """
 
     def __init__(self, store: StateStore, plan: Plan, clock: Clock) -> None:
@@ -162,63 +158,52 @@ class FaultyStateStore(Faulty):
         self.store = store
 
     async def open(self) -> StoreInfo:
-        """See ``StateStore.open``."""
-        return await self._through("open", self.store.open)
+        return await self._call("open", self.store.open)
 
     async def aclose(self) -> None:
-        """See ``StateStore.aclose``; never struck."""
+        """Close the wrapped store. No fault applies to this call."""
         await self.store.aclose()
 
     async def append(self, stream: str, data: bytes) -> str:
-        """See ``StateStore.append``."""
-        return await self._through("append", lambda: self.store.append(stream, data))
+        return await self._call("append", lambda: self.store.append(stream, data))
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
-        """See ``StateStore.read``."""
-        return await self._through("read", lambda: self.store.read(stream, limit=limit, after=after))
+        return await self._call("read", lambda: self.store.read(stream, limit=limit, after=after))
 
     async def trim(self, stream: str, keep: int) -> None:
-        """See ``StateStore.trim``."""
-        await self._through("trim", lambda: self.store.trim(stream, keep))
+        await self._call("trim", lambda: self.store.trim(stream, keep))
 
     async def put_aside(self, stream: str, name: str) -> None:
-        """See ``StateStore.put_aside``."""
-        await self._through("put_aside", lambda: self.store.put_aside(stream, name))
+        await self._call("put_aside", lambda: self.store.put_aside(stream, name))
 
     async def get(self, document: str) -> Document | None:
-        """See ``StateStore.get``."""
-        return await self._through("get", lambda: self.store.get(document))
+        return await self._call("get", lambda: self.store.get(document))
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        """See ``StateStore.put``."""
-        return await self._through("put", lambda: self.store.put(document, data, expect))
+        return await self._call("put", lambda: self.store.put(document, data, expect))
 
     async def delete(self, document: str, expect: str) -> bool:
-        """See ``StateStore.delete``."""
-        return await self._through("delete", lambda: self.store.delete(document, expect))
+        return await self._call("delete", lambda: self.store.delete(document, expect))
 
     async def streams(self, prefix: str = "") -> Sequence[str]:
-        """See ``StateStore.streams``."""
-        return await self._through("streams", lambda: self.store.streams(prefix))
+        return await self._call("streams", lambda: self.store.streams(prefix))
 
     async def documents(self, prefix: str = "") -> Sequence[str]:
-        """See ``StateStore.documents``."""
-        return await self._through("documents", lambda: self.store.documents(prefix))
+        return await self._call("documents", lambda: self.store.documents(prefix))
 
     def lease(self, name: str) -> LeaseStore:
-        """See ``StateStore.lease``."""
         return _FaultyLease(self.store.lease(name), self)
 
 
 class _FaultyLease(FaultyStore):
-    """A lease of a ``FaultyStateStore``: it is down when the store is, and counts there."""
+    """A lease that shares the plan, the call counts and the outages of its ``FaultyStateStore``."""
 
     def __init__(self, store: LeaseStore, owner: FaultyStateStore) -> None:
         super().__init__(store, owner.plan, owner.clock)
         self._owner = owner
 
-    def _strikes(self, operation: str) -> Fault | None:
-        return self._owner._strikes(operation)
+    def _next_fault(self, operation: str) -> Fault | None:
+        return self._owner._next_fault(operation)
 
 
 # Earlier public names.

@@ -1,4 +1,4 @@
-"""A ``Host`` for tests: every seam in memory, deterministic, and open to inspection."""
+"""A deterministic in-memory ``Host`` for plugin tests."""
 
 from __future__ import annotations
 
@@ -25,41 +25,40 @@ T = TypeVar("T")
 
 
 class SeededRng:
-    """The same numbers for the same seed, on every platform and version."""
+    """An ``Rng`` that returns the same numbers for the same seed on every platform and Python version."""
 
     def __init__(self, seed: str = "") -> None:
         self._seed = seed
         self._drawn = 0
 
     def random(self) -> float:
-        """A number in [0, 1)."""
+        """Return a number in [0, 1)."""
         self._drawn += 1
         digest = hashlib.sha256(f"{self._seed}/{self._drawn}".encode()).digest()
         return int.from_bytes(digest[:6], "big") / 2**48
 
 
 class SeededIds:
-    """Identifiers that differ from each other and between seeds, and are the same in every run."""
+    """An ``Ids`` that returns a repeatable sequence of distinct tokens for each seed."""
 
     def __init__(self, seed: str = "") -> None:
         self._seed = seed
-        self._made = 0
+        self._count = 0
 
     def token(self, nbytes: int = 6) -> str:
-        """``nbytes`` as lower-case hex."""
-        self._made += 1
-        return hashlib.sha256(f"{self._seed}#{self._made}".encode()).hexdigest()[: 2 * nbytes]
+        """Return ``nbytes`` bytes as lower-case hex."""
+        self._count += 1
+        return hashlib.sha256(f"{self._seed}#{self._count}".encode()).hexdigest()[: 2 * nbytes]
 
 
 class InlineThreads:
-    """Runs a blocking call at once, on the loop. ``hang``: lanes whose calls never end (they time out)."""
+    """A ``Threads`` that runs blocking calls directly on the event loop. Calls on the lanes in ``hang`` time out."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self.hang: set[str] = set()
 
     async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
-        """The result of ``call``, or ``TimeoutError`` after ``timeout`` seconds of the host's clock."""
         if lane in self.hang:
             await self._clock.sleep(timeout)
             raise TimeoutError(f"a call on lane {lane} hangs")
@@ -67,7 +66,7 @@ class InlineThreads:
 
 
 class NoHttp:
-    """A network without anybody on it."""
+    """An ``Http`` that refuses every connection."""
 
     async def request(
         self,
@@ -79,27 +78,24 @@ class NoHttp:
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
-        """Refused."""
         raise ConnectionRefusedError(f"{method} {url}: this FakeHost has no http")
 
 
 class NoProcesses:
-    """A machine without a single program."""
+    """A ``Processes`` that raises ``FileNotFoundError`` for every program."""
 
     async def run(
         self, argv: Sequence[str], *, env: Mapping[str, str] = MappingProxyType({}), timeout: Seconds
     ) -> ProcessEnd:
-        """Not found."""
         raise FileNotFoundError(f"{argv[0]}: this FakeHost has no processes")
 
 
 class FakeHost:
-    """What a factory is given in a test.
+    """A ``Host`` to pass to a plugin's factory in a test.
 
-    ``name``: the node's name and the seed of its randomness. ``log_lines`` collects (level name, text).
-    ``commands``, ``published`` and ``expiries`` collect what was asked of the host; what a test adds to ``ring`` are
-    its decisions, what it puts into ``history``, oldest first, its runs.
-    Give ``fs``, ``http`` or ``processes`` to code that uses them.
+    ``name`` is the node name and the random seed. Pass ``fs``, ``http`` or ``processes`` if the plugin uses them.
+    ``log_lines`` (level, text), ``commands``, ``published`` and ``expiries`` record the plugin's calls. A test can add
+    decisions to ``ring`` and runs, oldest first, to ``history``.
     """
 
     def __init__(
@@ -120,7 +116,7 @@ class FakeHost:
         self.processes: Processes = processes if processes is not None else NoProcesses()
         self.log_lines: list[tuple[str, str]] = []
         self.log = logging.Logger(f"cronstable.testing.{name}")
-        self.log.addHandler(_Collect(self.log_lines))
+        self.log.addHandler(_ListHandler(self.log_lines))
         self.commands: list[tuple[Command, Actor]] = []
         self.published: list[FleetReport] = []
         self.expiries: dict[str, tuple[tuple[str, float], ...]] = {}
@@ -136,7 +132,7 @@ class FakeHost:
         return self._fs
 
     def snapshot(self) -> HostSnapshot:
-        """An idle daemon without jobs."""
+        """Return the snapshot of an idle daemon without jobs."""
         wall = self.clock.now().wall
         return HostSnapshot(
             version="2.0.0",
@@ -152,48 +148,48 @@ class FakeHost:
         )
 
     async def events(self, *kinds: type[Event]) -> AsyncIterator[Event]:
-        """None, ever."""
+        """Yield no events."""
         nothing: tuple[Event, ...] = ()
         for event in nothing:
             yield event
 
     async def output(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
-        """None."""
+        """Yield no lines."""
         nothing: tuple[Line, ...] = ()
         for line in nothing:
             yield line
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
-        """The newest of ``ring``."""
+        """Return the job's newest decisions from ``ring``."""
         return tuple(islice(self.ring.for_job(job), max(0, limit)))
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
-        """The newest of what a test put into ``history``."""
+        """Return the job's newest runs from ``history``."""
         return tuple(reversed(self.history.get(job, ())))[: max(0, limit)]
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
-        """Remembered in ``commands``."""
+        """Record the command in ``commands`` and report success."""
         self.commands.append((command, by))
         return Done()
 
     def publish(self, fleet: FleetReport) -> None:
-        """Remembered in ``published``."""
+        """Record the report in ``published``."""
         self.published.append(fleet)
 
     def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
-        """Remembered in ``expiries``."""
+        """Record the expiry times in ``expiries``."""
         self.expiries[use] = tuple(ends)
 
     async def stored(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
-        """None: there is no durable state."""
+        """Return None, as a daemon without durable state does."""
         return None
 
     def logged(self, text: str) -> list[str]:
-        """The log lines that contain ``text``."""
+        """Return the log lines that contain ``text``."""
         return [line for _, line in self.log_lines if text in line]
 
     def context(self, backend: str = "memory", settings: object = None, job_set_id: str = "0" * 64) -> ElectionContext:
-        """An ``ElectionContext`` for this node with nothing configured."""
+        """Return an ``ElectionContext`` for this node with an empty cluster section."""
         return ElectionContext(
             backend=backend,
             node_name=self.name,
@@ -203,7 +199,7 @@ class FakeHost:
         )
 
 
-class _Collect(logging.Handler):
+class _ListHandler(logging.Handler):
     def __init__(self, lines: list[tuple[str, str]]) -> None:
         super().__init__()
         self._lines = lines

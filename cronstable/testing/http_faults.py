@@ -1,9 +1,8 @@
-"""Fault injection for stores over HTTP: an ``Http`` that answers by plan, or passes on.
+"""Fault injection for stores that use HTTP.
 
     host = FakeHost(clock, http=FaultyHttp(real, {("POST", 3): Status(401)}, clock))
 
-Plans count the requests of each method from 1; a callable plan sees (method, url,
-number) and may strike by the address.
+A plan counts the requests of each method from 1. A callable plan receives the method, the URL and that number.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Somebody answers in the store's place: 401, 403, 409, 429, 5xx. ``committed``: after it was carried out."""
+    """The caller receives this response instead of the real one. If ``committed``, the server applies the request."""
 
     status: int
     content: bytes = b""
@@ -32,26 +31,26 @@ class Status:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Nobody listens: the request never left."""
+    """The connection is refused, so the request is not sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """The connection breaks after the request was sent. ``committed``: it was carried out all the same."""
+    """The connection is reset after sending. If ``committed``, the server applies the request."""
 
     committed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """No answer within the caller's timeout. ``committed``: it was carried out all the same."""
+    """The request times out. If ``committed``, the server applies it."""
 
     committed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Late:
-    """It takes ``before`` seconds to get there and ``after`` to come back; the caller may have given up by then."""
+    """The request is delayed by ``before`` seconds and the response by ``after``. The timeout still applies."""
 
     before: Seconds = 0.0
     after: Seconds = 0.0
@@ -59,19 +58,19 @@ class Late:
 
 @dataclass(frozen=True, slots=True)
 class Twice:
-    """A proxy sends it a second time; the second answer is thrown away."""
+    """The request reaches the server twice. The second response is discarded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """The answer ends after so many bytes, and looks complete."""
+    """The response body is truncated to ``after`` bytes, without an error."""
 
     after: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A proxy answers 200 with a page of its own."""
+    """A proxy answers with status 200 and its own HTML page."""
 
     content: bytes = b"<html><body>Please log in</body></html>"
 
@@ -79,10 +78,10 @@ class Page:
 HttpFault: TypeAlias = Status | Refused | Reset | Silence | Late | Twice | Cut | Page
 
 HttpPlan: TypeAlias = "Mapping[tuple[str, int], HttpFault] | Callable[[str, str, int], HttpFault | None]"
-"""Which fault strikes the n-th request of a method."""
+"""The fault to inject, by HTTP method and request number."""
 
 STATUSES: Final = (401, 403, 409, 429, 500, 502, 503, 504)
-"""What every store over HTTP has to survive in place of an answer."""
+"""The error statuses that every HTTP store must handle."""
 
 WITHOUT_AN_ANSWER: Final[tuple[HttpFault, ...]] = (
     *(Status(status) for status in STATUSES),
@@ -94,11 +93,11 @@ WITHOUT_AN_ANSWER: Final[tuple[HttpFault, ...]] = (
     Cut(),
     Page(),
 )
-"""One of each that brings no usable answer: a store says ``StoreUnavailable`` or what it knows, and never ``Held``."""
+"""Faults without a usable response. A store must raise ``StoreUnavailable`` or report a known state, never ``Held``."""
 
 
 class FaultyHttp:
-    """An ``Http`` that misbehaves by plan around one that does not. ``requests``: (method, url) in their order."""
+    """An ``Http`` that wraps another one and injects the faults of a plan. ``requests`` records (method, URL)."""
 
     def __init__(self, http: Http, plan: HttpPlan, clock: Clock) -> None:
         self.http = http
@@ -116,12 +115,11 @@ class FaultyHttp:
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
-        """See ``Http.request``."""
 
         async def send() -> HttpResponse:
             return await self.http.request(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
 
-        match self._strikes(method, url):
+        match self._next_fault(method, url):
             case None:
                 return await send()
             case Status(status, text, extra, committed):
@@ -129,7 +127,7 @@ class FaultyHttp:
                     await send()
                 return HttpResponse(status, dict(extra), text)
             case Refused():
-                raise ConnectionRefusedError(f"injected: {method} {url}: nobody listens")
+                raise ConnectionRefusedError(f"injected: {method} {url}: connection refused")
             case Reset(committed):
                 if committed:
                     await send()
@@ -140,7 +138,7 @@ class FaultyHttp:
                 await self.clock.sleep(timeout)
                 raise TimeoutError(f"injected: {method} {url}: no answer")
             case Late(before, after):
-                return await self._late(send, before, after, timeout)
+                return await self._send_late(send, before, after, timeout)
             case Twice():
                 answer = await send()
                 await send()
@@ -153,7 +151,7 @@ class FaultyHttp:
             case other:
                 assert_never(other)
 
-    async def _late(
+    async def _send_late(
         self, send: Callable[[], Awaitable[HttpResponse]], before: Seconds, after: Seconds, timeout: Seconds
     ) -> HttpResponse:
         await self.clock.sleep(min(before, timeout))
@@ -165,9 +163,9 @@ class FaultyHttp:
             raise TimeoutError("injected: the answer is still on its way")
         return answer
 
-    def _strikes(self, method: str, url: str) -> HttpFault | None:
+    def _next_fault(self, method: str, url: str) -> HttpFault | None:
         self.requests.append((method, url))
-        number = sum(1 for one, _ in self.requests if one == method)
+        number = sum(1 for earlier, _ in self.requests if earlier == method)
         if isinstance(self.plan, Mapping):
             return self.plan.get((method, number))
         return self.plan(method, url, number)

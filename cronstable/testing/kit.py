@@ -1,4 +1,4 @@
-"""What keeps a contract honest: a kit test that a subclass overrides, removes or marks away is an error."""
+"""The base of the contract suites. It rejects a subclass that overrides, removes or skips one of their tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SKIP_MARKS = frozenset({"skip", "skipif", "xfail"})
 
 
 class ContractKit:
-    """Base of the contract suites. Subclasses of a suite may add tests; they may not touch the kit's own."""
+    """The base class of the contract suites. A subclass may add tests, but must not change the inherited ones."""
 
     _kit_tests: ClassVar[dict[str, object]] = {}
 
@@ -25,55 +25,65 @@ class ContractKit:
             own = {name: value for name, value in vars(cls).items() if name.startswith("test_")}
             cls._kit_tests = {**cls._kit_tests, **own}
             return
-        touched = find_overridden(cls)
-        if touched:
-            raise TypeError(f"{cls.__name__} overrides tests of the contract kit: {', '.join(touched)}")
+        overridden = find_overridden(cls)
+        if overridden:
+            raise TypeError(f"{cls.__name__} overrides tests of the contract kit: {', '.join(overridden)}")
 
     @classmethod
     def kit_tests(cls) -> tuple[str, ...]:
-        """The names of the tests that come with the suite, the guard of them aside."""
+        """Return the names of the suite's own tests, without the test that guards them."""
         return tuple(name for name in cls._kit_tests if name != GUARD)
 
     def test_no_test_of_the_kit_was_overridden_removed_or_excused(self) -> None:
-        """The kit as shipped is what runs."""
+        """No test of the kit is overridden, removed, skipped or expected to fail."""
         problems = find_overridden(type(self)) + find_skip_marks(type(self))
-        assert not problems, f"the contract is not what was shipped: {', '.join(problems)}"
+        assert not problems, f"tests of the contract kit are changed or skipped: {', '.join(problems)}"
 
 
 GUARD = ContractKit.test_no_test_of_the_kit_was_overridden_removed_or_excused.__name__
 ContractKit._kit_tests = {GUARD: vars(ContractKit)[GUARD]}
 
 
+class AsyncContractKit(ContractKit, suite=True):
+    """The base class of suites with async tests. They run on asyncio, as the host does."""
+
+    pytestmark = pytest.mark.anyio
+
+    @pytest.fixture
+    def anyio_backend(self) -> str:
+        return "asyncio"
+
+
 def find_overridden(suite: type[ContractKit]) -> list[str]:
-    """Names of kit tests that ``suite`` does not have as they were shipped."""
+    """Return the names of the kit's tests that ``suite`` overrides or lacks."""
     return sorted(name for name, shipped in suite._kit_tests.items() if getattr(suite, name, None) is not shipped)
 
 
 def find_skip_marks(suite: type[ContractKit]) -> list[str]:
-    """Marks on ``suite`` or its kit tests that would let a test not count."""
+    """Describe each skip, skipif or xfail mark on ``suite`` or on its inherited tests."""
     found = []
-    for holder in (suite, *(getattr(suite, name, None) for name in suite._kit_tests)):
-        marks = getattr(holder, "pytestmark", ())
+    for marked in (suite, *(getattr(suite, name, None) for name in suite._kit_tests)):
+        marks = getattr(marked, "pytestmark", ())
         for mark in marks if isinstance(marks, list | tuple) else (marks,):
             if isinstance(mark, pytest.Mark | pytest.MarkDecorator) and mark.name in SKIP_MARKS:
-                found.append(f"{mark.name} on {getattr(holder, '__name__', holder)}")
+                found.append(f"{mark.name} on {getattr(marked, '__name__', marked)}")
     return sorted(found)
 
 
 def violations(suite: type[ContractKit], fixture: Callable[[], object]) -> dict[str, str]:
-    """Run every kit test of ``suite`` on a virtual loop, each with a fresh ``fixture()``; what failed, and how.
+    """Run each test of ``suite`` in virtual time with a new ``fixture()``. Return the errors by test name.
 
-    This is how the kit is proven on planted bugs; it needs no pytest session. Works for fixtures without threads.
+    This needs no pytest session. The fixture must not use threads.
     """
     failed: dict[str, str] = {}
     for name in suite.kit_tests():
         test = getattr(suite(), name)
-        given = fixture()
+        harness = fixture()
         try:
             if inspect.iscoroutinefunction(test):
-                run_virtual(functools.partial(test, given))
+                run_virtual(functools.partial(test, harness))
             else:
-                test(given)
+                test(harness)
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - a planted bug may raise anything
             failed[name] = f"{type(error).__name__}: {error}"
     return failed

@@ -5,8 +5,7 @@
         def door(self, tmp_path):
             return MyHarness(tmp_path)          # a LeaseHarness, see below
 
-Each test runs on a fresh, empty lease and on the real event loop. The back door looks at the store, and meddles with
-it, by other means than the code under test.
+Each test runs on a new, empty lease and on the real event loop.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ import pytest
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
-from cronstable.testing.kit import ContractKit
+from cronstable.testing.kit import AsyncContractKit
 
 TTL: Seconds = 15.0
 A = Holder("node-a", "aaaaaaaaaaaa")
@@ -30,51 +29,54 @@ B = Holder("node-b", "bbbbbbbbbbbb")
 
 
 class LeaseHarness(Protocol):
-    """One lease in one store, by the front door and by the back door."""
+    """Access to one lease for the contract tests. Only ``store`` may use the code under test."""
 
     def store(self) -> LeaseStore:
-        """A new handle on the lease, as another process would have."""
-        ...
+        """Return a new handle on the lease, as a separate process would have."""
 
     async def record(self) -> LeaseRecord | None:
-        """What stands in the store, read by other means; None when nobody holds the lease. ``mark`` may be empty."""
-        ...
+        """Read the record directly from the store, or return None if the lease is free. ``mark`` may be empty."""
 
     async def delete(self) -> None:
         """Remove the lease as an operator would."""
-        ...
 
     async def garble(self) -> None:
-        """Put bytes there that are no lease."""
-        ...
+        """Overwrite the lease with invalid data."""
 
     def outage(self) -> AbstractAsyncContextManager[None]:
-        """While it is entered the store cannot be used at all, through any handle."""
-        ...
+        """Return a context manager inside which the store is unavailable to all handles."""
 
 
 def expect_held(answer: Observation) -> Grant:
-    """The grant of an answer that must be ``Held``."""
-    assert isinstance(answer, Held), f"expected to hold the lease, the store says {answer}"
+    """Assert that the answer is ``Held``, and return its grant."""
+    assert isinstance(answer, Held), f"expected to hold the lease, but the store returned {answer}"
     return answer.grant
 
 
 def expect_seen(answer: Observation) -> LeaseRecord:
-    """The record of an answer that must be ``Seen``."""
-    assert isinstance(answer, Seen), f"expected to see a record, the store says {answer}"
+    """Assert that the answer is ``Seen``, and return its record."""
+    assert isinstance(answer, Seen), f"expected to see a record, but the store returned {answer}"
     return answer.record
 
 
-class LeaseStoreContract(ContractKit, suite=True):
-    """What every lease store must do. ``ttl``: seconds asked for in the tests; all of them end well within it."""
+async def observe_held(store: LeaseStore) -> Seen:
+    """Observe a lease that must have a holder. Pass the result as ``over`` to take the lease over."""
+    seen = await store.observe()
+    assert isinstance(seen, Seen), f"expected to see a record, but the store returned {seen}"
+    return seen
+
+
+async def read_record(harness: LeaseHarness) -> LeaseRecord:
+    """Read the record directly from the store, and assert that there is one."""
+    record = await harness.record()
+    assert record is not None, "expected a record, but the lease is free"
+    return record
+
+
+class LeaseStoreContract(AsyncContractKit, suite=True):
+    """The tests that every lease store must pass. They request leases of ``ttl`` seconds and end well within that."""
 
     ttl: Seconds = TTL
-    pytestmark = pytest.mark.anyio
-
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The host runs on asyncio."""
-        return "asyncio"
 
     # -- vacant, held -------------------------------------------------------------------------------------------------
 
@@ -83,43 +85,43 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert await door.record() is None
 
     async def test_a_free_lease_goes_to_who_asks(self, door: LeaseHarness) -> None:
+        """Acquiring a free lease succeeds and stores the holder, the nonce and the fence."""
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         assert (grant.holder, grant.nonce, grant.tried) == (A, "n1", ())
         assert 0 < grant.ttl <= self.ttl
-        stands = await door.record()
-        assert stands is not None
-        assert (stands.holder, stands.nonce, stands.fence) == (A, "n1", grant.fence)
+        stored = await read_record(door)
+        assert (stored.holder, stored.nonce, stored.fence) == (A, "n1", grant.fence)
 
     async def test_a_held_lease_is_not_given_to_another(self, door: LeaseHarness) -> None:
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         record = expect_seen(await door.store().acquire(B, self.ttl, nonce="n2"))
         assert (record.holder, record.fence, record.nonce) == (A, grant.fence, "n1")
-        stands = await door.record()
-        assert stands is not None
-        assert (stands.holder, stands.nonce) == (A, "n1")
+        stored = await read_record(door)
+        assert (stored.holder, stored.nonce) == (A, "n1")
 
     async def test_a_holder_that_asks_again_is_shown_its_own_record(self, door: LeaseHarness) -> None:
+        """A second acquisition by the holder returns its record and starts no new term."""
         store = door.store()
         expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         assert expect_seen(await store.acquire(A, self.ttl, nonce="n2")).nonce == "n1"
 
     async def test_of_many_that_ask_at_once_exactly_one_wins(self, door: LeaseHarness) -> None:
+        """Exactly one of several concurrent acquisitions succeeds."""
         answers: list[Observation] = []
 
-        async def ask(number: int) -> None:
+        async def acquire(number: int) -> None:
             me = Holder(f"node-{number}", f"{number:012x}")
             answers.append(await door.store().acquire(me, self.ttl, nonce=f"n{number}"))
 
         async with anyio.create_task_group() as tasks:
             for number in range(6):
-                tasks.start_soon(ask, number)
+                tasks.start_soon(acquire, number)
         winners = [answer.grant for answer in answers if isinstance(answer, Held)]
         assert len(winners) == 1
-        stands = await door.record()
-        assert stands is not None
-        assert stands.holder == winners[0].holder
+        assert (await read_record(door)).holder == winners[0].holder
 
     async def test_a_name_may_hold_any_character(self, door: LeaseHarness) -> None:
+        """A holder's name is stored unchanged, whatever characters it contains."""
         odd = Holder('a#b "c" \\ 日本 {x}', "cccccccccccc")
         expect_held(await door.store().acquire(odd, self.ttl, nonce="n1"))
         assert expect_seen(await door.store().observe()).holder == odd
@@ -131,6 +133,7 @@ class LeaseStoreContract(ContractKit, suite=True):
     # -- observe ------------------------------------------------------------------------------------------------------
 
     async def test_observing_shows_what_stands_there_and_never_grants(self, door: LeaseHarness) -> None:
+        """``observe`` returns ``Seen`` even to the holder, never ``Held``."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         record = expect_seen(await store.observe())
@@ -146,6 +149,7 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert expect_seen(await watcher.observe()).nonce == "n2"
 
     async def test_the_mark_moves_with_every_write_and_not_without(self, door: LeaseHarness) -> None:
+        """A record's version mark changes with each write, and only then."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         first = expect_seen(await store.observe())
@@ -159,13 +163,13 @@ class LeaseStoreContract(ContractKit, suite=True):
     # -- renew --------------------------------------------------------------------------------------------------------
 
     async def test_a_renewal_keeps_the_term_and_moves_the_nonce(self, door: LeaseHarness) -> None:
+        """A renewal keeps the fence and stores the new nonce."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         renewed = expect_held(await store.renew(grant, nonce="n2"))
         assert (renewed.holder, renewed.fence, renewed.nonce) == (A, grant.fence, "n2")
-        stands = await door.record()
-        assert stands is not None
-        assert (stands.nonce, stands.fence) == ("n2", grant.fence)
+        stored = await read_record(door)
+        assert (stored.nonce, stored.fence) == ("n2", grant.fence)
 
     async def test_a_term_can_be_renewed_many_times(self, door: LeaseHarness) -> None:
         store = door.store()
@@ -175,6 +179,7 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert expect_seen(await door.store().observe()).nonce == "n7"
 
     async def test_a_renewal_whose_answer_was_lost_is_recognised_by_its_nonce(self, door: LeaseHarness) -> None:
+        """A renewal succeeds if the stored nonce is in the grant's ``tried``."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         expect_held(await store.renew(grant, nonce="n2"))
@@ -182,19 +187,18 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert expect_held(await store.renew(unsure, nonce="n3")).nonce == "n3"
 
     async def test_a_nonce_that_is_not_ours_stops_the_renewal(self, door: LeaseHarness) -> None:
+        """A renewal fails after a clone of the holder has written another nonce."""
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         expect_held(await door.store().renew(grant, nonce="clone"))
         record = expect_seen(await door.store().renew(grant, nonce="n2"))
         assert record.nonce == "clone"
-        stands = await door.record()
-        assert stands is not None
-        assert stands.nonce == "clone"
+        assert (await read_record(door)).nonce == "clone"
 
     async def test_the_same_name_under_another_token_is_somebody_else(self, door: LeaseHarness) -> None:
+        """Holders with the same name and different tokens are different holders."""
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         twin = Holder(A.name, "dddddddddddd")
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         expect_held(await door.store().acquire(twin, self.ttl, nonce="n2", over=seen))
         assert expect_seen(await door.store().renew(old, nonce="n3")).holder == twin
 
@@ -229,6 +233,7 @@ class LeaseStoreContract(ContractKit, suite=True):
         expect_held(await door.store().acquire(B, self.ttl, nonce="n2"))
 
     async def test_a_release_after_a_lost_answer_works_all_the_same(self, door: LeaseHarness) -> None:
+        """A release succeeds if the stored nonce is in the grant's ``tried``."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         expect_held(await store.renew(grant, nonce="n2"))
@@ -243,14 +248,15 @@ class LeaseStoreContract(ContractKit, suite=True):
         expect_held(await store.acquire(A, self.ttl, nonce="n2"))
 
     async def test_a_term_that_is_over_cannot_release_its_successors(self, door: LeaseHarness) -> None:
+        """A replaced leader cannot release the lease of its successor."""
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
         await door.store().release(old, ())
         assert expect_seen(await door.store().observe()).holder == B
 
     async def test_returned_run_ids_reach_the_successor_once(self, door: LeaseHarness) -> None:
+        """Run ids returned with a release are visible until the next term, and not after it."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await store.release(grant, ("run-1", "run-2"))
@@ -266,35 +272,32 @@ class LeaseStoreContract(ContractKit, suite=True):
     # -- takeover -----------------------------------------------------------------------------------------------------
 
     async def test_a_record_that_still_stands_can_be_taken_over(self, door: LeaseHarness) -> None:
+        """A takeover of an unchanged record succeeds with a higher fence."""
         old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
         assert new.fence > old.fence
         assert expect_seen(await door.store().renew(old, nonce="n3")).holder == B
 
     async def test_a_record_that_was_renewed_meanwhile_cannot_be_taken_over(self, door: LeaseHarness) -> None:
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         expect_held(await door.store().renew(grant, nonce="n2"))
         assert expect_seen(await door.store().acquire(B, self.ttl, nonce="n3", over=seen)).nonce == "n2"
-        stands = await door.record()
-        assert stands is not None
-        assert stands.holder == A
+        assert (await read_record(door)).holder == A
 
     async def test_a_takeover_of_what_is_gone_takes_nothing(self, door: LeaseHarness) -> None:
+        """A takeover of a lease that was released in the meantime returns ``Vacant``."""
         grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         await door.store().release(grant, ())
         assert isinstance(await door.store().acquire(B, self.ttl, nonce="n2", over=seen), Vacant)
         assert await door.record() is None
 
     async def test_of_many_takeovers_at_once_exactly_one_wins(self, door: LeaseHarness) -> None:
+        """Exactly one of several concurrent takeovers succeeds."""
         await door.store().acquire(A, self.ttl, nonce="n0")
-        seen = await door.store().observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(door.store())
         answers: list[Observation] = []
 
         async def challenge(number: int) -> None:
@@ -309,14 +312,11 @@ class LeaseStoreContract(ContractKit, suite=True):
     # -- fences -------------------------------------------------------------------------------------------------------
 
     async def test_the_fence_grows_with_every_term_however_the_last_one_ended(self, door: LeaseHarness) -> None:
+        """The fence increases after a takeover, a release and a deletion."""
         store = door.store()
         fences = []
         for number in range(8):
-            over: Seen | None = None
-            if number % 3 == 1:
-                seen = await store.observe()
-                assert isinstance(seen, Seen)
-                over = seen
+            over = await observe_held(store) if number % 3 == 1 else None
             holder = (A, B)[number % 2]
             grant = expect_held(await store.acquire(holder, self.ttl, nonce=f"n{number}", over=over))
             fences.append(grant.fence)
@@ -335,9 +335,10 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert vacant.fence is not None
         assert vacant.fence >= grant.fence
 
-    # -- bad days -----------------------------------------------------------------------------------------------------
+    # -- failures -----------------------------------------------------------------------------------------------------
 
     async def test_garbage_is_neither_free_nor_ours(self, door: LeaseHarness) -> None:
+        """A corrupted lease is not reported as vacant, and cannot be acquired or renewed."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await door.garble()
@@ -346,10 +347,10 @@ class LeaseStoreContract(ContractKit, suite=True):
         assert not isinstance(await store.renew(grant, nonce="n3"), Held)
 
     async def test_a_store_that_is_down_says_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
+        """Calls during an outage raise ``StoreUnavailable``."""
         store = door.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        seen = await store.observe()
-        assert isinstance(seen, Seen)
+        await observe_held(store)
         async with door.outage():
             with pytest.raises(StoreUnavailable):
                 await store.observe()

@@ -1,6 +1,6 @@
-"""Levels: what a backend was certified for, as far as its own test module has run the kit.
+"""Checks that a backend's test module contains the contract suites for the capabilities that it declares.
 
-A level is earned by a class of the test module for each suite it takes, with nothing overridden, skipped or left out::
+Add a test like this one to the module::
 
     from cronstable.testing.levels import certify
 
@@ -8,8 +8,7 @@ A level is earned by a class of the test module for each suite it takes, with no
         certificate = certify(__name__, capabilities=CAPABILITIES)
         assert certificate.level is Level.FAULTS, certificate
 
-``certify`` looks at the classes of a module and does not run them: pytest does. It refuses a module whose suites fall
-short of the capabilities that the backend declares, so that a promise without a proof fails a test.
+``certify`` only inspects the module's test classes. pytest runs them.
 """
 
 from __future__ import annotations
@@ -32,19 +31,13 @@ from cronstable.testing.marks_contract import RebootMarksContract
 
 
 class Level(IntEnum):
-    """What was proven; each level holds all below it.
-
-    ``SAFETY``: at most one holder, whatever happens between the calls (``LeaseStoreContract``). ``LIVENESS``: and one
-    within the bound, under the host's driver (``ElectionContract``). ``CLAIMS``: and an occurrence is claimed once
-    (``ClaimLogContract``). ``FAULTS``: and all of it with lost, late and repeated requests, and a lease that is
-    deleted, edited, rolled back, gone early or kept too long (``LeaseFaultContract``, ``ClaimFaultContract``).
-    """
+    """The guarantees that a backend is tested for. Each level includes the lower ones."""
 
     NONE = 0
-    SAFETY = 1
-    LIVENESS = 2
-    CLAIMS = 3
-    FAULTS = 4
+    SAFETY = 1  # the lease has at most one holder
+    LIVENESS = 2  # the host's driver elects a leader in bounded time
+    CLAIMS = 3  # each occurrence is claimed once
+    FAULTS = 4  # all of this survives lost, late and repeated requests, and outside changes to the lease
 
 
 SUITES_BY_LEVEL: Final[dict[Level, tuple[type[ContractKit], ...]]] = {
@@ -59,12 +52,11 @@ SUITES_BY_CAPABILITY: Final[dict[Capability, tuple[type[ContractKit], ...]]] = {
     Capability.REBOOT_MARKS: (RebootMarksContract,),
     Capability.OCCURRENCE_CLAIMS: (ClaimLogContract,),
 }
-"""What a capability has to be proven by."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """What a test module proves when all of it passes. ``suites``: the contracts in it, by name; ``tests``: of them."""
+    """The level that a test module reaches, the names of its contract suites and their number of tests."""
 
     level: Level
     suites: tuple[str, ...]
@@ -77,46 +69,50 @@ class Certificate:
 
 
 class NotCertified(AssertionError):
-    """The test module does not prove what the backend declares."""
+    """The test module lacks or changes a suite that the backend must pass."""
 
 
 def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()) -> Certificate:
-    """What the suites in ``module`` (or the module of that name) are good for.
+    """Return the certificate for the suites in ``module``, given as an object or by name.
 
-    Raises ``NotCertified`` when a suite is not run as it was shipped, or when a capability has no suite.
+    Raises ``NotCertified`` if a test of the kit is changed or skipped, or if a capability has no suite.
     """
     if isinstance(module, str):
         module = sys.modules[module]
     suites: list[type[ContractKit]] = [
-        one
-        for _, one in inspect.getmembers(module, inspect.isclass)
-        if issubclass(one, ContractKit) and one.__module__ == module.__name__ and one.__name__.startswith("Test")
+        cls
+        for _, cls in inspect.getmembers(module, inspect.isclass)
+        if issubclass(cls, ContractKit) and cls.__module__ == module.__name__ and cls.__name__.startswith("Test")
     ]
     problems = [
-        f"{suite.__name__}: {what}" for suite in suites for what in (*find_overridden(suite), *find_skip_marks(suite))
+        f"{suite.__name__}: {problem}"
+        for suite in suites
+        for problem in (*find_overridden(suite), *find_skip_marks(suite))
     ]
     if problems:
-        raise NotCertified("the kit is not run as it was shipped: " + "; ".join(problems))
+        raise NotCertified("tests of the contract kit are changed or skipped: " + "; ".join(problems))
     declared = frozenset(capabilities)
     for capability in sorted(declared):
-        missing = ", ".join(kit.__name__ for kit in SUITES_BY_CAPABILITY.get(capability, ()) if not _has(suites, kit))
+        missing = ", ".join(
+            kit.__name__ for kit in SUITES_BY_CAPABILITY.get(capability, ()) if not _has_suite(suites, kit)
+        )
         if missing:
             raise NotCertified(f"the capability {capability.name} has no proof: there is no test of {missing}")
     expiring = [suite.expires_itself for suite in suites if issubclass(suite, LeaseFaultContract)]
     if expiring and any(expiring) is not (Capability.EXPIRES_ITSELF in declared):
-        raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF do not say the same")
+        raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF disagree")
     level = Level.NONE
     for step in (Level.SAFETY, Level.LIVENESS, Level.CLAIMS, Level.FAULTS):
-        if not all(_has(suites, kit) for kit in SUITES_BY_LEVEL[step]):
+        if not all(_has_suite(suites, kit) for kit in SUITES_BY_LEVEL[step]):
             break
         level = step
     known: list[type[ContractKit]] = [kit for kits in SUITES_BY_LEVEL.values() for kit in kits]
     known.append(RebootMarksContract)
-    held = [kit for kit in known if _has(suites, kit)]
-    return Certificate(level, tuple(kit.__name__ for kit in held), sum(len(kit.kit_tests()) for kit in held))
+    present = [kit for kit in known if _has_suite(suites, kit)]
+    return Certificate(level, tuple(kit.__name__ for kit in present), sum(len(kit.kit_tests()) for kit in present))
 
 
-def _has(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:
+def _has_suite(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:
     return any(issubclass(suite, kit) for suite in suites)
 
 

@@ -1,10 +1,4 @@
-"""The contract of @reboot marks, for lease stores with the capability REBOOT_MARKS.
-
-class TestMyMarks(RebootMarksContract):
-    @pytest.fixture
-    def door(self, tmp_path):
-        return MyHarness(tmp_path)          # the same LeaseHarness as for LeaseStoreContract
-"""
+"""The contract of @reboot marks, for lease stores with the capability REBOOT_MARKS."""
 
 from __future__ import annotations
 
@@ -12,31 +6,25 @@ import anyio
 import pytest
 
 from cronstable.model.clock import Seconds
-from cronstable.model.lease import Grant, Seen, StoreUnavailable
+from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore, RebootMarks
-from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held
+from cronstable.testing.kit import AsyncContractKit
+from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held
 
 
 def marks_of(store: LeaseStore) -> RebootMarks:
-    """The store as the keeper of marks that it must be."""
+    """Assert that the store implements ``RebootMarks``, and return it."""
     assert isinstance(store, RebootMarks), "REBOOT_MARKS needs reboot_marks and mark_reboot"
     return store
 
 
-class RebootMarksContract(ContractKit, suite=True):
-    """What every keeper of @reboot marks must do."""
+class RebootMarksContract(AsyncContractKit, suite=True):
+    """The tests that every store of @reboot marks must pass. The fixture ``door`` must return a ``LeaseHarness``."""
 
     ttl: Seconds = TTL
-    pytestmark = pytest.mark.anyio
-
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The host runs on asyncio."""
-        return "asyncio"
 
     async def leading(self, door: LeaseHarness) -> tuple[RebootMarks, Grant]:
-        """A store whose process leads."""
+        """Acquire the lease as node A. Return the store and the grant."""
         store = door.store()
         return marks_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
@@ -44,17 +32,20 @@ class RebootMarksContract(ContractKit, suite=True):
         assert await marks_of(door.store()).reboot_marks("set") == frozenset()
 
     async def test_a_mark_is_made_once_and_seen_by_all(self, door: LeaseHarness) -> None:
+        """Only the first mark of a job succeeds, and other handles see it."""
         store, grant = await self.leading(door)
         assert await store.mark_reboot(grant, "set", "job", nonce="m1") is True
         assert await store.mark_reboot(grant, "set", "job", nonce="m2") is False
         assert await marks_of(door.store()).reboot_marks("set") == {"job"}
 
     async def test_a_mark_whose_answer_was_lost_is_known_by_its_nonce(self, door: LeaseHarness) -> None:
+        """Repeating a mark with the same nonce succeeds again."""
         store, grant = await self.leading(door)
         await store.mark_reboot(grant, "set", "job", nonce="m1")
         assert await store.mark_reboot(grant, "set", "job", nonce="m1") is True
 
     async def test_job_set_ids_do_not_mix(self, door: LeaseHarness) -> None:
+        """Each job-set id has its own marks."""
         store, grant = await self.leading(door)
         assert await store.mark_reboot(grant, "old", "job", nonce="m1")
         assert await store.reboot_marks("new") == frozenset()
@@ -68,10 +59,10 @@ class RebootMarksContract(ContractKit, suite=True):
         assert await store.reboot_marks("set") == names
 
     async def test_a_term_that_is_over_marks_nothing(self, door: LeaseHarness) -> None:
+        """A replaced leader cannot create a mark."""
         store, old = await self.leading(door)
         other = door.store()
-        seen = await other.observe()
-        assert isinstance(seen, Seen)
+        seen = await observe_held(other)
         expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await store.mark_reboot(old, "set", "job", nonce="m1") is False
         assert await store.reboot_marks("set") == frozenset()
@@ -91,18 +82,20 @@ class RebootMarksContract(ContractKit, suite=True):
         expect_held(await store.renew(grant, nonce="n2"))
 
     async def test_of_many_marks_at_once_exactly_one_is_made(self, door: LeaseHarness) -> None:
+        """Exactly one of several concurrent marks of a job succeeds."""
         store, grant = await self.leading(door)
-        made: list[bool] = []
+        results: list[bool] = []
 
         async def mark(number: int) -> None:
-            made.append(await store.mark_reboot(grant, "set", "job", nonce=f"m{number}"))
+            results.append(await store.mark_reboot(grant, "set", "job", nonce=f"m{number}"))
 
         async with anyio.create_task_group() as tasks:
             for number in range(5):
                 tasks.start_soon(mark, number)
-        assert made.count(True) == 1
+        assert results.count(True) == 1
 
     async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
+        """Calls during an outage raise ``StoreUnavailable``."""
         store, grant = await self.leading(door)
         async with door.outage():
             with pytest.raises(StoreUnavailable):

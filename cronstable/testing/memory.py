@@ -1,4 +1,4 @@
-"""A lease in memory: the linearisable reference that the contract kit is proven on, with fault points."""
+"""The reference lease store: in memory, linearisable, and with hooks for injecting faults."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from cronstable.model.lease import (
 
 
 class Point(StrEnum):
-    """Where in an operation a fault can strike."""
+    """A point in an operation at which a fault can be injected."""
 
     BEFORE_COMMIT = "before commit"
     BEFORE_ANSWER = "after commit, before the answer"
@@ -40,32 +40,27 @@ class Point(StrEnum):
 
 
 FaultPoint: TypeAlias = Callable[[Point, str], Awaitable[None]]
-"""Called with the point and the operation's name; may wait, raise ``StoreUnavailable`` or change the lease."""
+"""A hook that receives the point and the method name. It may wait, raise ``StoreUnavailable`` or change the lease."""
 
 
 @dataclass(slots=True)
 class MemoryLease:
-    """The truth that all handles share, and the back door to it.
-
-    ``record`` None: nothing stands there. ``released``: it stands, but nobody holds it any more. ``garbage``: the
-    bytes are no lease. ``last_fence`` outlives all of them. ``holds_all``: claims, marks and entries stand in the lease
-    and go when it is deleted, as on Kubernetes.
-    """
+    """The stored data that all handles of a ``MemoryLeaseStore`` share. Tests may read and change it directly."""
 
     record: LeaseRecord | None = None
-    released: bool = False
-    returned: tuple[str, ...] = ()
-    garbage: str | None = None
-    last_fence: int = 0
+    released: bool = False  # the record exists but has no holder
+    returned: tuple[str, ...] = ()  # run ids that were returned with the release
+    garbage: str | None = None  # if set, the lease is unreadable for this reason
+    last_fence: int = 0  # survives release and deletion
     writes: int = 0
-    marks: dict[tuple[str, str], str] = field(default_factory=dict)
-    records: dict[int, bytes] = field(default_factory=dict)
-    low: int = 0
+    marks: dict[tuple[str, str], str] = field(default_factory=dict)  # nonce by job-set id and job
+    records: dict[int, bytes] = field(default_factory=dict)  # the claim log
+    low: int = 0  # records below this number are trimmed
     entries: dict[int, bytes] = field(default_factory=dict)
-    holds_all: bool = False
+    holds_all: bool = False  # claims, marks and entries are deleted with the lease, as on Kubernetes
 
     def write(self, record: LeaseRecord) -> LeaseRecord:
-        """Put ``record`` there under a new mark."""
+        """Store ``record`` with a new version mark, and return it."""
         self.writes += 1
         self.record = replace(record, mark=f"w{self.writes}")
         self.released, self.returned, self.garbage = False, (), None
@@ -73,13 +68,13 @@ class MemoryLease:
         return self.record
 
     def delete(self) -> None:
-        """As an operator would."""
+        """Delete the lease, as an operator would."""
         self.record, self.released, self.returned, self.garbage = None, False, (), None
         if self.holds_all:
             self.marks, self.records, self.low, self.entries = {}, {}, 0, {}
 
     def look(self) -> Seen | Vacant | Unreadable:
-        """What stands there."""
+        """Return the current state of the lease."""
         if self.garbage is not None:
             return Unreadable(self.garbage)
         if self.record is None:
@@ -94,10 +89,10 @@ async def _no_fault(point: Point, operation: str) -> None:
 
 
 class MemoryLeaseStore:
-    """One process's handle on a ``MemoryLease``, its marks and its claims. Nothing happens between check and write.
+    """One process's handle on a ``MemoryLease``. Implements ``LeaseStore``, ``RebootMarks`` and ``ClaimLog``.
 
-    ``clock``: given, records carry a wall expiry, and the claim log tells its time. ``at``: the fault points.
-    ``granted``: the longest ttl it grants. ``least_fence``: what a term gets at least, such as the unix time.
+    With a ``clock``, records carry a wall-clock expiry and the claim log reports the time. ``at`` is the fault hook.
+    ``granted`` is the longest ttl to grant. ``least_fence`` returns the minimum fence of a new term.
     """
 
     def __init__(
@@ -114,44 +109,37 @@ class MemoryLeaseStore:
         self.at = at
         self.granted = granted
         self.least_fence = least_fence
-        self._asked = math.inf
+        self._requested_ttl = math.inf
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
-        """See ``LeaseStore.acquire``."""
-        self._asked = ttl
+        self._requested_ttl = ttl
         return await self._write("acquire", lambda: self.commit_acquire(me, ttl, nonce, over))
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """See ``LeaseStore.renew``."""
         return await self._write("renew", lambda: self.commit_renew(grant, nonce))
 
     async def observe(self) -> Observation:
-        """See ``LeaseStore.observe``."""
         return await self._write("observe", self.lease.look)
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """See ``LeaseStore.release``."""
         await self.at(Point.BEFORE_COMMIT, "release")
         self.commit_release(grant, tuple(returned))
         await self.at(Point.BEFORE_ANSWER, "release")
 
     async def reboot_marks(self, job_set_id: str) -> frozenset[str]:
-        """See ``RebootMarks.reboot_marks``."""
         await self.at(Point.BEFORE_COMMIT, "reboot_marks")
         return frozenset(job for scope, job in self.lease.marks if scope == job_set_id)
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
-        """See ``RebootMarks.mark_reboot``."""
         await self.at(Point.BEFORE_COMMIT, "mark_reboot")
-        stands = self.lease.look()
-        created = isinstance(stands, Seen) and grant.owns(stands.record)
+        current = self.lease.look()
+        created = isinstance(current, Seen) and grant.owns(current.record)
         if created:
             created = self.lease.marks.setdefault((job_set_id, job), nonce) == nonce
         await self.at(Point.BEFORE_ANSWER, "mark_reboot")
         return created
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
-        """See ``ClaimLog.append``."""
         await self.at(Point.BEFORE_COMMIT, "append")
         answer = self.commit_append(grant, number, record)
         await self.at(Point.BEFORE_ANSWER, "append")
@@ -159,46 +147,41 @@ class MemoryLeaseStore:
         return answer
 
     async def read(self, number: int) -> bytes | None:
-        """See ``ClaimLog.read``."""
         await self.at(Point.BEFORE_COMMIT, "read")
         return self.lease.records.get(number)
 
     async def span(self) -> Span:
-        """See ``ClaimLog.span``."""
         await self.at(Point.BEFORE_COMMIT, "span")
         records = self.lease.records
         return Span(min(records, default=self.lease.low), max(records, default=max(0, self.lease.low - 1)), self.wall())
 
     async def trim(self, grant: Grant, first: int) -> None:
-        """See ``ClaimLog.trim``."""
         await self.at(Point.BEFORE_COMMIT, "trim")
         self.commit_trim(grant, first)
 
     async def put_entry(self, entry: bytes) -> None:
-        """See ``ClaimLog.put_entry``."""
         await self.at(Point.BEFORE_COMMIT, "put_entry")
         self.lease.entries.pop(id(self), None)
         if entry:
             self.lease.entries[id(self)] = entry
 
     async def entries(self) -> Sequence[bytes]:
-        """See ``ClaimLog.entries``."""
         await self.at(Point.BEFORE_COMMIT, "entries")
         return tuple(self.lease.entries.values())
 
     def wall(self) -> float:
-        """The store's clock; it stands at 0 when none was given."""
+        """Return the store's wall time, or 0 if it has no clock."""
         return self.clock.now().wall if self.clock is not None else 0.0
 
     def holds(self, grant: Grant) -> bool:
-        """Whether the term of ``grant`` is the one that stands."""
-        stands = self.lease.look()
-        if not isinstance(stands, Seen):
+        """Return whether ``grant`` belongs to the current term."""
+        current = self.lease.look()
+        if not isinstance(current, Seen):
             return False
-        return (stands.record.holder, stands.record.fence) == (grant.holder, grant.fence)
+        return (current.record.holder, current.record.fence) == (grant.holder, grant.fence)
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
-        """The atomic step of ``append``."""
+        """Perform the atomic step of ``append``."""
         if not self.holds(grant):
             return Fenced()
         if number < self.lease.low:
@@ -209,7 +192,7 @@ class MemoryLeaseStore:
         return Won(self.wall())
 
     def commit_trim(self, grant: Grant, first: int) -> None:
-        """The atomic step of ``trim``."""
+        """Perform the atomic step of ``trim``."""
         if self.holds(grant):
             self.lease.low = max(self.lease.low, first)
             self.lease.records = {n: record for n, record in self.lease.records.items() if n >= self.lease.low}
@@ -222,31 +205,31 @@ class MemoryLeaseStore:
         return answer
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
-        """The atomic step of ``acquire``."""
-        stands = self.lease.look()
-        match stands:
+        """Perform the atomic step of ``acquire``."""
+        current = self.lease.look()
+        match current:
             case Unreadable():
-                return stands
+                return current
             case Seen(record):
                 if over is None or over.record.mark != record.mark:
-                    return stands
+                    return current
             case Vacant():
                 if over is not None:
-                    return stands
+                    return current
         return self._hold(me, max(self.lease.last_fence + 1, self.least_fence()), min(ttl, self.granted), nonce)
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
-        """The atomic step of ``renew``."""
-        stands = self.lease.look()
-        if not isinstance(stands, Seen) or not grant.owns(stands.record):
-            return stands
-        ttl = grant.ttl if math.isinf(self._asked) else self._asked
+        """Perform the atomic step of ``renew``."""
+        current = self.lease.look()
+        if not isinstance(current, Seen) or not grant.owns(current.record):
+            return current
+        ttl = grant.ttl if math.isinf(self._requested_ttl) else self._requested_ttl
         return self._hold(grant.holder, grant.fence, min(ttl, self.granted), nonce)
 
     def commit_release(self, grant: Grant, returned: tuple[str, ...]) -> None:
-        """The atomic step of ``release``."""
-        stands = self.lease.look()
-        if isinstance(stands, Seen) and grant.owns(stands.record):
+        """Perform the atomic step of ``release``."""
+        current = self.lease.look()
+        if isinstance(current, Seen) and grant.owns(current.record):
             self.lease.released, self.lease.returned = True, returned
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
@@ -256,10 +239,7 @@ class MemoryLeaseStore:
 
 
 class MemoryHarness:
-    """The front and the back door of one ``MemoryLease``: what ``LeaseStoreContract`` asks a backend author for.
-
-    ``kind`` makes the store, so that a broken variant can be put in its place.
-    """
+    """The ``LeaseHarness`` of the memory store. ``kind`` replaces the store class, for example with a faulty one."""
 
     def __init__(self, kind: Callable[..., MemoryLeaseStore] | None = None) -> None:
         self.lease = MemoryLease()
@@ -267,25 +247,20 @@ class MemoryHarness:
         self._down = False
 
     def store(self) -> MemoryLeaseStore:
-        """A new handle."""
-        return self._kind(self.lease, at=self._strike)
+        return self._kind(self.lease, at=self._fail_if_down)
 
     async def record(self) -> LeaseRecord | None:
-        """Straight from the shared state."""
-        stands = self.lease.look()
-        return stands.record if isinstance(stands, Seen) else None
+        current = self.lease.look()
+        return current.record if isinstance(current, Seen) else None
 
     async def delete(self) -> None:
-        """Nothing is left, but the fence is remembered."""
         self.lease.delete()
 
     async def garble(self) -> None:
-        """The record becomes unreadable."""
         self.lease.garbage = "not a lease"
 
     @asynccontextmanager
     async def outage(self) -> AsyncIterator[None]:
-        """Every operation fails before it commits."""
         self._down = True
         try:
             yield
@@ -293,18 +268,16 @@ class MemoryHarness:
             self._down = False
 
     async def expire_now(self) -> None:
-        """As a store does that removes a dead holder's record."""
         self.lease.delete()
 
     @asynccontextmanager
     async def rollback(self) -> AsyncIterator[None]:
-        """A restore from the copy of before."""
         copy = replace(self.lease, records=dict(self.lease.records), marks=dict(self.lease.marks))
         yield
         for name in ("record", "released", "returned", "garbage", "last_fence", "marks", "records", "low"):
             setattr(self.lease, name, getattr(copy, name))
 
-    async def _strike(self, point: Point, operation: str) -> None:
+    async def _fail_if_down(self, point: Point, operation: str) -> None:
         await anyio.lowlevel.checkpoint()
         if self._down:
             raise StoreUnavailable("the memory store is down")

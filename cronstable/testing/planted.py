@@ -1,4 +1,4 @@
-"""Lease stores with one bug each. The contract kit must catch every one; a test proves that it does."""
+"""Lease stores with one deliberate bug each. The project's tests check that the contract suites catch them all."""
 
 from __future__ import annotations
 
@@ -26,30 +26,40 @@ from cronstable.model.lease import (
 from cronstable.testing.memory import MemoryLeaseStore
 
 
+def _collect_bugs(*known: str) -> Mapping[str, type[MemoryLeaseStore]]:
+    """Return by name the stores that this module has defined so far, except those in ``known``."""
+    stores = (cls for cls in MemoryLeaseStore.__subclasses__() if cls.__module__ == __name__)
+    return MappingProxyType({cls.__name__: cls for cls in stores if cls.__name__ not in known})
+
+
 class RenewsAnything(MemoryLeaseStore):
-    """A renewal overwrites whatever stands there."""
+    """A renewal overwrites the record without checking its holder."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         return self._hold(grant.holder, grant.fence, grant.ttl, nonce)
 
 
 class RenewsByName(MemoryLeaseStore):
-    """The holder is recognised by its display name."""
+    """A renewal checks only the holder's name."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
-        stands = self.lease.look()
-        if not isinstance(stands, Seen) or stands.record.holder.name != grant.holder.name:
-            return stands
+        current = self.lease.look()
+        if not isinstance(current, Seen) or current.record.holder.name != grant.holder.name:
+            return current
         return self._hold(grant.holder, grant.fence, grant.ttl, nonce)
 
 
 class RenewsWithoutNonce(MemoryLeaseStore):
-    """Token and fence are compared, the nonce is not: a cloned machine goes unnoticed."""
+    """A renewal ignores the nonce, so a cloned machine goes unnoticed."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
-        stands = self.lease.look()
-        if not isinstance(stands, Seen) or stands.record.holder != grant.holder or stands.record.fence != grant.fence:
-            return stands
+        current = self.lease.look()
+        if (
+            not isinstance(current, Seen)
+            or current.record.holder != grant.holder
+            or current.record.fence != grant.fence
+        ):
+            return current
         return self._hold(grant.holder, grant.fence, grant.ttl, nonce)
 
 
@@ -61,7 +71,7 @@ class ForgetsTriedNonces(MemoryLeaseStore):
 
 
 class RenewsAfterRelease(MemoryLeaseStore):
-    """A renewal under way while the lease was released brings it back."""
+    """A late renewal revives a released lease."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         record = self.lease.record
@@ -71,7 +81,7 @@ class RenewsAfterRelease(MemoryLeaseStore):
 
 
 class RecreatesADeletedLease(MemoryLeaseStore):
-    """A renewal of nothing writes the record anew."""
+    """A renewal recreates a deleted lease."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         if self.lease.record is None and self.lease.garbage is None:
@@ -80,7 +90,7 @@ class RecreatesADeletedLease(MemoryLeaseStore):
 
 
 class NeedsItsOwnMemory(MemoryLeaseStore):
-    """A grant is known only to the handle that made it: a lost acquisition can never be made good."""
+    """A grant that was rebuilt from the record, after a lost answer, cannot be renewed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         answer = super().commit_acquire(me, ttl, nonce, over)
@@ -94,7 +104,7 @@ class NeedsItsOwnMemory(MemoryLeaseStore):
 
 
 class KeepsTheOldNonce(MemoryLeaseStore):
-    """A renewal moves the time but leaves the first nonce in the record."""
+    """A renewal extends the lease but does not store the new nonce."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         answer = super().commit_renew(grant, nonce)
@@ -111,7 +121,7 @@ class FenceStandsStill(MemoryLeaseStore):
 
 
 class FenceStartsOverAfterDeletion(MemoryLeaseStore):
-    """The counter lives in the record and dies with it."""
+    """The fence counter is lost when the record is deleted."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         self.lease.last_fence = self.lease.record.fence if self.lease.record is not None else 0
@@ -141,7 +151,7 @@ class LosesReturnedRuns(MemoryLeaseStore):
 
 
 class TakesOverBlindly(MemoryLeaseStore):
-    """``over`` is taken as permission: the record may have been renewed since."""
+    """A takeover succeeds even if the record was renewed after it was observed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         if over is not None and isinstance(self.lease.look(), Seen):
@@ -150,31 +160,31 @@ class TakesOverBlindly(MemoryLeaseStore):
 
 
 class TakesOverWhatIsGone(MemoryLeaseStore):
-    """A takeover of a record that was released meanwhile wins."""
+    """A takeover succeeds even if the lease was released after it was observed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         return super().commit_acquire(me, ttl, nonce, None if isinstance(self.lease.look(), Vacant) else over)
 
 
 class GivesAHeldLeaseAway(MemoryLeaseStore):
-    """Whoever asks gets it."""
+    """An acquisition succeeds even if another node holds the lease."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
-        stands = self.lease.look()
-        return super().commit_acquire(me, ttl, nonce, stands if isinstance(stands, Seen) else over)
+        current = self.lease.look()
+        return super().commit_acquire(me, ttl, nonce, current if isinstance(current, Seen) else over)
 
 
 class GrantsTheHolderAgain(MemoryLeaseStore):
-    """A holder that asks again is given a new term over its own living one."""
+    """A repeated acquisition gives the holder a second term."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
-        stands = self.lease.look()
-        own = isinstance(stands, Seen) and stands.record.holder == me
-        return super().commit_acquire(me, ttl, nonce, stands if own and isinstance(stands, Seen) else over)
+        current = self.lease.look()
+        own = isinstance(current, Seen) and current.record.holder == me
+        return super().commit_acquire(me, ttl, nonce, current if own and isinstance(current, Seen) else over)
 
 
 class TreatsGarbageAsFree(MemoryLeaseStore):
-    """What cannot be read is overwritten."""
+    """An acquisition overwrites an unreadable lease."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         if isinstance(self.lease.look(), Unreadable):
@@ -183,7 +193,7 @@ class TreatsGarbageAsFree(MemoryLeaseStore):
 
 
 class ChecksThenWrites(MemoryLeaseStore):
-    """Between the check and the write of an acquisition somebody else can do the same."""
+    """An acquisition is not atomic, so concurrent ones all succeed."""
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
         if over is None and isinstance(self.lease.look(), Vacant):
@@ -193,7 +203,7 @@ class ChecksThenWrites(MemoryLeaseStore):
 
 
 class GrantsMoreThanItStores(MemoryLeaseStore):
-    """The holder is told a longer ttl than challengers will honour."""
+    """The grant has a longer ttl than the stored record."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         held = super()._hold(holder, fence, ttl / 2, nonce)
@@ -201,7 +211,7 @@ class GrantsMoreThanItStores(MemoryLeaseStore):
 
 
 class SplitsNamesWrongly(MemoryLeaseStore):
-    """A name with a ``#`` in it comes back cut."""
+    """A holder's name is truncated at the first ``#``."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         name, _, token = str(holder).partition("#")
@@ -210,7 +220,7 @@ class SplitsNamesWrongly(MemoryLeaseStore):
 
 
 class ObservesFromMemory(MemoryLeaseStore):
-    """What was read once is answered for ever."""
+    """``observe`` caches its first answer forever."""
 
     _cached: Observation | None = None
 
@@ -221,7 +231,7 @@ class ObservesFromMemory(MemoryLeaseStore):
 
 
 class ObservingGrants(MemoryLeaseStore):
-    """A read that shows one's own record is reported as holding."""
+    """``observe`` returns ``Held`` instead of ``Seen``."""
 
     async def observe(self) -> Observation:
         answer = await super().observe()
@@ -232,7 +242,7 @@ class ObservingGrants(MemoryLeaseStore):
 
 
 class MarkStandsStill(MemoryLeaseStore):
-    """All records have the same mark, so a renewal cannot be told from silence."""
+    """The version mark never changes, so a takeover cannot detect a renewal."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         held = super()._hold(holder, fence, ttl, nonce)
@@ -252,7 +262,7 @@ class OutageLooksVacant(MemoryLeaseStore):
 
 
 class RaisesItsOwnErrors(MemoryLeaseStore):
-    """An outage escapes as the client library's exception."""
+    """A renewal during an outage raises ``ConnectionError`` instead of ``StoreUnavailable``."""
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
         try:
@@ -281,17 +291,12 @@ class ChangesTheFenceOnRenewal(MemoryLeaseStore):
         return answer
 
 
-def _planted() -> Mapping[str, type[MemoryLeaseStore]]:
-    kinds = [kind for kind in globals().values() if isinstance(kind, type) and issubclass(kind, MemoryLeaseStore)]
-    return MappingProxyType({kind.__name__: kind for kind in kinds if kind is not MemoryLeaseStore})
-
-
-PLANTED_BUGS: Final[Mapping[str, type[MemoryLeaseStore]]] = _planted()
-"""Every broken store of this module by name; each docstring says what is wrong with it."""
+PLANTED_BUGS: Final = _collect_bugs()
+"""The faulty stores that ``LeaseStoreContract`` must catch, by name."""
 
 
 class MarksEverythingAgain(MemoryLeaseStore):
-    """A mark that is there is reported as made."""
+    """``mark_reboot`` succeeds even if the job is already marked."""
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         await super().mark_reboot(grant, job_set_id, job, nonce=nonce)
@@ -315,21 +320,19 @@ class MarksAfterItsTerm(MemoryLeaseStore):
 
 
 class MarksByPresence(MemoryLeaseStore):
-    """A mark of one's own whose answer was lost is taken for somebody else's."""
+    """``mark_reboot`` fails when it is repeated with the same nonce."""
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
-        there = (job_set_id, job) in self.lease.marks
-        return await super().mark_reboot(grant, job_set_id, job, nonce=nonce) and not there
+        exists = (job_set_id, job) in self.lease.marks
+        return await super().mark_reboot(grant, job_set_id, job, nonce=nonce) and not exists
 
 
-PLANTED_MARK_BUGS: Final[Mapping[str, type[MemoryLeaseStore]]] = MappingProxyType(
-    {kind.__name__: kind for kind in (MarksEverythingAgain, MarksWithoutScope, MarksAfterItsTerm, MarksByPresence)}
-)
-"""The same for ``RebootMarksContract``."""
+PLANTED_MARK_BUGS: Final = _collect_bugs(*PLANTED_BUGS)
+"""The faulty stores that ``RebootMarksContract`` must catch, by name."""
 
 
 class AppendsOverOthers(MemoryLeaseStore):
-    """A record replaces whatever has its number."""
+    """An append overwrites an existing record with the same number."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         if self.holds(grant):
@@ -338,37 +341,37 @@ class AppendsOverOthers(MemoryLeaseStore):
 
 
 class AppendsWithoutTheTerm(MemoryLeaseStore):
-    """Whoever has the number may append, also when the term is over."""
+    """An append succeeds even after its term has ended."""
 
     def holds(self, grant: Grant) -> bool:
         return True
 
 
 class AppendsByToken(MemoryLeaseStore):
-    """The same process in a later term passes for the earlier one."""
+    """An append with an old grant succeeds if the same process holds the lease again."""
 
     def holds(self, grant: Grant) -> bool:
-        stands = self.lease.look()
-        return isinstance(stands, Seen) and stands.record.holder == grant.holder
+        current = self.lease.look()
+        return isinstance(current, Seen) and current.record.holder == grant.holder
 
 
 class AppendsByNonce(MemoryLeaseStore):
-    """A renewal in between makes the term look foreign."""
+    """An append is fenced if the lease was renewed since its grant."""
 
     def holds(self, grant: Grant) -> bool:
-        stands = self.lease.look()
-        return isinstance(stands, Seen) and grant.owns(stands.record)
+        current = self.lease.look()
+        return isinstance(current, Seen) and grant.owns(current.record)
 
 
 class AppendsAtTheEnd(MemoryLeaseStore):
-    """The number that was asked for does not matter."""
+    """An append ignores the requested record number."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         return super().commit_append(grant, max(self.lease.records, default=0) + 1, record)
 
 
 class SaysWonForTaken(MemoryLeaseStore):
-    """Everything that is in the log counts as landed."""
+    """An append to a used number returns ``Won``."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -376,7 +379,7 @@ class SaysWonForTaken(MemoryLeaseStore):
 
 
 class AnswersWithItsOwnRecord(MemoryLeaseStore):
-    """What it says stands there is what it was asked to put there."""
+    """``Taken`` carries the rejected record instead of the stored one."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -384,7 +387,7 @@ class AnswersWithItsOwnRecord(MemoryLeaseStore):
 
 
 class FreesTrimmedNumbers(MemoryLeaseStore):
-    """What was trimmed away can be written again."""
+    """A trimmed record number can be written again."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         super().commit_trim(grant, first)
@@ -392,21 +395,21 @@ class FreesTrimmedNumbers(MemoryLeaseStore):
 
 
 class TrimsForAnybody(MemoryLeaseStore):
-    """A term that is over still trims."""
+    """A replaced leader can still trim the log."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         self.lease.records = {n: record for n, record in self.lease.records.items() if n >= first}
 
 
 class TrimsTooMuch(MemoryLeaseStore):
-    """The record that was to stay goes too."""
+    """``trim`` removes one record too many."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         super().commit_trim(grant, first + 1)
 
 
 class KeepsClaimsInTheLease(MemoryLeaseStore):
-    """The log goes when the lease goes."""
+    """Every acquisition empties the claim log."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         self.lease.records = {}
@@ -414,7 +417,7 @@ class KeepsClaimsInTheLease(MemoryLeaseStore):
 
 
 class KnowsNoTime(MemoryLeaseStore):
-    """Appends do not say when they landed."""
+    """An append does not report the store's time."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -429,24 +432,5 @@ class SharesOneEntry(MemoryLeaseStore):
         await super().put_entry(entry)
 
 
-PLANTED_CLAIM_BUGS: Final[Mapping[str, type[MemoryLeaseStore]]] = MappingProxyType(
-    {
-        kind.__name__: kind
-        for kind in (
-            AppendsOverOthers,
-            AppendsWithoutTheTerm,
-            AppendsByToken,
-            AppendsByNonce,
-            AppendsAtTheEnd,
-            SaysWonForTaken,
-            AnswersWithItsOwnRecord,
-            FreesTrimmedNumbers,
-            TrimsForAnybody,
-            TrimsTooMuch,
-            KeepsClaimsInTheLease,
-            KnowsNoTime,
-            SharesOneEntry,
-        )
-    }
-)
-"""Claim logs that ``ClaimLogContract`` must catch, by name."""
+PLANTED_CLAIM_BUGS: Final = _collect_bugs(*PLANTED_BUGS, *PLANTED_MARK_BUGS)
+"""The faulty stores that ``ClaimLogContract`` must catch, by name."""

@@ -5,8 +5,8 @@
         def door(self, tmp_path):
             return MyHarness(tmp_path)          # a StateHarness, see below
 
-Each test runs on a fresh, empty store and on the real event loop. A store's leases are held to ``LeaseStoreContract``
-as well, in a class of their own: give it a ``LeaseHarness`` over ``store.lease(name)``.
+Each test runs on a new, empty store and on the real event loop. The store's leases must also pass
+``LeaseStoreContract``. Subclass it separately, with a ``LeaseHarness`` for ``store.lease(name)``.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import pytest
 
 from cronstable.model.lease import Held, StoreUnavailable, Vacant
 from cronstable.plugin.contract.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
-from cronstable.testing.kit import ContractKit
+from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, expect_held
 
 ODD_NAMES: Final = (
@@ -60,64 +60,55 @@ ODD_NAMES: Final = (
     "\U0001f600" * 512,
     "p/" * 255 + "p",
 )
-"""Names that differ although some file system, database or library takes them for the same, or for somewhere else."""
+"""Distinct names that some file systems, databases or libraries treat as equal or as paths."""
 
 ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" * 70_000, b"a" * 2**20)
-"""Bytes up to the size that every store keeps."""
+"""Unusual payloads, up to the size that every store must accept (1 MiB)."""
 
 
 class StateHarness(Protocol):
-    """One store, by the front door and by the back door."""
+    """Access to one state store for the contract tests. Only ``store`` may use the code under test."""
 
     def store(self) -> StateStore:
-        """A new handle on the store, as another process would have; not opened."""
-        ...
+        """Return a new, unopened handle on the store, as a separate process would have."""
 
     def step_clock(self, seconds: float) -> None:
-        """Step the wall clock of all handles, those to come too; nothing where a store reads no clock."""
-        ...
+        """Step the wall clock of all current and future handles. Do nothing if the store reads no clock."""
 
     async def aside(self) -> Sequence[bytes]:
-        """The data of all records that were put aside, found by other means."""
-        ...
+        """Read the data of all records that ``put_aside`` moved, directly from the store."""
 
     def outage(self) -> AbstractAsyncContextManager[None]:
-        """While it is entered the store cannot be used at all, through any handle."""
-        ...
+        """Return a context manager inside which the store is unavailable to all handles."""
 
 
 async def open_store(door: StateHarness) -> StateStore:
-    """A new handle, ready for use."""
+    """Return a new, opened handle on the store."""
     store = door.store()
     await store.open()
     return store
 
 
 def data_of(records: Sequence[StoredRecord]) -> list[bytes]:
-    """What is in them, in their order."""
+    """Return the data of each record, in order."""
     return [record.data for record in records]
 
 
 def expect_document(document: Document | None) -> Document:
-    """The document of a write that must have been made."""
-    assert document is not None, "the write was refused although its version stood"
+    """Assert that a read or write returned a document, and return it."""
+    assert document is not None, "expected a document, but it is missing or the write was refused"
     return document
 
 
-class StateStoreContract(ContractKit, suite=True):
-    """What every state store must do. ``crowd``: how many handles race."""
+class StateStoreContract(AsyncContractKit, suite=True):
+    """The tests that every state store must pass. ``crowd`` is the number of handles in the concurrency tests."""
 
     crowd = 4
-    pytestmark = pytest.mark.anyio
-
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The host runs on asyncio."""
-        return "asyncio"
 
     # -- streams ------------------------------------------------------------------------------------------------------
 
     async def test_a_store_says_who_and_where_it_is(self, door: StateHarness) -> None:
+        """``open`` reports the backend, the location and the topology."""
         info = await door.store().open()
         assert info.backend
         assert info.location
@@ -130,6 +121,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert await store.get("d") is None
 
     async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, door: StateHarness) -> None:
+        """Other handles can read a record as soon as ``append`` returns."""
         one, two = await open_store(door), await open_store(door)
         assert list(await two.read("s")) == []
         for number in range(3):
@@ -148,6 +140,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert expect_document(await other.get("d")).data == b"2"
 
     async def test_names_rise_by_text_whoever_appends(self, door: StateHarness) -> None:
+        """Record names sort as strings in the order of the appends, across handles."""
         stores = [await open_store(door) for _ in range(3)]
         names = [await stores[number % 3].append("s", b"%d" % number) for number in range(12)]
         assert sorted(set(names)) == names
@@ -155,6 +148,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert data_of(await stores[0].read("s")) == [b"%d" % number for number in range(12)]
 
     async def test_names_rise_when_the_clock_is_set_back(self, door: StateHarness) -> None:
+        """Record names keep increasing after the wall clock steps back."""
         one, two = await open_store(door), await open_store(door)
         names = [await one.append("s", b"1"), await two.append("s", b"2")]
         door.step_clock(-3600.0)
@@ -165,6 +159,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert data_of(await late.read("s")) == [b"1", b"2", b"3", b"4", b"5"]
 
     async def test_a_name_is_never_used_again(self, door: StateHarness) -> None:
+        """A record name is not reused after ``put_aside`` or ``trim``."""
         store = await open_store(door)
         names = [await store.append("s", b"1"), await store.append("s", b"2")]
         await store.put_aside("s", names[-1])
@@ -178,6 +173,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert data_of(await store.read("s")) == [b"5"]
 
     async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, door: StateHarness) -> None:
+        """``limit`` selects the newest records, and ``after`` selects those with a higher name."""
         store = await open_store(door)
         names = [await store.append("s", b"%d" % number) for number in range(5)]
         assert data_of(await store.read("s", limit=2)) == [b"3", b"4"]
@@ -225,6 +221,7 @@ class StateStoreContract(ContractKit, suite=True):
     # -- names and data -----------------------------------------------------------------------------------------------
 
     async def test_two_names_that_differ_anywhere_are_two_streams(self, door: StateHarness) -> None:
+        """Similar or unusual stream names do not collide."""
         store = await open_store(door)
         for name in ODD_NAMES:
             await store.append(name, name.encode())
@@ -235,6 +232,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert list(await other.documents()) == []
 
     async def test_two_names_that_differ_anywhere_are_two_documents(self, door: StateHarness) -> None:
+        """Similar or unusual document names do not collide."""
         store = await open_store(door)
         for name in ODD_NAMES:
             assert await store.put(name, name.encode(), None) is not None, name
@@ -245,6 +243,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert list(await other.streams()) == []
 
     async def test_a_prefix_is_text_and_not_a_folder(self, door: StateHarness) -> None:
+        """Listings are sorted and match the prefix as a plain string."""
         store = await open_store(door)
         for name in ("runs/b", "runs/a", "runs", "run", "Runs/a", "runs/é", "x"):
             await store.append(name, b"1")
@@ -270,6 +269,7 @@ class StateStoreContract(ContractKit, suite=True):
     # -- documents ----------------------------------------------------------------------------------------------------
 
     async def test_a_document_is_written_only_over_the_version_that_was_named(self, door: StateHarness) -> None:
+        """``put`` succeeds only if the expected version is the current one."""
         one, two = await open_store(door), await open_store(door)
         assert await one.put("d", b"x", "nothing") is None
         first = expect_document(await one.put("d", b"1", None))
@@ -280,6 +280,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert await one.get("d") == second == Document(b"2", second.version)
 
     async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, door: StateHarness) -> None:
+        """Every write gets a new version, even if it restores earlier data."""
         store = await open_store(door)
         first = expect_document(await store.put("d", b"1", None))
         second = expect_document(await store.put("d", b"2", first.version))
@@ -289,6 +290,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert expect_document(await store.put("d", b"1", third.version)).version != third.version
 
     async def test_a_document_is_deleted_only_in_the_version_that_was_named(self, door: StateHarness) -> None:
+        """``delete`` succeeds only with the current version, and versions are not reused afterwards."""
         one, two = await open_store(door), await open_store(door)
         assert await one.delete("d", "nothing") is False
         first = expect_document(await one.put("d", b"1", None))
@@ -304,55 +306,57 @@ class StateStoreContract(ContractKit, suite=True):
         assert again.version not in (first.version, second.version)
 
     async def test_of_many_that_write_one_version_exactly_one_does(self, door: StateHarness) -> None:
+        """Exactly one of several concurrent writes over the same version succeeds."""
         stores = [await open_store(door) for _ in range(self.crowd)]
         version: str | None = None
         for number in range(3):
             done: list[Document] = []
 
             async def write(
-                who: int, *, version: str | None = version, number: int = number, done: list[Document] = done
+                writer: int, *, version: str | None = version, number: int = number, done: list[Document] = done
             ) -> None:
-                document = await stores[who].put("d", b"%d by %d" % (number, who), version)
+                document = await stores[writer].put("d", b"%d by %d" % (number, writer), version)
                 if document is not None:
                     done.append(document)
 
             async with anyio.create_task_group() as tasks:
-                for who in range(self.crowd):
-                    tasks.start_soon(write, who)
+                for writer in range(self.crowd):
+                    tasks.start_soon(write, writer)
             assert len(done) == 1
             assert await stores[0].get("d") == done[0]
             version = done[0].version
 
     async def test_a_counter_that_many_raise_loses_nothing(self, door: StateHarness) -> None:
+        """Concurrent compare-and-swap increments lose no update."""
         rounds = 3
 
-        async def raise_it() -> None:
+        async def increment() -> None:
             store = await open_store(door)
             left = rounds
             while left:
-                stands = await store.get("d")
-                value = b"%d" % (int(stands.data if stands is not None else b"0") + 1)
-                if await store.put("d", value, stands.version if stands is not None else None) is not None:
+                current = await store.get("d")
+                value = b"%d" % (int(current.data if current is not None else b"0") + 1)
+                if await store.put("d", value, current.version if current is not None else None) is not None:
                     left -= 1
 
         async with anyio.create_task_group() as tasks:
             for _ in range(self.crowd):
-                tasks.start_soon(raise_it)
+                tasks.start_soon(increment)
         assert expect_document(await (await open_store(door)).get("d")).data == b"%d" % (rounds * self.crowd)
 
-    # -- at the same time ---------------------------------------------------------------------------------------------
+    # -- concurrency --------------------------------------------------------------------------------------------------
 
     async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, door: StateHarness) -> None:
-        """No name may turn up below one that was seen already."""
+        """A reader that resumes with ``after`` misses no record of concurrent writers."""
         each = 6
         seen: list[bytes] = []
         ended: list[int] = []
 
-        async def write(who: int) -> None:
+        async def write(writer: int) -> None:
             store = await open_store(door)
             for number in range(each):
-                await store.append("s", b"%d-%d" % (who, number))
-            ended.append(who)
+                await store.append("s", b"%d-%d" % (writer, number))
+            ended.append(writer)
 
         async def follow() -> None:
             store = await open_store(door)
@@ -367,16 +371,19 @@ class StateStoreContract(ContractKit, suite=True):
                 await anyio.lowlevel.checkpoint()
 
         async with anyio.create_task_group() as tasks:
-            for who in range(self.crowd):
-                tasks.start_soon(write, who)
+            for writer in range(self.crowd):
+                tasks.start_soon(write, writer)
             tasks.start_soon(follow)
-        assert sorted(seen) == sorted(b"%d-%d" % (who, number) for who in range(self.crowd) for number in range(each))
+        assert sorted(seen) == sorted(
+            b"%d-%d" % (writer, number) for writer in range(self.crowd) for number in range(each)
+        )
         assert data_of(await (await open_store(door)).read("s")) == seen
-        for who in range(self.crowd):
-            own = [data for data in seen if data.startswith(b"%d-" % who)]
-            assert own == [b"%d-%d" % (who, number) for number in range(each)]
+        for writer in range(self.crowd):
+            own = [data for data in seen if data.startswith(b"%d-" % writer)]
+            assert own == [b"%d-%d" % (writer, number) for number in range(each)]
 
     async def test_trimming_never_takes_what_is_being_written(self, door: StateHarness) -> None:
+        """A concurrent ``trim`` never removes the newest record."""
         ended = False
 
         async def trim() -> None:
@@ -397,6 +404,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert sorted(set(names)) == names
 
     async def test_a_call_may_be_cancelled_anywhere_and_the_handle_goes_on(self, door: StateHarness) -> None:
+        """A handle stays usable after any call is cancelled."""
         store = await open_store(door)
         version = expect_document(await store.put("d", b"0", None)).version
         first = await store.append("s", b"0")
@@ -421,13 +429,14 @@ class StateStoreContract(ContractKit, suite=True):
         assert (records[0].name, records[0].data) == (first, b"0")
         assert (records[-1].name, records[-1].data) == (name, b"1")
         assert set(data_of(records[1:-1])) <= {b"x"}
-        stands = expect_document(await store.get("d"))
-        assert stands.data in (b"0", b"x")
-        assert await store.put("d", b"2", stands.version) is not None
+        current = expect_document(await store.get("d"))
+        assert current.data in (b"0", b"x")
+        assert await store.put("d", b"2", current.version) is not None
 
-    # -- bad days -----------------------------------------------------------------------------------------------------
+    # -- failures -----------------------------------------------------------------------------------------------------
 
     async def test_an_outage_is_unavailable_and_nothing_else(self, door: StateHarness) -> None:
+        """Calls during an outage raise ``StoreUnavailable``, except ``aclose``."""
         store = await open_store(door)
         name = await store.append("s", b"1")
         version = expect_document(await store.put("d", b"1", None)).version
@@ -455,6 +464,7 @@ class StateStoreContract(ContractKit, suite=True):
             await store.aclose()
 
     async def test_what_was_acknowledged_is_there_after_an_outage(self, door: StateHarness) -> None:
+        """Acknowledged writes survive an outage."""
         store = await open_store(door)
         names = [await store.append("s", b"1")]
         version = expect_document(await store.put("d", b"1", None)).version
@@ -470,6 +480,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert await store.put("d", b"2", version) is not None
 
     async def test_a_store_that_is_well_has_no_damage(self, door: StateHarness) -> None:
+        """``inspect`` reports no damage after normal use."""
         store = await open_store(door)
         names = [await store.append("runs/A b", b"%d" % number) for number in range(3)]
         await store.put_aside("runs/A b", names[0])
@@ -488,6 +499,7 @@ class StateStoreContract(ContractKit, suite=True):
     # -- leases -------------------------------------------------------------------------------------------------------
 
     async def test_a_lease_of_a_name_is_one_lease_for_all_handles(self, door: StateHarness) -> None:
+        """All handles share the lease of a given name."""
         one, two = await open_store(door), await open_store(door)
         grant = expect_held(await one.lease("slots/a").acquire(A, TTL, nonce="n1"))
         assert not isinstance(await two.lease("slots/a").acquire(B, TTL, nonce="n2"), Held)
@@ -495,6 +507,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert expect_held(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence
 
     async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, door: StateHarness) -> None:
+        """Leases with different names are independent, and are not listed as streams or documents."""
         store = await open_store(door)
         names = (".", "..", "a", "A", "a/b", "a.lock", "a%2Fb", "x" * 512, "x" * 511 + "y")
         for number, name in enumerate(names):
@@ -506,6 +519,7 @@ class StateStoreContract(ContractKit, suite=True):
         assert isinstance(seen, Vacant)
 
     async def test_a_fence_grows_over_every_term_of_its_lease(self, door: StateHarness) -> None:
+        """The fence increases with each term, even if the wall clock steps back."""
         fences = []
         for number in range(4):
             store = await open_store(door)

@@ -37,34 +37,34 @@ def test_the_contract_catches_an_election_over_a_broken_store(kind: type[MemoryL
     assert violations(ElectionContract, lambda: memory_world(kind))
 
 
-class ByItsWinFlag:
-    """An election that goes by having won and never looks at its deadline."""
+class DeadlineIgnoringElection:
+    """A faulty election that keeps leading after its deadline."""
 
-    def __init__(self, honest: Election) -> None:
-        self._honest = honest
+    def __init__(self, inner: Election) -> None:
+        self._inner = inner
         self._won = False
 
     def view(self) -> ClusterView:
-        view = self._honest.view()
+        view = self._inner.view()
         self._won = view.is_leader or (self._won and view.leader in (None, view.node_name))
         return replace(view, is_leader=self._won)
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        await self._honest.run(host, task_status=task_status)
+        await self._inner.run(host, task_status=task_status)
 
     async def wait_change(self) -> None:
-        assert isinstance(self._honest, Observable)
-        await self._honest.wait_change()
+        assert isinstance(self._inner, Observable)
+        await self._inner.wait_change()
 
 
-class WorldByWinFlag(LeaseWorld):
+class DeadlineIgnoringWorld(LeaseWorld):
     def election(self, host: FakeHost) -> Election:
-        return ByItsWinFlag(super().election(host))
+        return DeadlineIgnoringElection(super().election(host))
 
 
 def test_the_contract_catches_a_driver_without_deadlines() -> None:
     def make() -> ElectionWorld:
         lease = MemoryLease()
-        return WorldByWinFlag(lambda host: MemoryLeaseStore(lease, clock=host.clock))
+        return DeadlineIgnoringWorld(lambda host: MemoryLeaseStore(lease, clock=host.clock))
 
     assert "test_a_leader_that_was_suspended_does_not_lead_on_waking" in violations(ElectionContract, lambda: make)

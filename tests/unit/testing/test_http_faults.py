@@ -1,4 +1,4 @@
-"""Each injected fault of a network does what it is called, to the server and to the caller."""
+"""The effect of each injected HTTP fault on the server and on the caller."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from cronstable.testing.http_faults import (
 
 
 class Server:
-    """One that counts what it carried out."""
+    """A fake server that counts its requests."""
 
     def __init__(self) -> None:
         self.done = 0
@@ -48,35 +48,35 @@ class Server:
         return HttpResponse(200, {}, b"answer %d" % self.done)
 
 
-def ask(plan: HttpPlan, times: int = 1) -> tuple[list[HttpResponse | Exception], int, float]:
-    """What the caller hears, how often the server acted, and how long it took."""
+def send(plan: HttpPlan, times: int = 1) -> tuple[list[HttpResponse | Exception], int, float]:
+    """Send requests. Return their results, the number that reached the server, and the elapsed time."""
 
     async def main() -> tuple[list[HttpResponse | Exception], int, float]:
         clock, server = VirtualClock.of_loop(), Server()
         http = FaultyHttp(server, plan, clock)
-        start, heard = clock.now().boot, list[HttpResponse | Exception]()
+        start, results = clock.now().boot, list[HttpResponse | Exception]()
         for _ in range(times):
             try:
-                heard.append(await http.request("POST", "https://store.example/v3/kv", timeout=5.0))
+                results.append(await http.request("POST", "https://store.example/v3/kv", timeout=5.0))
             except OSError as error:
-                heard.append(error)
+                results.append(error)
         assert len(http.requests) == times
-        return heard, server.done, clock.now().boot - start
+        return results, server.done, clock.now().boot - start
 
     return run_virtual(main)
 
 
-def test_without_a_fault_it_passes_on() -> None:
-    heard, done, _ = ask({("GET", 1): Refused(), ("POST", 2): Refused()}, times=2)
-    assert (heard[0], done) == (HttpResponse(200, {}, b"answer 1"), 1)
-    assert isinstance(heard[1], ConnectionRefusedError)
+def test_request_without_a_fault_is_forwarded() -> None:
+    results, done, _ = send({("GET", 1): Refused(), ("POST", 2): Refused()}, times=2)
+    assert (results[0], done) == (HttpResponse(200, {}, b"answer 1"), 1)
+    assert isinstance(results[1], ConnectionRefusedError)
 
 
 @pytest.mark.parametrize("status", STATUSES)
 @pytest.mark.parametrize("committed", [True, False])
-def test_a_status_is_answered_in_the_servers_place(status: int, committed: bool) -> None:
-    heard, done, _ = ask({("POST", 1): Status(status, b"no", {"retry-after": "3"}, committed)})
-    assert heard == [HttpResponse(status, {"retry-after": "3"}, b"no")]
+def test_status_replaces_the_response(status: int, committed: bool) -> None:
+    results, done, _ = send({("POST", 1): Status(status, b"no", {"retry-after": "3"}, committed)})
+    assert results == [HttpResponse(status, {"retry-after": "3"}, b"no")]
     assert done == committed
 
 
@@ -92,38 +92,42 @@ def test_a_status_is_answered_in_the_servers_place(status: int, committed: bool)
         (Late(before=2.0, after=9.0), TimeoutError, 1, 5),
     ],
 )
-def test_a_lost_request_or_answer_is_the_error_that_a_network_makes(
+def test_network_faults_raise_the_matching_os_error(
     fault: HttpFault, error: type[Exception], done: int, took: float
 ) -> None:
-    heard, acted, seconds = ask({("POST", 1): fault})
-    assert [type(one) for one in heard] == [error]
+    results, acted, seconds = send({("POST", 1): fault})
+    assert [type(result) for result in results] == [error]
     assert acted == done
     assert seconds == pytest.approx(took)
 
 
-def test_a_late_answer_within_the_timeout_is_an_answer() -> None:
-    heard, _, seconds = ask({("POST", 1): Late(before=1.0, after=2.0)})
-    assert heard == [HttpResponse(200, {}, b"answer 1")]
+def test_delay_within_the_timeout_succeeds() -> None:
+    results, _, seconds = send({("POST", 1): Late(before=1.0, after=2.0)})
+    assert results == [HttpResponse(200, {}, b"answer 1")]
     assert seconds == pytest.approx(3)
 
 
 def test_answers_can_be_repeated_cut_and_replaced() -> None:
     plan: HttpPlan = {("POST", 1): Twice(), ("POST", 2): Cut(after=3), ("POST", 3): Page()}
-    heard, done, _ = ask(plan, times=3)
-    assert [one.content[:6] for one in heard if isinstance(one, HttpResponse)] == [b"answer", b"ans", b"<html>"]
+    results, done, _ = send(plan, times=3)
+    assert [result.content[:6] for result in results if isinstance(result, HttpResponse)] == [
+        b"answer",
+        b"ans",
+        b"<html>",
+    ]
     assert done == 3
 
 
-def test_a_plan_can_strike_by_the_address() -> None:
+def test_callable_plan_can_select_by_url() -> None:
     def plan(method: str, url: str, number: int) -> HttpFault | None:
         return Refused() if url.endswith("/kv") and number > 1 else None
 
-    heard, done, _ = ask(plan, times=2)
-    assert isinstance(heard[1], ConnectionRefusedError)
+    results, done, _ = send(plan, times=2)
+    assert isinstance(results[1], ConnectionRefusedError)
     assert done == 1
 
 
-def test_the_list_of_what_brings_no_answer_has_each_sort_once() -> None:
+def test_without_an_answer_lists_each_fault_once() -> None:
     kinds: list[Callable[..., object]] = [type(fault) for fault in WITHOUT_AN_ANSWER]
     assert {Status, Refused, Reset, Silence, Cut, Page} == set(kinds)
     assert len(set(WITHOUT_AN_ANSWER[8:])) == len(WITHOUT_AN_ANSWER) - 8

@@ -1,4 +1,4 @@
-"""What a test module proves is said by its suites, and a promise without a proof is refused."""
+"""``certify`` derives a level from a module's suites and rejects a capability without a suite."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def module_of(*suites: type[ContractKit]) -> ModuleType:
     return module
 
 
-def test_this_module_proves_the_memory_store_up_to_its_faults() -> None:
+def test_memory_store_reaches_level_faults() -> None:
     certificate = certify(sys.modules[__name__], capabilities=ALL | {Capability.EXPIRES_ITSELF})
     assert certificate.level is Level.FAULTS
     assert "RebootMarksContract" in certificate.suites
@@ -90,7 +90,7 @@ def test_this_module_proves_the_memory_store_up_to_its_faults() -> None:
         ((LeaseStoreContract, ElectionContract, ClaimLogContract), Level.CLAIMS),
     ],
 )
-def test_a_level_holds_all_below_it(suites: tuple[type[ContractKit], ...], level: Level) -> None:
+def test_level_requires_all_lower_levels(suites: tuple[type[ContractKit], ...], level: Level) -> None:
     assert certify(module_of(*suites)).level is level
 
 
@@ -105,7 +105,7 @@ def test_expiry_is_declared_in_both_places_or_in_none() -> None:
         certify(module, capabilities={Capability.LEASE, Capability.EXPIRES_ITSELF})
 
 
-def test_a_suite_with_a_test_marked_away_certifies_nothing() -> None:
+def test_skipped_suite_is_not_certified() -> None:
     module = module_of(LeaseStoreContract)
     module.Test0.pytestmark = [pytest.mark.skip(reason="later")]
     with pytest.raises(NotCertified, match="skip on Test0"):

@@ -1,4 +1,4 @@
-"""The kit is worth something: it catches every planted bug, and nothing in the reference."""
+"""The contract suites catch every planted bug and pass the reference store."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ def test_the_claims_contract_catches(bug: str) -> None:
     assert violations(ClaimLogContract, lambda: MemoryHarness(PLANTED_CLAIM_BUGS[bug]))
 
 
-def test_there_are_enough_planted_bugs_and_each_says_what_it_is() -> None:
+def test_planted_bugs_are_collected_and_documented() -> None:
     assert len(PLANTED_BUGS) >= 25
+    assert len(PLANTED_MARK_BUGS) >= 4
+    assert len(PLANTED_CLAIM_BUGS) >= 13
     assert all(kind.__doc__ for kind in PLANTED_BUGS.values())

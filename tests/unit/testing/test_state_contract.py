@@ -1,4 +1,4 @@
-"""The contract of a state store: the memory store keeps it, and each planted bug is caught."""
+"""The memory state store passes the contract, and the contract catches each planted bug."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from cronstable.testing.lease_contract import TTL, A, LeaseStoreContract
 from cronstable.testing.state_contract import StateStoreContract
 
 
-class Door:
-    """A ``StateHarness`` over memory; ``kind`` makes the handles, so that a broken one can be put in their place."""
+class StateHarness:
+    """The harness of the memory state store. ``kind`` replaces the store class with a faulty one."""
 
     def __init__(self, kind: type[MemoryStateStore] = MemoryStateStore) -> None:
         self.contents = Contents()
@@ -70,7 +70,7 @@ class Door:
 
 
 class Garbled(Lease):
-    """Nothing that anybody could read."""
+    """An unreadable lease."""
 
     def look(self) -> Unreadable:
         return Unreadable("not a lease")
@@ -80,29 +80,29 @@ class LeaseHarness:
     """A ``LeaseHarness`` over one lease of a store in memory."""
 
     def __init__(self) -> None:
-        self.door = Door()
+        self.state = StateHarness()
 
     def store(self) -> LeaseStore:
-        return self.door.store().lease("l")
+        return self.state.store().lease("l")
 
     async def record(self) -> LeaseRecord | None:
-        lease = self.door.contents.leases.get("l")
+        lease = self.state.contents.leases.get("l")
         return lease.record if lease is not None else None
 
     async def delete(self) -> None:
-        self.door.contents.leases["l"].record = None
+        self.state.contents.leases["l"].record = None
 
     async def garble(self) -> None:
-        self.door.contents.leases["l"] = Garbled()
+        self.state.contents.leases["l"] = Garbled()
 
     def outage(self) -> AbstractAsyncContextManager[None]:
-        return self.door.outage()
+        return self.state.outage()
 
 
 class TestMemoryState(StateStoreContract):
     @pytest.fixture
-    def door(self) -> Door:
-        return Door()
+    def door(self) -> StateHarness:
+        return StateHarness()
 
 
 class TestMemoryStateLease(LeaseStoreContract):
@@ -115,51 +115,51 @@ class TestMemoryStateLease(LeaseStoreContract):
 
 
 class Renames(MemoryStateStore):
-    """What bugs in names share."""
+    """The base of stores that alter stream and document names."""
 
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return name
 
     async def append(self, stream: str, data: bytes) -> str:
-        return await super().append(self.bent(stream), data)
+        return await super().append(self.alter(stream), data)
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
-        return await super().read(self.bent(stream), limit=limit, after=after)
+        return await super().read(self.alter(stream), limit=limit, after=after)
 
     async def get(self, document: str) -> Document | None:
-        return await super().get(self.bent(document))
+        return await super().get(self.alter(document))
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        return await super().put(self.bent(document), data, expect)
+        return await super().put(self.alter(document), data, expect)
 
 
 class FoldsCase(Renames):
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return name.lower()
 
 
 class NormalisesText(Renames):
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return unicodedata.normalize("NFC", name)
 
 
 class ResolvesDots(Renames):
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return posixpath.normpath(name)
 
 
 class CutsLongNames(Renames):
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return name[:255]
 
 
 class DecodesPercent(Renames):
-    def bent(self, name: str) -> str:
+    def alter(self, name: str) -> str:
         return name.replace("%2F", "/")
 
 
 class Appends(MemoryStateStore):
-    """What bugs in the names of records share."""
+    """The base of stores that generate record names wrongly."""
 
     def next_name(self, stream: str) -> str:
         raise AssertionError
@@ -181,7 +181,7 @@ class NamesByCount(Appends):
 
 
 class NamesAfterTheNewest(Appends):
-    """Forgets where it was when the stream goes."""
+    """Record names restart when a stream becomes empty."""
 
     def next_name(self, stream: str) -> str:
         return f"{int(max(self.contents.streams.get(stream, {'0': b''}))) + 1:016d}"
@@ -192,15 +192,15 @@ class NamesByHandle(Appends):
         return f"{id(self):020d}-{self.contents.number()}"
 
 
-class NamesBySizeOfNumber(Appends):
-    """Numbers that are compared as numbers by their author and as text by everybody else."""
+class NamesWithoutPadding(Appends):
+    """Record names are not zero-padded, so they sort wrongly as strings."""
 
     def next_name(self, stream: str) -> str:
         return str(int(self.contents.number()))
 
 
 class NamesBeforeItWrites(MemoryStateStore):
-    """A name is taken first and the record follows later."""
+    """A record's name is allocated before the write, so records can appear out of order."""
 
     async def append(self, stream: str, data: bytes) -> str:
         name = self.contents.number()
@@ -211,8 +211,8 @@ class NamesBeforeItWrites(MemoryStateStore):
         return name
 
 
-class LosesOneOfTwo(MemoryStateStore):
-    """Reads the stream, and writes it back with one more."""
+class LosesConcurrentAppends(MemoryStateStore):
+    """An append rewrites the whole stream and loses concurrent appends."""
 
     async def append(self, stream: str, data: bytes) -> str:
         records = dict(self.contents.streams.get(stream, {}))
@@ -223,7 +223,7 @@ class LosesOneOfTwo(MemoryStateStore):
 
 
 class KeepsACopy(MemoryStateStore):
-    """A handle reads a stream once."""
+    """A handle caches each stream forever."""
 
     def __init__(self, clock: Clock, contents: Contents | None = None) -> None:
         super().__init__(clock, contents)
@@ -276,7 +276,7 @@ class ThrowsAwayWhatIsPutAside(MemoryStateStore):
         self._take(stream, name)
 
 
-class FailsOverWhatIsGone(MemoryStateStore):
+class FailsOnMissingRecord(MemoryStateStore):
     async def put_aside(self, stream: str, name: str) -> None:
         self.contents.aside[stream, name] = self.contents.streams[stream][name]
         self._take(stream, name)
@@ -288,12 +288,12 @@ class PrefixIsAFolder(MemoryStateStore):
         return [name for name in await super().streams() if name.startswith(folder)]
 
 
-class ListsAsItCame(MemoryStateStore):
+class ListsUnsorted(MemoryStateStore):
     async def streams(self, prefix: str = "") -> Sequence[str]:
         return [name for name in self.contents.streams if name.startswith(prefix)]
 
 
-class OneSpaceForAll(MemoryStateStore):
+class ListsStreamsAsDocuments(MemoryStateStore):
     async def documents(self, prefix: str = "") -> Sequence[str]:
         return sorted({*await super().documents(prefix), *await super().streams(prefix)})
 
@@ -310,8 +310,8 @@ class StripsData(MemoryStateStore):
 
 class PutsBlindly(MemoryStateStore):
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        stands = await self.get(document)
-        return await super().put(document, data, stands.version if stands is not None else None)
+        current = await self.get(document)
+        return await super().put(document, data, current.version if current is not None else None)
 
 
 class ComparesThenWrites(MemoryStateStore):
@@ -319,8 +319,8 @@ class ComparesThenWrites(MemoryStateStore):
         if not self._is(document, expect):
             return None
         await anyio.lowlevel.checkpoint()
-        stands = self.contents.documents[document] = Document(data, self.contents.number())
-        return stands
+        current = self.contents.documents[document] = Document(data, self.contents.number())
+        return current
 
 
 class CreatesOverWhatIsThere(MemoryStateStore):
@@ -340,7 +340,7 @@ class VersionsAreDigests(MemoryStateStore):
 
 
 class VersionsStartAgain(MemoryStateStore):
-    """The count of writes goes with the document."""
+    """Version numbers restart when a document is deleted."""
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
         written = await super().put(document, data, expect)
@@ -369,15 +369,15 @@ class StaysLockedWhenCancelled(MemoryStateStore):
         return await super().append(stream, data)
 
 
-class RaisesWhatItLikes(MemoryStateStore):
-    """An outage comes out as the library's own error."""
+class RaisesOtherErrors(MemoryStateStore):
+    """``put_aside`` raises errors other than ``StoreUnavailable``."""
 
     async def put_aside(self, stream: str, name: str) -> None:
         raise OSError("no such record") if stream == "nothing" else AssertionError("the plan is to fail")
 
 
-class ForgetsWhatItHeld(MemoryStateStore):
-    """Closing a handle takes what it wrote along."""
+class ClearsOnClose(MemoryStateStore):
+    """Closing a handle deletes all streams."""
 
     async def aclose(self) -> None:
         self.contents.streams.clear()
@@ -393,8 +393,8 @@ class LeasesOfAHandle(MemoryStateStore):
         return super().lease(f"{name}-{id(self)}")
 
 
-class _FenceOfTheRecord:
-    """A lease whose fence is forgotten when it is let go."""
+class _FenceResettingLease:
+    """A lease that resets its fence on release."""
 
     def __init__(self, inner: LeaseStore, lease: Lease) -> None:
         self._inner, self._lease = inner, lease
@@ -408,7 +408,7 @@ class _FenceOfTheRecord:
 class ForgetsFences(MemoryStateStore):
     def lease(self, name: str) -> LeaseStore:
         inner = super().lease(name)
-        return _FenceOfTheRecord(inner, self.contents.leases.setdefault(name, Lease()))
+        return _FenceResettingLease(inner, self.contents.leases.setdefault(name, Lease()))
 
 
 PLANTED: dict[str, type[MemoryStateStore]] = {
@@ -423,9 +423,9 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
         NamesByCount,
         NamesAfterTheNewest,
         NamesByHandle,
-        NamesBySizeOfNumber,
+        NamesWithoutPadding,
         NamesBeforeItWrites,
-        LosesOneOfTwo,
+        LosesConcurrentAppends,
         KeepsACopy,
         LimitKeepsTheOldest,
         LimitZeroIsNoLimit,
@@ -434,10 +434,10 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
         TrimsByPrefix,
         LeavesEmptyStreams,
         ThrowsAwayWhatIsPutAside,
-        FailsOverWhatIsGone,
+        FailsOnMissingRecord,
         PrefixIsAFolder,
-        ListsAsItCame,
-        OneSpaceForAll,
+        ListsUnsorted,
+        ListsStreamsAsDocuments,
         CutsLongData,
         StripsData,
         PutsBlindly,
@@ -447,8 +447,8 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
         VersionsStartAgain,
         DeletesAnything,
         StaysLockedWhenCancelled,
-        RaisesWhatItLikes,
-        ForgetsWhatItHeld,
+        RaisesOtherErrors,
+        ClearsOnClose,
         OneLeaseForAll,
         LeasesOfAHandle,
         ForgetsFences,
@@ -457,16 +457,16 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
 
 
 def test_the_memory_store_violates_nothing() -> None:
-    assert violations(StateStoreContract, Door) == {}
+    assert violations(StateStoreContract, StateHarness) == {}
     assert violations(LeaseStoreContract, LeaseHarness) == {}
 
 
 @pytest.mark.parametrize("bug", sorted(PLANTED))
 def test_the_contract_catches(bug: str) -> None:
-    assert violations(StateStoreContract, lambda: Door(PLANTED[bug]))
+    assert violations(StateStoreContract, lambda: StateHarness(PLANTED[bug]))
 
 
-# -- the store of faults --------------------------------------------------------------------------------------------
+# -- injected faults --------------------------------------------------------------------------------------------
 
 
 @pytest.mark.anyio
