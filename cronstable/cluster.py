@@ -1,4 +1,4 @@
-"""What a program may ask of a cluster: the manager, the view, the pure election functions. Re-exports only."""
+"""Public cluster API: re-exports the cluster manager, the cluster view and the pure election functions."""
 
 from cronstable.election.manager import ClusterManager
 from cronstable.model.cluster_view import (

@@ -1,4 +1,4 @@
-"""What a lease backend is built from: the driver and its timing. Re-exports only."""
+"""Public API for lease backends: re-exports the lease driver and its timing settings."""
 
 from cronstable.election.lease_backend import LeaseBackend
 from cronstable.election.rules.lease_state import LeaseTiming

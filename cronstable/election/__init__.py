@@ -1,1 +1,1 @@
-"""Who leads: the lease, its driver, and the gate that asks before each run."""
+"""Leader election: the lease, its driver and the gate that checks leadership before each run."""

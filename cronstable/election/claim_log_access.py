@@ -1,4 +1,4 @@
-"""The claim log as the host uses it: bound to the term of this process, with a deadline for each call."""
+"""Gives the host access to a store's claim log, tied to the current term and with a timeout on each call."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from cronstable.plugin.contract.lease_store import ClaimLog
 T = TypeVar("T")
 
 LOG_INTERVAL: Seconds = 60.0
-"""How often it is said that the log does not answer although the lease does."""
+"""Seconds between warnings that the claim log is unreachable while the lease still works."""
 
 
-class TermKeeper(Protocol):
-    """Who holds the lease: the ``LeaseBackend``."""
+class LeaseHolder(Protocol):
+    """The part of ``LeaseBackend`` that the claim log needs."""
 
     @property
     def grant(self) -> Grant | None: ...
@@ -33,15 +33,15 @@ class TermKeeper(Protocol):
 
 
 class FencedClaimLog:
-    """Implements ``Claims`` over the store of a lease. One writer at a time: it shares the lease's lock.
+    """Implements the ``Claims`` protocol, which documents the methods, over a lease store.
 
-    ``op_timeout``: seconds that one call may take, beside the wait for the store to be free.
+    Appends and trims take the lease's lock. ``op_timeout`` limits each call in seconds, not counting the wait for it.
     """
 
     def __init__(
         self,
         log: ClaimLog,
-        keeper: TermKeeper,
+        holder: LeaseHolder,
         host: Host,
         *,
         op_timeout: Seconds,
@@ -49,106 +49,87 @@ class FencedClaimLog:
         worst_handover: Seconds,
     ) -> None:
         self._claim_log = log
-        self._keeper = keeper
+        self._holder = holder
         self._host = host
         self._op_timeout = op_timeout
-        self._ttl = ttl
-        self._worst_handover = worst_handover
-        self._bugs: set[str] = set()
-        self._silent: dict[str, float] = {}
-        self._said = -LOG_INTERVAL
+        self.ttl = ttl
+        self.worst_handover = worst_handover
+        self._logged_bugs: set[str] = set()
+        self._failing_since: dict[str, float] = {}
+        self._warned_at = -LOG_INTERVAL
         self.returned: tuple[str, ...] = ()
 
     @property
-    def worst_handover(self) -> Seconds:
-        """See ``Claims.worst_handover``."""
-        return self._worst_handover
-
-    @property
-    def ttl(self) -> Seconds:
-        """See ``Claims.ttl``."""
-        return self._ttl
-
-    @property
     def term(self) -> HeldTerm | None:
-        """See ``Claims.term``."""
-        return self._keeper.term
+        return self._holder.term
 
     async def append(self, number: int, record: bytes) -> Appended:
-        """See ``Claims.append``."""
-        async with self._keeper.store_free:
-            grant = self._keeper.grant
+        async with self._holder.store_free:
+            grant = self._holder.grant
             if grant is None:
                 return Fenced()
-            answer = await self._ask("an append", lambda: self._claim_log.append(grant, number, record))
+            answer = await self._call("an append", lambda: self._claim_log.append(grant, number, record))
             return Unknown() if answer is None else answer[0]
 
     async def read(self, number: int) -> tuple[bytes | None] | None:
-        """See ``Claims.read``."""
-        return await self._ask("a read", lambda: self._claim_log.read(number))
+        return await self._call("a read", lambda: self._claim_log.read(number))
 
     async def span(self) -> Span | None:
-        """See ``Claims.span``."""
-        answer = await self._ask("a look", self._claim_log.span)
+        answer = await self._call("a listing", self._claim_log.span)
         return None if answer is None else answer[0]
 
     async def trim(self, first: int) -> None:
-        """See ``Claims.trim``."""
-        async with self._keeper.store_free:
-            grant = self._keeper.grant
+        async with self._holder.store_free:
+            grant = self._holder.grant
             if grant is not None:
-                await self._ask("a trim", lambda: self._claim_log.trim(grant, first))
+                await self._call("a trim", lambda: self._claim_log.trim(grant, first))
 
     async def put_entry(self, entry: bytes) -> None:
-        """See ``Claims.put_entry``."""
-        await self._ask("unfinished runs", lambda: self._claim_log.put_entry(entry))
+        await self._call("a write of the handover note", lambda: self._claim_log.put_entry(entry))
 
     async def entries(self) -> Sequence[bytes] | None:
-        """See ``Claims.entries``."""
-        answer = await self._ask("unfinished runs elsewhere", self._claim_log.entries)
+        answer = await self._call("a read of the handover notes", self._claim_log.entries)
         return None if answer is None else answer[0]
 
     def give_back(self, run_ids: Sequence[str]) -> None:
-        """See ``Claims.give_back``."""
         self.returned = tuple(run_ids)
 
     async def stand_down(self, seconds: Seconds) -> None:
-        """See ``Claims.stand_down``."""
-        await self._keeper.stand_down(seconds)
+        await self._holder.stand_down(seconds)
 
-    async def _ask(self, what: str, call: Callable[[], Awaitable[T]]) -> tuple[T] | None:
-        """The answer in a tuple, None when there is none in time. ``what``: for an operator, constant for each call."""
-        why = f"no answer within {self._op_timeout:g} s"
+    async def _call(self, action: str, call: Callable[[], Awaitable[T]]) -> tuple[T] | None:
+        """Return the result of ``call`` in a tuple, or None if it fails or times out. ``action`` names it in logs."""
+        reason = f"no answer within {self._op_timeout:g} s"
         with anyio.move_on_after(self._op_timeout):
             try:
                 answer = (await call(),)
             except StoreUnavailable as error:
-                why = str(error)
+                reason = str(error)
             except Exception as error:
-                # A store's bug must cost a claim, never the daemon.
-                why = f"{type(error).__name__}: {error}"[:200]
-                if why not in self._bugs and len(self._bugs) < 20:
-                    self._bugs.add(why)
+                # A bug in the store may lose a claim but must not stop the daemon.
+                reason = f"{type(error).__name__}: {error}"[:200]
+                if reason not in self._logged_bugs and len(self._logged_bugs) < 20:
+                    self._logged_bugs.add(reason)
                     self._host.log.error("cluster: a bug in the claim log of the store", exc_info=error)
             else:
-                self._silent.pop(what, None)
+                self._failing_since.pop(action, None)
                 return answer
-        self._complain(what, why)
+        self._log_failure(action, reason)
         return None
 
-    def _complain(self, what: str, why: str) -> None:
-        """Of a store that is away the lease tells. One that renews the lease and nothing else would stop all unseen."""
-        self._host.log.debug("cluster: the claim log did not answer (%s): %s", what, why)
-        if not self._keeper.leads:
-            self._silent.clear()
+    def _log_failure(self, action: str, reason: str) -> None:
+        """Warn if a call keeps failing while this node leads. The election itself reports only lease failures."""
+        self._host.log.debug("cluster: the claim log did not answer (%s): %s", action, reason)
+        if not self._holder.leads:
+            self._failing_since.clear()
             return
         boot = self._host.clock.now().boot
-        since = self._silent.setdefault(what, boot)
-        if boot >= since + self._ttl and boot >= self._said + LOG_INTERVAL:
-            self._said = boot
+        since = self._failing_since.setdefault(action, boot)
+        if boot >= since + self.ttl and boot >= self._warned_at + LOG_INTERVAL:
+            self._warned_at = boot
             self._host.log.warning(
                 "cluster: this node leads, but its claim log has not answered (%s) for %.0f s: %s",
-                what,
+                action,
                 boot - since,
-                why,
+                reason,
             )

@@ -1,28 +1,16 @@
-"""The driver of a lease: carries out what ``rules.lease`` decides, one request at a time, and shows the result.
-
-Every decision, deadline and retry is in the state machine. What is here: reading the clock, asking the store within a
-deadline, logging, waking whoever waits for a change, and the @reboot marks that go with a lease.
-"""
+"""The lease driver: sends the state machine's requests to the store one at a time, and publishes the result."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeAlias, assert_never
 
 import anyio
 
 from cronstable.election.claim_log_access import FencedClaimLog
-from cronstable.election.reboot_marks import ClusterRebootMarks, MemoryLedger
-from cronstable.election.rules.lease import (
-    CHALLENGER_MARGIN,
-    RELEASE_WITHIN,
-    available,
-    is_leader,
-    is_quorate,
-    leader_name,
-    next_change,
-    step,
-)
+from cronstable.election.reboot_marks import ClusterRebootMarks, MemoryRebootMarks
+from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
@@ -64,23 +52,21 @@ from cronstable.plugin.descriptors import Capability
 LeaseField: TypeAlias = "tuple[str, str | int | None]"
 
 SHORTEST_WAIT: Seconds = 0.001
-"""A wait that rounds to nothing would spin."""
-
-HURRIED: Seconds = 1.0
-"""What a release that is under way is left, once it has to hurry."""
-
+"""Minimum seconds to sleep, which prevents a busy loop."""
+HURRIED_RELEASE_TIMEOUT: Seconds = 1.0
+"""Seconds left for the release after ``hurry`` is called."""
 LOG_INTERVAL: Seconds = 60.0
-"""How often a complaint that goes on is repeated in the log."""
+"""Seconds between repeated log messages of the same kind."""
 
 
 class LeaseBackend:
     """An ``Election`` (and ``RebootLedger``, ``Observable``) over any ``LeaseStore``.
 
-    ``timing``: cadence and deadlines, usually ``LeaseTiming.for_ttl(ttl, context.connect_timeout)``.
-    ``capabilities``: those of the backend's descriptor; EXPIRES_ITSELF keeps the host from ever taking over a standing
-    record. ``lease_fields``: the backend's own entries of the ``lease`` block in GET /cluster, constant or computed
-    for each view (no I/O, must not raise). ``identity``: the display name written to the store, the node's name by
-    default. ``describe``: given the identity with its token, the rest of the line ``cluster: X election ready ...``.
+    - ``timing``: intervals and deadlines, usually ``LeaseTiming.for_ttl(ttl, context.connect_timeout)``.
+    - ``capabilities``: those in the backend's descriptor. With EXPIRES_ITSELF the host never takes over a record.
+    - ``lease_fields``: extra entries for the ``lease`` block of GET /cluster. A callable must not do I/O or raise.
+    - ``identity``: the display name written to the store. The default is the node name.
+    - ``describe``: takes the identity with its token and returns the end of ``cluster: X election ready ...``.
     """
 
     def __init__(
@@ -112,39 +98,39 @@ class LeaseBackend:
         self._sleep = anyio.CancelScope()
         self._store_free = anyio.Lock()
         self._hurried = anyio.Event()
-        self._ledger: ClusterRebootMarks | MemoryLedger = (
+        self._reboot_marks: ClusterRebootMarks | MemoryRebootMarks = (
             ClusterRebootMarks(store, context.job_set_id, host, timing.op_timeout)
             if isinstance(store, RebootMarks)
-            else MemoryLedger(context.job_set_id)
+            else MemoryRebootMarks(context.job_set_id)
         )
-        self._door = (
+        self._claims = (
             FencedClaimLog(
                 store,
                 self,
                 host,
                 op_timeout=timing.op_timeout,
                 ttl=timing.ttl,
-                worst_handover=2 * timing.ttl + timing.renew_every + CHALLENGER_MARGIN,
+                worst_handover=2 * timing.ttl + timing.renew_every + lease.CHALLENGER_MARGIN,
             )
             if isinstance(store, ClaimLog) and Capability.OCCURRENCE_CLAIMS in capabilities
             else None
         )
-        self._inheritance = ReturnedClaims()
+        self._returned_claims = ReturnedClaims()
 
-    # -- what others ask ----------------------------------------------------------------------------------------------
+    # -- queries ------------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
-        """The view of this instant: comparisons with the boot clock, nothing cached."""
+        """Return the current cluster view. Deadlines are compared with the clock on every call."""
         state, boot = self._state, self._host.clock.now().boot
         fields = self._lease_fields
         return ClusterView(
             backend=self._context.backend,
             node_name=self._context.node_name,
             job_set_id=self._context.job_set_id(),
-            quorate=is_quorate(state, boot),
-            leader=leader_name(state, boot),
-            is_leader=is_leader(state, boot),
-            available=available(state, boot),
+            quorate=lease.is_quorate(state, boot),
+            leader=lease.leader_name(state, boot),
+            is_leader=lease.is_leader(state, boot),
+            available=lease.available(state, boot),
             deadline=state.deadline,
             lease=LeaseView(
                 identity=state.me.name,
@@ -162,103 +148,103 @@ class LeaseBackend:
         await self._change.wait()
 
     def reboot_ran(self, job: str) -> bool | None:
-        """Whether a deferred @reboot job has run under the live job-set id; None until that is known for this term."""
-        return self._ledger.ran(job)
+        """Return whether a deferred @reboot job has run under the current job-set id, or None if not known yet."""
+        return self._reboot_marks.has_run(job)
 
     async def mark_reboot_ran(self, job: str) -> bool:
-        """Record the run before it starts; only a leader can. False: do not run."""
+        """Record an @reboot run before it starts. Return False if the job must not run, as on a follower."""
         async with self._store_free:
             state = self._state
-            if state.grant is None or not is_leader(state, self._host.clock.now().boot):
+            if state.grant is None or not lease.is_leader(state, self._host.clock.now().boot):
                 return False
-            return await self._ledger.mark(state.grant, job)
+            return await self._reboot_marks.mark(state.grant, job)
 
     # -- claims -------------------------------------------------------------------------------------------------------
 
     @property
     def claims(self) -> Claims | None:
-        """The claim log of the term held, None when the store keeps none."""
-        return self._door
+        """The claim log, tied to the current term, or None if the store has none."""
+        return self._claims
 
     @property
     def grant(self) -> Grant | None:
-        """The term held now, also when it may not be acted on; None while there is none."""
+        """The grant that this process holds, even past its deadline, or None."""
         return None if self._state.resigning else self._state.grant
 
     @property
     def term(self) -> HeldTerm | None:
-        """See ``Claims.term``."""
-        return self._inheritance.term(self.grant)
+        """The current term with the run ids that it inherited, or None."""
+        return self._returned_claims.term(self.grant)
 
     @property
     def leads(self) -> bool:
-        """Whether the term may be acted on at this instant."""
-        return is_leader(self._state, self._host.clock.now().boot)
+        """Whether this process may act as leader now."""
+        return lease.is_leader(self._state, self._host.clock.now().boot)
 
     @property
     def store_free(self) -> anyio.Lock:
-        """Held by whoever asks the store for something: one writer at a time (claims.md 9)."""
+        """The lock that makes lease requests, claim appends and @reboot marks use the store one at a time."""
         return self._store_free
 
     async def stand_down(self, seconds: Seconds) -> None:
-        """Let go of the lease, and leave it to others for ``seconds``."""
+        """Release the lease and do not acquire it again for ``seconds``."""
         async with self._store_free:
             self._step(Resign(seconds))
             self._sleep.cancel()
 
     def hurry(self) -> None:
-        """See ``Hasty.hurry``. A release that is under way has one more second: a second signal may follow at once."""
+        """Limit the release on shutdown to one more second, for example after a second stop signal."""
         self._hurried.set()
 
     # -- the task -----------------------------------------------------------------------------------------------------
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Elect until cancelled; then release, shielded and within a deadline. Once: a term ends with its process."""
+        """Run the election until cancelled, then release the lease within a deadline. Call this only once."""
         if self._state.phase is not Phase.RUNNING:
             raise RuntimeError("a LeaseBackend runs once: build a new one")
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._watch_deadlines)
-                await self._first_round()
+                await self._run_first_round()
                 task_status.started()
                 while True:
-                    await self._turn()
+                    await self._advance()
                     await self._read_marks()
         finally:
-            with anyio.move_on_after(RELEASE_WITHIN + HURRIED, shield=True):
-                async with anyio.create_task_group() as last:
-                    last.start_soon(self._cut_when_hurried, last.cancel_scope)
-                    await self._let_go()
-                    last.cancel_scope.cancel()
+            with anyio.move_on_after(lease.RELEASE_WITHIN + HURRIED_RELEASE_TIMEOUT, shield=True):
+                async with anyio.create_task_group() as shutdown:
+                    shutdown.start_soon(self._cancel_when_hurried, shutdown.cancel_scope)
+                    await self._release()
+                    shutdown.cancel_scope.cancel()
             if self._state.in_flight is not None:
                 self._step(Failed("there was no time left"))
 
-    async def _first_round(self) -> None:
-        """One bounded round, so that the first view is real: what stands there, and the lease if it is free."""
-        await self._turn()
+    async def _run_first_round(self) -> None:
+        """Read the lease and acquire it if it is free, so that the first view reflects the store."""
+        await self._advance()
         if self._state.vacant is not None:
-            await self._turn()
+            await self._advance()
         await self._read_marks()
         identity = str(self._state.me)
-        rest = self._describe(identity) if self._describe else f"(identity={identity}, ttl={self._timing.ttl:g})"
-        if is_quorate(self._state, self._host.clock.now().boot):
-            self._host.log.info("cluster: %s election ready %s", self._context.backend, rest)
+        details = self._describe(identity) if self._describe else f"(identity={identity}, ttl={self._timing.ttl:g})"
+        if lease.is_quorate(self._state, self._host.clock.now().boot):
+            self._host.log.info("cluster: %s election ready %s", self._context.backend, details)
         else:
-            self._host.log.warning("cluster: %s election starts without contact %s", self._context.backend, rest)
+            self._host.log.warning("cluster: %s election starts without contact %s", self._context.backend, details)
 
-    async def _turn(self) -> bool:
-        """Do the next thing; False when there is nothing left to do."""
+    async def _advance(self) -> bool:
+        """Carry out the next request or wait. Return False once the state machine has finished."""
         ids = self._host.ids
         wait: Wait | None = None
-        # The deadline of a request is counted from here on, so the store must be free before.
+        # Take the lock first, so that waiting for it does not use up the request's deadline.
         async with self._store_free:
             for command in self._step(Ready(ids.token(8), ids.token(6), self._host.rng.random())):
                 match command:
                     case Wait():
                         wait = command
                     case Acquire() | Renew() | Observe() | Release():
-                        event = await self._ask(command)
-                        self._inheritance = self._inheritance.note(command, event)
+                        event = await self._send_with_timeout(command)
+                        self._returned_claims = self._returned_claims.note(command, event)
                         self._step(event)
                     case Finished():
                         return False
@@ -267,28 +253,25 @@ class LeaseBackend:
                     case _:
                         assert_never(command)
         if wait is not None:
-            await self._rest(wait.until)
+            with anyio.CancelScope() as self._sleep:
+                await self._host.clock.sleep(max(wait.until - self._host.clock.now().boot, SHORTEST_WAIT))
         return True
 
-    async def _rest(self, until: float) -> None:
-        with anyio.CancelScope() as self._sleep:
-            await self._host.clock.sleep(max(until - self._host.clock.now().boot, SHORTEST_WAIT))
-
-    async def _ask(self, request: Request) -> Event:
+    async def _send_with_timeout(self, request: Request) -> Event:
         cut = request.cut if isinstance(request, Observe) else None
         until = request.by if cut is None else min(cut, request.by)
-        patience = max(0.0, until - self._host.clock.now().boot)
-        with anyio.move_on_after(patience):
+        timeout = max(0.0, until - self._host.clock.now().boot)
+        with anyio.move_on_after(timeout):
             try:
                 return Answered(await self._send(request))
             except StoreUnavailable as error:
                 return Failed(str(error) or "the store is unavailable")
-            except Exception as error:  # noqa: BLE001 - a store's bug must cost leadership, never the daemon
-                self._log.bug(error)
+            except Exception as error:  # noqa: BLE001 - a bug in the store must not stop the daemon
+                self._log.log_bug(error)
                 return Failed(f"{type(error).__name__}: {error}")
         if cut is not None and cut < request.by:
             return Cut()
-        return Failed(f"no answer within {min(patience, self._timing.op_timeout):.3g} s")
+        return Failed(f"no answer within {min(timeout, self._timing.op_timeout):.3g} s")
 
     def _send(self, request: Request) -> Awaitable[Observation | None]:
         store = self._store
@@ -300,38 +283,40 @@ class LeaseBackend:
             case Observe():
                 return store.observe()
             case Release(grant):
-                return store.release(grant, self._door.returned if self._door is not None else ())
+                return store.release(grant, self._claims.returned if self._claims is not None else ())
             case _:
                 assert_never(request)
 
     async def _read_marks(self) -> None:
         state, boot = self._state, self._host.clock.now().boot
-        if not self._ledger.due(state.grant, boot):
+        if not isinstance(self._reboot_marks, ClusterRebootMarks) or not self._reboot_marks.is_read_due(
+            state.grant, boot
+        ):
             return
         async with self._store_free:
-            failure = await self._ledger.read(state.grant)
+            failure = await self._reboot_marks.read()
         if failure is None:
             self._notify()
         else:
-            self._log.note(Note("marks", Level.WARNING, f"the @reboot marks could not be read: {failure}"))
+            self._log.log_note(Note("marks", Level.WARNING, f"the @reboot marks could not be read: {failure}"))
 
     async def _watch_deadlines(self) -> None:
-        """Announce what time alone changes, also while the store hangs."""
+        """Announce expired leadership or quorum on time, even while a store request hangs."""
         while True:
             boot = self._host.clock.now().boot
-            at = next_change(self._state, boot)
+            at = lease.find_next_expiry(self._state, boot)
             with anyio.move_on_after(None if at is None else max(at - boot, SHORTEST_WAIT)):
                 await self._rescheduled.wait()
             self._step(Tick())
 
-    async def _cut_when_hurried(self, scope: anyio.CancelScope) -> None:
+    async def _cancel_when_hurried(self, scope: anyio.CancelScope) -> None:
         await self._hurried.wait()
-        await self._host.clock.sleep(HURRIED)
+        await self._host.clock.sleep(HURRIED_RELEASE_TIMEOUT)
         scope.cancel()
 
-    async def _let_go(self) -> None:
+    async def _release(self) -> None:
         self._step(Stop())
-        while await self._turn():
+        while await self._advance():
             pass
 
     # -- the machine --------------------------------------------------------------------------------------------------
@@ -339,12 +324,12 @@ class LeaseBackend:
     def _step(self, event: Event) -> tuple[Command, ...]:
         now = self._host.clock.now()
         before = self._state
-        self._state, commands = step(before, event, now)
+        self._state, commands = lease.step(before, event, now)
         for command in commands:
-            self._log.command(command)
+            self._log.log_command(command)
         if isinstance(event, Answered) and event.observation is not None and not self._state.failures:
-            self._log.round_worked()
-        if self._shown(before, now) != self._shown(self._state, now) or before.leading != self._state.leading:
+            self._log.log_recovery()
+        if self._summarise(before, now) != self._summarise(self._state, now):
             self._notify()
         if (before.deadline, before.quorum_until) != (self._state.deadline, self._state.quorum_until):
             self._rescheduled.set()
@@ -352,8 +337,8 @@ class LeaseBackend:
         return commands
 
     @staticmethod
-    def _shown(state: LeaseState, now: Instant) -> tuple[bool, bool, str | None]:
-        return state.leading, state.quorate, leader_name(state, now.boot)
+    def _summarise(state: LeaseState, now: Instant) -> tuple[bool, bool, str | None]:
+        return state.leading, state.quorate, lease.leader_name(state, now.boot)
 
     def _notify(self) -> None:
         event, self._change = self._change, None
@@ -362,66 +347,61 @@ class LeaseBackend:
 
 
 class ElectionLog:
-    """What the election says in the log. A complaint that goes on is repeated once a minute, with a count."""
+    """Writes the election's log messages. A recurring problem is logged once a minute, with a count."""
 
     def __init__(self, host: Host, backend: str) -> None:
         self._host = host
         self._backend = backend
-        self._last: dict[str, float] = {}
-        self._held_back: dict[str, int] = {}
-        self._bugs: set[str] = set()
+        self._logged_at: dict[str, float] = {}
+        self._suppressed: dict[str, int] = {}
+        self._logged_bugs: set[str] = set()
 
-    def command(self, command: Command) -> None:
-        """Log what is worth an operator's line."""
+    def log_command(self, command: Command) -> None:
+        """Log ``command`` if it is a note or a change of leadership or quorum."""
         log = self._host.log
         match command:
             case Gained(fence):
                 log.info("cluster: this node is the leader (%s, fence %d)", self._backend, fence)
             case Lost(reason):
-                say = log.info if reason is Loss.STOPPED else log.warning
-                say("cluster: leadership lost: %s", reason)
+                write = log.info if reason is Loss.STOPPED else log.warning
+                write("cluster: leadership lost: %s", reason)
             case Quorum(quorate):
                 if quorate:
                     log.info("cluster: in contact with the %s lease", self._backend)
                 else:
                     log.warning("cluster: no contact with the %s lease: Leader jobs stop here", self._backend)
             case Note():
-                self.note(command)
+                self.log_note(command)
             case Acquire() | Renew() | Observe() | Release() | Wait() | Finished():
                 pass
             case _:
                 assert_never(command)
 
-    def note(self, note: Note) -> None:
+    def log_note(self, note: Note) -> None:
         """Log a note, unless the same kind was logged within the last minute."""
         boot = self._host.clock.now().boot
-        if boot - self._last.get(note.kind, -LOG_INTERVAL) < LOG_INTERVAL:
-            self._held_back[note.kind] = self._held_back.get(note.kind, 0) + 1
+        if boot - self._logged_at.get(note.kind, -LOG_INTERVAL) < LOG_INTERVAL:
+            self._suppressed[note.kind] = self._suppressed.get(note.kind, 0) + 1
             return
-        again = self._held_back.pop(note.kind, 0)
-        self._last[note.kind] = boot
-        suffix = f" ({again} more like it in the last minute)" if again else ""
+        suppressed = self._suppressed.pop(note.kind, 0)
+        self._logged_at[note.kind] = boot
+        suffix = f" ({suppressed} more like it in the last minute)" if suppressed else ""
         text = f"{self._backend} election round failed: {note.text}" if note.kind == "round" else note.text
-        say = {
-            Level.INFO: self._host.log.info,
-            Level.WARNING: self._host.log.warning,
-            Level.ERROR: self._host.log.error,
-        }
-        say[note.level]("cluster: %s%s", text, suffix)
+        self._host.log.log(logging.getLevelNamesMapping()[note.level.name], "cluster: %s%s", text, suffix)
 
-    def round_worked(self) -> None:
-        """A round worked: the next failure is news again."""
-        if self._last.pop("round", None) is not None:
-            self._held_back.pop("round", None)
+    def log_recovery(self) -> None:
+        """Log the recovery after failed rounds, and reset their rate limit."""
+        if self._logged_at.pop("round", None) is not None:
+            self._suppressed.pop("round", None)
             self._host.log.info("cluster: %s election rounds work again", self._backend)
 
-    def bug(self, error: Exception) -> None:
-        """A store raised what it may not raise: the traceback is logged once per sort of error."""
-        sort = f"{type(error).__name__}: {error}"[:200]
-        if sort not in self._bugs and len(self._bugs) < 20:
-            self._bugs.add(sort)
+    def log_bug(self, error: Exception) -> None:
+        """Log the traceback of an unexpected store exception, once for each distinct error."""
+        summary = f"{type(error).__name__}: {error}"[:200]
+        if summary not in self._logged_bugs and len(self._logged_bugs) < 20:
+            self._logged_bugs.add(summary)
             self._host.log.error(
-                "cluster: a bug in the %s store, only StoreUnavailable may leave it; treated as unavailable",
+                "cluster: a bug in the %s store, which may raise only StoreUnavailable; treated as unavailable",
                 self._backend,
                 exc_info=error,
             )

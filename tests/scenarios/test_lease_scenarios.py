@@ -1,8 +1,8 @@
-"""The lease state machine, told as stories: ``lease/*.txt`` are inputs with the outputs the machine must give.
+"""Replays ``lease/*.txt`` through the lease state machine. The replay must reproduce each file exactly.
 
-Input lines start with a boot instant in seconds; ``->`` lines are the commands that came out, ``==`` what the node then
-believes. ``wall +3600`` steps the wall clock (which otherwise reads the boot instant). The file must come out byte for
-byte when its input lines are fed to the machine again.
+Input lines start with a boot time in seconds. ``->`` lines are the expected commands, and ``==`` lines the node's
+resulting status. The wall clock equals the boot time until a line such as ``wall +3600`` steps it. Files named
+``RULE.CASE.txt`` test a rule of docs/design/election.md.
 """
 
 from __future__ import annotations
@@ -42,28 +42,28 @@ from cronstable.election.rules.lease_state import (
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
-STORIES = sorted((Path(__file__).parent / "lease").glob("*.txt"))
+SCENARIOS = sorted((Path(__file__).parent / "lease").glob("*.txt"))
 
 
 @dataclass
-class Teller:
-    """Feeds input lines to one machine and writes down what happens."""
+class ScenarioRunner:
+    """Feeds input lines to one state machine and returns the output lines."""
 
     state: LeaseState
     wall: float = 0.0
     tokens: Iterator[int] = field(default_factory=itertools.count)
 
-    def line(self, text: str) -> list[str]:
+    def run_line(self, text: str) -> list[str]:
         words = text.split()
         if words[0] == "wall":
             self.wall += float(words[1])
             return []
         boot = float(words[0])
-        event = self.event(words[1], words[2:])
+        event = self.parse_event(words[1], words[2:])
         self.state, commands = step(self.state, event, Instant(boot + self.wall, boot))
-        return [*(f"    -> {say(command)}" for command in commands), f"    == {self.belief(boot)}"]
+        return [*(f"    -> {format_command(command)}" for command in commands), f"    == {self.format_status(boot)}"]
 
-    def event(self, name: str, words: list[str]) -> Event:
+    def parse_event(self, name: str, words: list[str]) -> Event:
         options = dict(word.split("=", 1) for word in words if "=" in word)
         match name:
             case "ready":
@@ -81,9 +81,9 @@ class Teller:
             case "done":
                 return Answered(None)
             case _:
-                return Answered(self.observation(name, words, options))
+                return Answered(self.parse_observation(name, words, options))
 
-    def observation(self, name: str, words: list[str], options: dict[str, str]) -> Observation:
+    def parse_observation(self, name: str, words: list[str], options: dict[str, str]) -> Observation:
         ttl = float(options.get("ttl", 15))
         fence = int(options["fence"]) if "fence" in options else None
         expires = float(options["expires"]) if "expires" in options else None
@@ -93,9 +93,9 @@ class Teller:
             case "unreadable":
                 return Unreadable("garbage")
             case "seen":
-                who = self.state.me if words[0] == "me" else Holder(words[0], f"token-of-{words[0]}")
+                holder = self.state.me if words[0] == "me" else Holder(words[0], f"token-of-{words[0]}")
                 nonce = options["nonce"]
-                return Seen(LeaseRecord(who, fence or 0, nonce, ttl, expires, mark=nonce))
+                return Seen(LeaseRecord(holder, fence or 0, nonce, ttl, expires, mark=nonce))
             case "held":
                 flight = self.state.in_flight
                 assert flight is not None, "held needs a request in flight"
@@ -105,7 +105,7 @@ class Teller:
             case _:
                 raise ValueError(f"unknown event {name}")
 
-    def belief(self, boot: float) -> str:
+    def format_status(self, boot: float) -> str:
         state = self.state
         words = ["LEADER" if is_leader(state, boot) else "holds the term" if state.grant is not None else "not leader"]
         words.append("quorate" if is_quorate(state, boot) else "cut off")
@@ -114,7 +114,7 @@ class Teller:
         return ", ".join(words)
 
 
-def say(command: Command) -> str:
+def format_command(command: Command) -> str:
     match command:
         case Acquire(me, ttl, nonce, over, by):
             return f"acquire {nonce} as {me} ttl={ttl:g}{f' over {over.record.nonce}' if over else ''} by {by:.2f}"
@@ -138,32 +138,32 @@ def say(command: Command) -> str:
             return f"{level}: {text}"
 
 
-def tell(text: str) -> str:
-    """The story told again: comments and inputs kept, outputs made anew."""
-    told: list[str] = []
+def replay(text: str) -> str:
+    """Return the scenario with its output lines regenerated from its input lines."""
+    output: list[str] = []
     settings: dict[str, str] = {}
-    teller: Teller | None = None
+    runner: ScenarioRunner | None = None
     for line in text.splitlines():
         if line.startswith("    "):
             continue
-        told.append(line)
+        output.append(line)
         if not line or line.startswith("#"):
             continue
         if line.startswith("node "):
             settings = dict(word.split("=") for word in line.split()[2:])
             timing = LeaseTiming.for_ttl(float(settings["ttl"]))
-            teller = Teller(initial(Holder(line.split()[1], "first-token"), timing))
+            runner = ScenarioRunner(initial(Holder(line.split()[1], "first-token"), timing))
             continue
-        assert teller is not None, "a story begins with: node NAME ttl=SECONDS"
-        told += teller.line(line)
-    return "\n".join(told) + "\n"
+        assert runner is not None, "a scenario begins with: node NAME ttl=SECONDS"
+        output += runner.run_line(line)
+    return "\n".join(output) + "\n"
 
 
-@pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
-def test_the_machine_tells_the_story_as_it_is_written(story: Path) -> None:
-    text = story.read_text()
-    assert tell(text) == text
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda path: path.stem)
+def test_lease_scenario_produces_the_expected_output(scenario: Path) -> None:
+    text = scenario.read_text()
+    assert replay(text) == text
 
 
-def test_there_are_stories() -> None:
-    assert len(STORIES) >= 10
+def test_scenario_files_are_found() -> None:
+    assert len(SCENARIOS) >= 10

@@ -1,4 +1,4 @@
-"""The names that the documentation promises can be imported from where it says."""
+"""Tests that the documented names can be imported from the public modules."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ import pytest
         ("cronstable.leadership", "LeaseTiming"),
     ],
 )
-def test_a_promised_name_is_there(module: str, name: str) -> None:
+def test_a_documented_name_is_exported(module: str, name: str) -> None:
     found = importlib.import_module(module)
     assert hasattr(found, name)
     assert name in found.__all__

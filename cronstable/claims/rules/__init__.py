@@ -1,1 +1,1 @@
-"""The decisions of ``claims``, as pure functions of values: no I/O, no clock, no randomness."""
+"""The decision logic of occurrence claims. It uses no I/O, clock or randomness."""

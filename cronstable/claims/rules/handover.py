@@ -1,112 +1,106 @@
-"""What passes from one holder of the lease to the next: ids that are given back, and runs that go on (claims.md 7, 16).
-
-The driver and the simulator ask the store and end processes; what is to be said, whom it blocks and when it is looked
-at again is decided here.
-"""
+"""Decides when handover notes are read and written, and which jobs they block. See docs/design/claims.md."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from types import MappingProxyType
 from typing import Final
 
-from cronstable.claims.rules.unfinished_runs import UnfinishedRuns, Watch, blocking, cancelled, encode, observe, started
+from cronstable.claims.rules import unfinished_runs
+from cronstable.claims.rules.sweep import is_exclusive
+from cronstable.claims.rules.unfinished_runs import NotesByToken, UnfinishedRuns, find_active_runs, observe
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 
 LOOK_EVERY: Final[Seconds] = 5.0
-LOOK_OFTEN: Final[Seconds] = 1.0
-
-MINDS: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
-"""Jobs of which somebody elsewhere has to mind a run that goes on."""
+ACTIVE_NOTE_INTERVAL: Final[Seconds] = 1.0
 
 
 class Handover:
-    """The entries of one claim log, from both sides: what a leader finds there, and what a node that let go says.
+    """Tracks the handover notes that this process reads as leader and writes as former leader.
 
-    ``token``: of this process and this election; ``former``: those of the elections that this process had before.
-    ``ttl``: how long an entry may stand still before its process counts as dead. All instants are of the boot clock.
+    ``token`` identifies this process in this election, ``former`` in its earlier elections. A process whose note is
+    unchanged for ``ttl`` seconds counts as dead. All times are boot times.
     """
 
     def __init__(self, token: str, ttl: Seconds, former: Iterable[str] = ()) -> None:
         self._token = token
         self._ttl = ttl
-        self._former = frozenset(former)
-        self._watch: Watch = MappingProxyType({})
-        self._began = 0.0
-        self._looked: float | None = None
-        self._asked: dict[str, float] = {}
+        self._own_tokens = frozenset((token, *former))
+        self._notes: NotesByToken = {}
+        self._term_began_at = 0.0
+        self._read_at: float | None = None
+        self._cancel_requested_at: dict[str, float] = {}
         self._cancel: tuple[str, ...] = ()
-        self._tended: float | None = None
-        self._told = False
+        self._refreshed_at: float | None = None
+        self._has_note = False
 
     def entry(
         self, nonce: str, runs: Mapping[str, str], cancel: tuple[str, ...] = (), begun: tuple[str, ...] = ()
     ) -> bytes:
-        """What this process says, as it stands in the store; empty when it has nothing to say any more."""
-        self._told = bool(runs or cancel or begun)
-        return (
-            encode(UnfinishedRuns(self._token, nonce, MappingProxyType(dict(runs)), cancel, begun))
-            if self._told
-            else b""
-        )
+        """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
+        self._has_note = bool(runs or cancel or begun)
+        note = UnfinishedRuns(self._token, nonce, dict(runs), cancel, begun)
+        return unfinished_runs.encode(note) if self._has_note else b""
 
     def is_quiet(self, boot: float) -> bool:
-        """Nobody who lives has anything to say of runs that go on."""
-        return not (self._expects_news(boot) or self._told)
+        """Return True if no live process, including this one, has a handover note."""
+        return not (self._is_handover_active(boot) or self._has_note)
 
-    def _expects_news(self, boot: float) -> bool:
-        """Somebody who lives has something to say. What a dead process left behind changes no more, and may stay."""
-        alive = any(boot < standing.since + self._ttl for standing in self._watch.values())
-        return alive or bool(self._cancel)
+    def _is_handover_active(self, boot: float) -> bool:
+        return bool(self._cancel) or any(boot < observed.since + self._ttl for observed in self._notes.values())
 
-    # -- the leader
+    def _find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
+        return find_active_runs(self._notes, self._ttl, boot)
+
+    # -- as leader
 
     def begin(self, boot: float) -> None:
-        """A new term: what was seen before it says nothing."""
-        self._began = boot
-        self._looked = None
-        self._asked.clear()
+        """Start a new term, in which the notes must be read again."""
+        self._term_began_at = boot
+        self._read_at = None
+        self._cancel_requested_at.clear()
 
     @property
     def known(self) -> bool:
-        """Whether the entries were read in this term: before that, nobody knows whom they block."""
-        return self._looked is not None
+        """Whether the notes were read in this term. Until then it is unknown which jobs they block."""
+        return self._read_at is not None
 
     @property
     def is_settled(self) -> bool:
-        """Whether the entries were read a ttl after the term began.
+        """Whether the notes were read at least one ttl after the term began.
 
-        A holder before us that lives and reaches the store has learned by then that its term is over, and has said what
-        it started in it: one that said nothing is dead, or cut off.
+        By then, every former holder that is alive and can reach the store has reported the runs that it started.
         """
-        return self._looked is not None and self._looked >= self._began + self._ttl
+        return self._read_at is not None and self._read_at >= self._term_began_at + self._ttl
 
     def is_look_due(self, boot: float, every: Seconds = LOOK_EVERY) -> bool:
-        """Whether the entries are to be read now. ``every``: while nobody who lives has one."""
-        if self._looked is None:
+        """Return True if the notes should be read now. ``every`` is the interval while no live process has a note."""
+        if self._read_at is None:
             return True
-        # Once more when the time is over in which others had to speak.
-        last_call = self._began + self._ttl
-        if self._looked < last_call <= boot:
+        # Read once more as soon as former holders have had one ttl to report.
+        report_deadline = self._term_began_at + self._ttl
+        if self._read_at < report_deadline <= boot:
             return True
-        return boot >= self._looked + (LOOK_OFTEN if self._expects_news(boot) else every)
+        return boot >= self._read_at + (ACTIVE_NOTE_INTERVAL if self._is_handover_active(boot) else every)
 
-    def looked(self, found: Iterable[bytes], asked: float, boot: float) -> tuple[str, ...] | None:
-        """Take in the entries, asked for at ``asked``. The runs that are to be ended, None: that has been said."""
-        self._observe(found, boot)
-        self._looked = asked
-        elsewhere = self._elsewhere(boot)
-        wanted = tuple(sorted(run for job in self._asked for run in elsewhere.get(job, ())))
-        # What was said of our own runs before this term is over with it: they are local to us again.
-        if wanted == self._cancel and (wanted or not self._told):
+    def looked(self, stored: Iterable[bytes], asked: float, boot: float) -> tuple[str, ...] | None:
+        """Record the notes from a read sent at ``asked``.
+
+        Return the run ids that this leader's note must ask to end, or None if that note is up to date.
+        """
+        self._notes = observe(self._notes, stored, self._own_tokens, boot)
+        self._read_at = asked
+        remote_runs = self._find_remote_runs(boot)
+        to_cancel = tuple(sorted(run for job in self._cancel_requested_at for run in remote_runs.get(job, ())))
+        # A note left from before this term must be removed, because the leader knows its own runs.
+        if to_cancel == self._cancel and (to_cancel or not self._has_note):
             return None
-        self._cancel = wanted
-        return wanted
+        self._cancel = to_cancel
+        return to_cancel
 
     def blocks(self, job: Job, boot: float) -> bool:
-        """Whether a run elsewhere keeps ``job`` from starting, for good as far as this occurrence is concerned."""
-        if job.name not in self._elsewhere(boot):
+        """Return True if a run on another node forces the current occurrence of ``job`` to be skipped."""
+        if job.name not in self._find_remote_runs(boot):
             return False
         if job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
             return not self.waits(job, boot)
@@ -114,62 +108,49 @@ class Handover:
 
     @property
     def started(self) -> frozenset[str]:
-        """Run ids that others say they started: nobody shall take them for lost."""
-        return started(self._watch) if self._watch else frozenset()
+        """The run ids that other processes report as started."""
+        return unfinished_runs.collect_started(self._notes)
 
     def waits(self, job: Job, boot: float) -> bool:
-        """Whether a run elsewhere is being ended, so that ``job`` may take its place soon: from now on, if need be."""
-        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self._elsewhere(boot):
-            self._asked.pop(job.name, None)
+        """Return True while a Replace job waits for its run on another node to end. The first call requests the end."""
+        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self._find_remote_runs(
+            boot
+        ):
+            self._cancel_requested_at.pop(job.name, None)
             return False
-        since = self._asked.setdefault(job.name, boot)
+        since = self._cancel_requested_at.setdefault(job.name, boot)
         return boot < since + job.options.kill_timeout + self._ttl
 
-    def is_news(self, found: Iterable[bytes], boot: float) -> bool:
-        """Whether the entries say what they did not say at the last look."""
-        return dict(self._seen(found, boot)) != dict(self._watch)
+    def is_news(self, stored: Iterable[bytes], boot: float) -> bool:
+        """Return True if the stored notes differ from those last read."""
+        return observe(self._notes, stored, self._own_tokens, boot) != self._notes
 
-    def _observe(self, found: Iterable[bytes], boot: float) -> None:
-        self._watch = self._seen(found, boot)
-
-    def _seen(self, found: Iterable[bytes], boot: float) -> Watch:
-        seen = observe(self._watch, found, self._token, boot)
-        # What this process said before its election was built anew is about runs that are local to it.
-        return MappingProxyType({token: one for token, one in seen.items() if token not in self._former})
-
-    def _elsewhere(self, boot: float) -> Mapping[str, tuple[str, ...]]:
-        return blocking(self._watch, self._ttl, boot) if self._watch else {}
-
-    # -- the node that let go, or lost it
+    # -- as former leader
 
     @property
     def refresh_every(self) -> Seconds:
-        """How often what is said of runs of a past term is said again."""
-        return min(LOOK_OFTEN, self._ttl / 3)
+        """Seconds between refreshes of this process's note."""
+        return min(ACTIVE_NOTE_INTERVAL, self._ttl / 3)
 
     def tends(self, running: Mapping[str, Job], begun: tuple[str, ...], boot: float) -> bool:
-        """Whether a node without a term has something to say now, or to take back.
+        """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
 
-        ``begun``: what it started in a term that is over, and could not say in the log.
+        ``begun`` holds the run ids that it started but could not log.
         """
-        if self._tended is not None and boot < self._tended + self.refresh_every:
+        if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_every:
             return False
-        if not self._told and not begun and not runs_to_announce(running):
+        if not self._has_note and not begun and not runs_to_announce(running):
             return False
-        self._tended = boot
+        self._refreshed_at = boot
         return True
 
-    def to_end(self, found: Iterable[bytes], running: Mapping[str, Job], boot: float) -> list[tuple[Job, str]]:
-        """Which of our runs a successor wants ended, by the entries that were found."""
-        self._observe(found, boot)
-        wanted = cancelled(self._watch)
-        return [(job, run) for run, job in running.items() if run in wanted]
+    def to_end(self, stored: Iterable[bytes], running: Mapping[str, Job], boot: float) -> list[tuple[Job, str]]:
+        """Record the stored notes and return the local runs that a successor asks to end."""
+        self._notes = observe(self._notes, stored, self._own_tokens, boot)
+        cancelled = unfinished_runs.collect_cancelled(self._notes)
+        return [(job, run) for run, job in running.items() if run in cancelled]
 
 
 def runs_to_announce(running: Mapping[str, Job], unspawned: Collection[str] = ()) -> dict[str, str]:
-    """Run to job, of what somebody elsewhere has to mind. ``unspawned``: on their way, not to be taken for started."""
-    return {
-        run: job.name
-        for run, job in running.items()
-        if job.options.concurrency_policy in MINDS and run not in unspawned
-    }
+    """Return the job name by run id for the runs of Forbid and Replace jobs, except those in ``unspawned``."""
+    return {run: job.name for run, job in running.items() if is_exclusive(job) and run not in unspawned}

@@ -1,4 +1,4 @@
-"""Since when each job is known to the claim log, so that nothing is owed from before (claims.md 13)."""
+"""Tracks when each job's schedule became known, so that earlier occurrences are not caught up."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from cronstable.model.clock import EpochSeconds, Instant
 REMEMBERED_SETS: Final = 8
 
 
-def loaded(state: ClaimState, definitions: Mapping[str, str], now: Instant) -> ClaimState:
-    """Take over a job set; a job that is as it was keeps its ``since``."""
+def load_job_set(state: ClaimState, definitions: Mapping[str, str], now: Instant) -> ClaimState:
+    """Record a newly loaded job set. Unchanged jobs keep their original load time."""
     before = state.sets[0] if state.sets else JobSet()
     since = {
         job: before.since[job] if before.definitions.get(job) == definition else int(now.wall)
@@ -25,14 +25,14 @@ def loaded(state: ClaimState, definitions: Mapping[str, str], now: Instant) -> C
     text = "\n".join(f"{len(job)}:{job} {definition}" for job, definition in sorted(definitions.items()))
     digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:16]
     new = JobSet(digest, MappingProxyType(dict(definitions)), MappingProxyType(since))
-    older = tuple(one for one in state.sets if one.digest != digest)
+    older = tuple(job_set for job_set in state.sets if job_set.digest != digest)
     return replace(state, sets=(new, *older)[:REMEMBERED_SETS])
 
 
-def known_now(state: ClaimState, floor: EpochSeconds = 0) -> Known:
-    """Since when each job of the current set counts, given what the log says.
+def merge_known_times(state: ClaimState, floor: EpochSeconds = 0) -> Known:
+    """Return the time since which each current job is known, merging the log's job set with the loaded one.
 
-    A process that still knows the log's set changes only what differs; one that does not counts from when it loaded.
+    If this process has also loaded the log's set, only changed jobs are reset. Otherwise all count from their load.
     """
     known = state.ledger.known
     if not state.sets:
@@ -42,13 +42,13 @@ def known_now(state: ClaimState, floor: EpochSeconds = 0) -> Known:
         return known
     changed = dict(known.changed)
     if known.digest != current.digest:
-        old = next((one for one in state.sets if one.digest == known.digest), None)
+        old = next((job_set for job_set in state.sets if job_set.digest == known.digest), None)
         if old is None:
             since = min(current.since.values(), default=0)
             changed = dict(current.since)
         else:
             since = known.since
-            differing = (job for job, what in current.definitions.items() if old.definitions.get(job) != what)
+            differing = (job for job, digest in current.definitions.items() if old.definitions.get(job) != digest)
             changed |= {job: current.since[job] for job in differing}
         known = Known(current.digest, since)
     changed = {job: at for job, at in sorted(changed.items()) if at > max(floor, known.since)}

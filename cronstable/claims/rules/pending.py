@@ -1,8 +1,7 @@
-"""What a process owes the claim log, over all its elections: what fell due here, what is on its way to a process, what
-a ladder wants tried again. Between the scheduler and the log, and between the log and the launcher.
+"""Connects the scheduler to the claim log, and the claim log to the launcher.
 
-The driver and the simulator launch, wait and write; whether a claim may be launched, and what becomes of it when it is
-not, is decided here.
+This module decides whether a claim may be launched and what is logged if it is not. The claims driver and the simulator
+do the launching, waiting and writing.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from msgspec import Struct, structs
 
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import sweep
-from cronstable.claims.rules.known_jobs import known_now
+from cronstable.claims.rules.known_jobs import merge_known_times
 from cronstable.claims.rules.session import SWEEP_EVERY, Session
 from cronstable.claims.rules.sweep import Local, Rules, is_claimable
 from cronstable.claims.rules.types import (
-    CHUNK,
-    SKIPS,
+    CLAIMS_PER_APPEND,
+    IDS_PER_APPEND,
     Claim,
     Dropped,
     Phase,
@@ -37,29 +36,28 @@ from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
 from cronstable.model.runs import Trigger
 
 SPAWNING: Final = 16
-"""Late or not, so many are on their way to a process at a time (claims.md 12)."""
+"""Maximum number of claims that are launched at the same time."""
 LAUNCH_TIMEOUT: Final[Seconds] = 1.0
-"""For launches that wait for a slow disk or for the run before: after that the next chunk may be claimed."""
+"""Seconds that a slow launch may delay the next batch of claims."""
 
-FINAL: Final = frozenset({Reason.DISABLED, Reason.PAUSED, Reason.LAST_NOT_SUCCEEDED, Reason.STORE_UNAVAILABLE})
-"""Refusals before the spawn that time does not heal."""
+PERMANENT_REFUSALS: Final = frozenset(
+    {Reason.DISABLED, Reason.PAUSED, Reason.LAST_NOT_SUCCEEDED, Reason.STORE_UNAVAILABLE}
+)
+"""Reasons for refusing a spawn that skip the claim. Any other reason only defers it."""
 
 Key: TypeAlias = tuple[str, EpochSeconds, int]
-"""Job, T and attempt."""
+"""Job name, scheduled time and attempt number."""
 
 
 class LocalFacts(Struct, frozen=True):
-    """What only the process around can say. ``occupied``: a run of the job is under way or waits here.
+    """Callbacks through which the sweep reads the state of this daemon."""
 
-    ``paused``: T of the job lies in a pause.
-    """
-
-    occupied: Callable[[str], bool]
-    paused: Callable[[Job, EpochSeconds], bool] = lambda job, at: False
+    occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
+    paused: Callable[[Job, EpochSeconds], bool] = lambda job, at: False  # whether the scheduled time is in a pause
 
 
 class Launch(Struct, frozen=True):
-    """A claim on its way to the launcher. ``first_run_id``: of the ladder that it is an attempt of."""
+    """The launcher's arguments for one claim. For a retry, ``first_run_id`` identifies the first attempt."""
 
     job: Job
     decision: Decision
@@ -69,11 +67,14 @@ class Launch(Struct, frozen=True):
 
 
 class PendingClaims:
-    """``older``: keys of occurrences from before the window that are to be claimed as attempt 1 (claims.md 15)."""
+    """Tracks the due occurrences, due retries and launches of this process, across restarts of the election.
+
+    ``older`` is a live collection of occurrences from before the catch-up window. They are claimed as attempt 1.
+    """
 
     def __init__(self, older: Collection[Key] = ()) -> None:
         self._older = older
-        # Not sets: what comes out of them must not depend on how texts hash.
+        # Dicts serve as ordered sets, so that results do not depend on string hashing.
         self._due: dict[tuple[str, EpochSeconds], None] = {}
         self._unclaimed: dict[tuple[str, EpochSeconds], None] = {}
         self._retries: dict[Key, str] = {}
@@ -81,13 +82,13 @@ class PendingClaims:
 
     @property
     def is_idle(self) -> bool:
-        """Nothing that fell due waits here, no attempt, and nothing is on its way to a process."""
+        """Whether no occurrence, retry or launch is outstanding."""
         return not (self._due or self._retries or self._launching)
 
-    # -- what the scheduler and the ladders bring ---------------------------------------------------------------------
+    # -- input from the scheduler and from retry sequences ------------------------------------------------------------
 
     def takes(self, job: Job, at: EpochSeconds, *, quorate: bool) -> bool:
-        """An occurrence fell due and may start, says the gate: True when it is to be claimed before."""
+        """Register an occurrence that the gate allows. Return True if it must be claimed before it starts."""
         if starts_alone(job, quorate=quorate):
             self._unclaimed[(job.name, at)] = None
             return False
@@ -95,7 +96,7 @@ class PendingClaims:
         return True
 
     def retry(self, session: Session, key: Key, first_run_id: str, now: Instant) -> None:
-        """A further attempt is due: it is claimed with the next append, or launched when it was claimed before."""
+        """Queue a due retry for the next append, or for launch if it is already claimed."""
         self._retries[key] = first_run_id
         session.swept_at = float("-inf")
         for claim in session.state.pending:
@@ -103,7 +104,7 @@ class PendingClaims:
                 session.feed(WaitingInLauncher(claim.run_id, waits=False), now)
 
     def forget_retries(self, session: Session | None, job: str, now: Instant) -> None:
-        """Nothing of ``job`` is to be tried again: what was claimed for that gets its reason in the log."""
+        """Cancel the queued retries of ``job``. Those already claimed are logged as skipped."""
         self._retries = {key: first for key, first in self._retries.items() if key[0] != job}
         if session is None:
             return
@@ -112,106 +113,98 @@ class PendingClaims:
                 session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
 
     def refused_retries(self, session: Session | None) -> list[str]:
-        """The term is over: whose ladders have to ask the gate again, and learn whose job it is now."""
+        """Remove the retries that are not launching when a term ends. Return the jobs that must ask the gate again."""
         refused = [key for key in self._retries if not self.is_launching(session, key)]
         for key in refused:
             del self._retries[key]
         return [job for job, _, _ in refused]
 
     def withdrawn(self, start: Start) -> bool:
-        """A start was not claimed: whether it was an attempt that a ladder had asked for, and has to ask for again."""
+        """Remove the queued retry for ``start``. Return True if there was one."""
         return self._retries.pop(key_of(start), None) is not None
 
     def is_launching(self, session: Session | None, key: Key) -> bool:
-        """Whether it is on its way to a process."""
+        """Return True if the claim was passed to the launcher and is not spawned yet."""
         pending = session.state.pending if session is not None else ()
         return any(key_of(claim.start) == key and claim.run_id in self._launching for claim in pending)
 
     def logged(self, skips: Iterable[Skip]) -> list[Skip]:
-        """These are in the log; which of them are decisions about occurrences of this node."""
-        told = []
+        """Stop tracking occurrences that were logged as skipped. Return the skips to show in the decision history."""
+        reported = []
         for skip in skips:
             self._due.pop((skip.job, skip.at), None)
             if skip.reason != Reason.STARTED_UNCLAIMED:
-                told.append(skip)
-        return told
+                reported.append(skip)
+        return reported
 
     def forget_old(self, since: float) -> None:
-        """What fell due before that is no business of anybody's any more."""
-        if self._due:
-            self._due = {due: None for due in self._due if due[1] > since}
-        if self._unclaimed:
-            self._unclaimed = {start: None for start in self._unclaimed if start[1] > since}
+        """Stop tracking occurrences scheduled at or before ``since``."""
+        self._due = {due: None for due in self._due if due[1] > since}
+        self._unclaimed = {start: None for start in self._unclaimed if start[1] > since}
 
-    # -- what is to be claimed ----------------------------------------------------------------------------------------
+    # -- claiming -----------------------------------------------------------------------------------------------------
 
-    def wants(self, session: Session, around: LocalFacts, now: Instant) -> Wants:
-        """The next piece of the last sweep, or of a new one: a sweep looks at everything, an append takes a chunk.
+    def wants(self, session: Session, facts: LocalFacts, now: Instant) -> Wants:
+        """Return the starts and skips for the next append, sweeping again if the last result is stale or used up.
 
-        ``lost`` of it is told once.
+        Each lost occurrence is returned only once.
         """
         term = session.state.term
         if term is None or term.phase is not Phase.OPEN or session.state.flight is not None:
             return Wants()
         if claim_log.unspawned(session.state):
             return Wants()
-        left, ahead = session.left, session.horizon.next_at
-        stale = now.boot >= session.swept_at + SWEEP_EVERY or (ahead is not None and ahead <= now.wall)
+        left, next_at = session.left, session.horizon.next_at
+        stale = now.boot >= session.swept_at + SWEEP_EVERY or (next_at is not None and next_at <= now.wall)
         if stale or not (left.starts or left.skips):
-            left = self._sweep(session, around, now, term.opened_at)
+            left = self._sweep(session, facts, now, term.opened_at)
             session.swept_at = now.boot
             for lost in left.lost:
                 self._due.pop(lost, None)
-        if not (left.starts or left.skips or left.lost):
-            session.left = left
-            return structs.replace(left, begun=session.handover.started, settled=session.handover.is_settled)
-        session.left = structs.replace(left, starts=left.starts[CHUNK:], skips=left.skips[SKIPS:], lost=())
-        waiting = [start.at for start in session.left.starts if start.attempt == 0]
-        waiting += [skip.at for skip in session.left.skips]
+        left = structs.replace(left, begun=session.handover.started, settled=session.handover.is_settled)
+        rest = session.left = Wants(
+            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun
+        )
+        waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
         return structs.replace(
-            left,
-            starts=left.starts[:CHUNK],
-            skips=left.skips[:SKIPS],
-            waiting=oldest,
-            begun=session.handover.started,
-            settled=session.handover.is_settled,
+            left, starts=left.starts[:CLAIMS_PER_APPEND], skips=left.skips[:IDS_PER_APPEND], waiting=oldest
         )
 
-    def _sweep(self, session: Session, around: LocalFacts, now: Instant, opened_at: float) -> Wants:
+    def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> Wants:
         jobs = session.jobs
 
-        def blocked(name: str) -> bool:
+        def is_blocked(name: str) -> bool:
             forbids = jobs[name].options.concurrency_policy is ConcurrencyPolicy.FORBID
-            return (forbids and around.occupied(name)) or session.handover.blocks(jobs[name], now.boot)
+            return (forbids and facts.occupied(name)) or session.handover.blocks(jobs[name], now.boot)
 
         local = Local(
-            paused=lambda name, at: around.paused(jobs[name], at),
-            blocked=blocked,
+            paused=lambda name, at: facts.paused(jobs[name], at),
+            blocked=is_blocked,
             waits=lambda name: session.handover.waits(jobs[name], now.boot),
             started=lambda name, at: (name, at) in self._unclaimed,
         )
         rules = Rules(session.mode, session.limit, session.rerun)
-        known = known_now(session.state)
+        known = merge_known_times(session.state)
         wants = sweep.sweep(session.horizon, session.state.ledger, known, rules, local, now.wall, opened_at)
         if not self._retries and not self._older:
             return wants
         claimed = {key_of(claim.start) for claim in session.state.pending}
         retries = tuple(Start(*key) for key in self._retries if key not in claimed)
-        free = (key for key in self._older if key not in claimed and key[0] in jobs and not blocked(key[0]))
-        return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in free)))
+        overdue = (key for key in self._older if key not in claimed and key[0] in jobs and not is_blocked(key[0]))
+        return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
 
-    # -- launching what was won ---------------------------------------------------------------------------------------
+    # -- launching ----------------------------------------------------------------------------------------------------
 
     def batches(self, claims: tuple[Claim, ...]) -> Iterable[list[Claim]]:
-        """What was won, in order, so many at a time; without what is on its way already when its turn comes."""
+        """Yield the claims in order and in batches, leaving out those that are already launching."""
         for first in range(0, len(claims), SPAWNING):
             yield [claim for claim in claims[first : first + SPAWNING] if claim.run_id not in self._launching]
 
     def launch(self, session: Session, claim: Claim, job: Job | None, now: Instant) -> Launch | None:
-        """A claim that was won is to be launched now; None when it is not, and what becomes of it has been settled.
+        """Return the launcher's arguments for a won claim, or drop or postpone the claim and return None.
 
-        ``job``: of the present configuration, None when it is in there no more.
+        ``job`` is None if the job was removed from the configuration.
         """
         start, run_id = claim.start, claim.run_id
         if job is None or not is_claimable(job):
@@ -224,16 +217,18 @@ class PendingClaims:
         key = key_of(start)
         first_run_id = self._retries.get(key)
         if is_retry(start) and first_run_id is None:
-            # Its ladder waits once more, and asks for the same attempt again: nothing else is held up for it.
+            # The retry sequence was deferred and will request this attempt again. Other claims need not wait for it.
             session.feed(WaitingInLauncher(run_id), now)
             return None
         self._launching[run_id] = None
-        return Launch(job, _decision(claim), _trigger(start), 0 if key in self._older else start.attempt, first_run_id)
+        evidence = MappingProxyType({"fence": claim.fence, "attempt": start.attempt})
+        decision = Decision(Verdict.RUN, Reason.CATCH_UP if start.late else Reason.LEADER, evidence)
+        return Launch(job, decision, _choose_trigger(start), 0 if key in self._older else start.attempt, first_run_id)
 
     def launched(self, session: Session, claim: Claim, refusal: Decision | None, waits: bool, now: Instant) -> bool:
-        """The launcher was asked. ``refusal``: it did not take it; ``waits``: it took it, and waits for a run before.
+        """Record the launcher's answer. Return True if it refused a retry, which the caller must then report.
 
-        True: a ladder's attempt was refused, and it has to be told.
+        ``waits`` means that the launcher queued the run behind an earlier one.
         """
         if refusal is None:
             if waits:
@@ -247,23 +242,23 @@ class PendingClaims:
         return False
 
     def awaited(self, session: Session, batch: Iterable[Claim]) -> list[Claim]:
-        """Which of a batch are on their way, and hold up the next."""
-        handed = {claim.run_id for claim in session.state.pending if claim.handed}
-        return [claim for claim in batch if claim.run_id in self._launching and claim.run_id not in handed]
+        """Return the claims of ``batch`` that are still launching and delay the next batch."""
+        queued = {claim.run_id for claim in session.state.pending if claim.queued}
+        return [claim for claim in batch if claim.run_id in self._launching and claim.run_id not in queued]
 
     def hold_up_no_longer(self, session: Session, batch: Iterable[Claim], now: Instant) -> None:
-        """``LAUNCH_TIMEOUT`` is over: what is still on its way goes on alone."""
+        """Let the next batch start after ``LAUNCH_TIMEOUT``. Unfinished launches continue."""
         for claim in self.awaited(session, batch):
             session.feed(WaitingInLauncher(claim.run_id), now)
 
     def has_unlaunched(self, session: Session) -> bool:
-        """Whether something that was won could not be launched, and is to be tried again."""
+        """Return True if a won claim still has to be passed to the launcher."""
         return any(claim.run_id not in self._launching for claim in claim_log.unspawned(session.state))
 
     def permit(self, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant) -> Decision:
-        """The last question before the spawn. RUN counts as started from here on, whatever becomes of the process.
+        """Make the final check before a spawn. After RUN the claim counts as started, even if the spawn fails.
 
-        ``gate``: what it says now. ``may_work``: this process may claim and start, and in this session.
+        ``gate`` is the gate's current decision. ``may_work`` is whether this session may still claim and start runs.
         """
         if gate.verdict is Verdict.RUN:
             if not may_work or not claim_log.may_spawn(session.state, claim):
@@ -272,29 +267,29 @@ class PendingClaims:
             self._retries.pop(key_of(claim.start), None)
             self._launching.pop(claim.run_id, None)
             return gate
-        return replace(gate, verdict=Verdict.SKIP if gate.reason in FINAL else Verdict.DEFER)
+        return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
 
     def lives(self, session: Session, job: str, run_id: str, now: Instant) -> bool:
-        """A process lives; True when that has to be said at once: what the log does not know is started again."""
+        """Record that a run's process exists. Return True if the log needs an update now to prevent a rerun."""
         if run_id not in session.state.spawning:
             return False
         session.feed(Spawned(run_id), now)
-        # One that is not rerun may be the last that others were waiting for.
+        # The starts of `rerun` jobs may have been waiting for this last spawn of the chunk.
         return job in session.rerun or (bool(session.rerun) and not session.state.spawning)
 
     def over(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
-        """The launcher is done with it. What was only refused for now stays ours and is launched again.
+        """Record that the launcher has finished with a claim. Return True if the driver now has work to do.
 
-        True: it was not spawned, or that it was is to be said, so that there is something to do.
+        A deferred claim stays pending and is launched again.
         """
         self._launching.pop(claim.run_id, None)
         self._retries.pop(key_of(claim.start), None)
-        # If it could not be made, that is a start which failed, and not one to be made again.
-        to_say = self.lives(session, claim.start.job, claim.run_id, now)
-        if all(one.run_id != claim.run_id for one in session.state.pending):
-            return to_say
+        # A failed spawn counts as a start, so that it is not repeated.
+        must_log = self.lives(session, claim.start.job, claim.run_id, now)
+        if all(pending.run_id != claim.run_id for pending in session.state.pending):
+            return must_log
         if refusal is not None and refusal.verdict is Verdict.DEFER:
-            # A retry's ladder was told, and asks again; the others are simply launched again.
+            # A deferred retry waits until its retry sequence asks again. Other claims are launched again at once.
             session.feed(WaitingInLauncher(claim.run_id, waits=is_retry(claim.start)), now)
         else:
             reason = Reason.START_FAILED if refusal is None else refusal.reason
@@ -304,27 +299,26 @@ class PendingClaims:
     # -- without the store --------------------------------------------------------------------------------------------
 
     def left_alone(self, session: Session, jobs: Mapping[str, Job], now: Instant) -> list[tuple[Job, EpochSeconds]]:
-        """PreferLeader does not wait for a store that stopped answering between the due time and the claim.
+        """Take the PreferLeader occurrences to start unclaimed because the store stopped answering, oldest first.
 
-        What is to be started without one, the oldest first; each is asked for once. A claim that a term left behind is
-        none of it once its window is over: others have decided about it long since.
+        Pending claims older than two windows are left out, because another leader has decided them by now.
         """
-        # What the log has was started already, or decided about by whoever claimed it.
+        # An occurrence that is in the log has already been claimed or skipped.
         due = {key: None for key in self._due if session.state.ledger.mark(*key) is None}
         since = now.wall - 2 * session.horizon.window
         for claim in session.state.pending:
             if claim.start.attempt == 0 and claim.start.at > since and claim.run_id not in self._launching:
                 due[(claim.start.job, claim.start.at)] = None
-        found = []
-        for name, at in sorted(due, key=lambda one: one[1]):
+        occurrences = []
+        for name, at in sorted(due, key=lambda occurrence: occurrence[1]):
             job = jobs.get(name)
             if job is not None and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER:
                 self._due.pop((name, at), None)
-                found.append((job, at))
-        return found
+                occurrences.append((job, at))
+        return occurrences
 
     def start_alone(self, session: Session, job: Job, at: EpochSeconds, now: Instant) -> None:
-        """It is started without a claim: one that was won before is given up."""
+        """Record that an occurrence starts without a claim, and drop any claim already won for it."""
         for claim in session.state.pending:
             if (claim.start.job, claim.start.at) == (job.name, at) and claim.run_id not in self._launching:
                 session.feed(Dropped(claim.run_id, Reason.STARTED_UNCLAIMED), now)
@@ -332,26 +326,24 @@ class PendingClaims:
 
 
 def starts_alone(job: Job, *, quorate: bool) -> bool:
-    """PreferLeader starts unclaimed while the store does not answer (claims.md 14)."""
+    """Return True if ``job`` starts without a claim, as a PreferLeader job does while the store is unreachable."""
     return not quorate and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
 
 
 def key_of(start: Start) -> Key:
-    """Which claim it is."""
+    """Return the job name, scheduled time and attempt number of ``start``."""
     return start.job, start.at, start.attempt
 
 
 def is_retry(start: Start) -> bool:
-    """A further attempt that a ladder of this node asked for; a rerun of what another node left is late."""
+    """Return True if ``start`` is a retry requested by this node.
+
+    Reruns of abandoned claims are marked late instead.
+    """
     return start.attempt > 0 and not start.late
 
 
-def _trigger(start: Start) -> Trigger:
+def _choose_trigger(start: Start) -> Trigger:
     if start.late:
         return Trigger.CATCHUP
     return Trigger.RETRY if start.attempt else Trigger.SCHEDULE
-
-
-def _decision(claim: Claim) -> Decision:
-    evidence = MappingProxyType({"fence": claim.fence, "attempt": claim.start.attempt})
-    return Decision(Verdict.RUN, Reason.CATCH_UP if claim.start.late else Reason.LEADER, evidence)

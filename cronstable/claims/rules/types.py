@@ -1,7 +1,4 @@
-"""The values of occurrence claims: what a record holds, what a log amounts to, what goes in and out of the machine.
-
-T is an occurrence's scheduled time. A *term* is one win of the lease by one process, a *record* one append (claims.md).
-"""
+"""Records, state, events and commands of the claim log state machine. docs/design/claims.md defines the terms."""
 
 from __future__ import annotations
 
@@ -16,49 +13,38 @@ from msgspec import Struct, field
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.lease import Appended, Span
 
-CHUNK: Final = 56
-"""Claims in one append, at most: what a crash between claim and spawn can lose (claims.md 6).
-
-1,000 jobs of one instant are 18 appends, one more that says what was started last, and now and then a trim: 20 writes
-at most (decision 0044).
-"""
-SKIPS: Final = 150
-"""Skips and started ids in one append, at most: they cost room in the record, and nothing when they are lost."""
+CLAIMS_PER_APPEND: Final = 56
+"""Maximum claims per append, and so the most that a crash can lose. 1,000 jobs need at most 20 store writes."""
+IDS_PER_APPEND: Final = 150
+"""Maximum length of each list of skips or run ids in one append. It bounds the size of a record."""
 
 
-# -- what a record holds ----------------------------------------------------------------------------------------------
+# -- records ----------------------------------------------------------------------------------------------------------
 
 
 class Known(Struct, frozen=True):
-    """Since when the jobs of the set are known to the log (claims.md 13).
+    """The wall time at which each job's schedule became known to the log. Earlier occurrences are not caught up."""
 
-    ``digest``: of the set of (name, schedule, zone, enabled); empty: no set was known yet. ``since``: wall seconds from
-    which T count for every job; ``changed``: jobs with a later one of their own.
-    """
-
-    digest: str = ""
-    since: int = 0
+    digest: str = ""  # hash of the job set, empty before the first one
+    since: int = 0  # applies to all jobs that are not in `changed`
     changed: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
 
-    def of(self, job: str) -> int:
-        """T of ``job`` count only if later than this."""
+    def get_since(self, job: str) -> int:
+        """Return the wall time after which occurrences of ``job`` count."""
         return max(self.since, self.changed.get(job, self.since))
 
 
 class Start(Struct, frozen=True):
-    """One claim: attempt ``attempt`` at the occurrence of ``job`` at ``at`` is to be started by the claimant.
-
-    ``late``: it was not claimed when it fell due; a job is told so (CRONSTABLE_CATCHUP), the log does not keep it.
-    """
+    """A request to start one attempt of the occurrence of ``job`` scheduled at ``at``."""
 
     job: str
     at: EpochSeconds
     attempt: int = 0
-    late: bool = False
+    late: bool = False  # a catch-up: sets CRONSTABLE_CATCHUP and is not stored in the log
 
 
 class Skip(Struct, frozen=True):
-    """One decision not to start, with the public name of its reason."""
+    """A decision not to start an occurrence, with its reason code."""
 
     job: str
     at: EpochSeconds
@@ -66,20 +52,16 @@ class Skip(Struct, frozen=True):
 
 
 class Head(Struct, frozen=True):
-    """What every record says about the whole log, so that no reader needs the ones before ``low``.
+    """The header of a claim record. It summarises the log, so that readers need no record before ``low``."""
 
-    ``nonce``: fresh and random, of this record alone. ``term``: the nonce of the term's open record. ``fence``: the
-    term's counter. ``at``: the writer's wall clock. ``floor``: every T up to it counts as claimed.
-    """
-
-    nonce: str
-    term: str
+    nonce: str  # random, unique to this record
+    term: str  # nonce of the term's open record
     fence: int
     node: str
     token: str
-    at: int
-    floor: EpochSeconds
-    low: int
+    at: int  # the writer's wall clock
+    floor: EpochSeconds  # all occurrences up to this time count as claimed
+    low: int  # number of the oldest record that readers need
     known: Known
 
     @property
@@ -89,28 +71,24 @@ class Head(Struct, frozen=True):
 
 
 class Record(Struct, frozen=True):
-    """One append. ``begun``: run ids whose processes were spawned since the record before.
-
-    ``returned``: run ids that their claimant gave up without a start; whoever leads next starts them, as the same
-    attempt (claims.md 7).
-    """
+    """The content of one append to the claim log."""
 
     head: Head
     starts: tuple[Start, ...] = ()
     skips: tuple[Skip, ...] = ()
-    begun: tuple[str, ...] = ()
-    returned: tuple[str, ...] = ()
+    begun: tuple[str, ...] = ()  # run ids spawned since the previous record
+    returned: tuple[str, ...] = ()  # run ids given back unstarted; the next leader starts the same attempt
 
     def run_id(self, index: int) -> str:
-        """The run id of the claim at ``index`` of ``starts``: nobody without this record's nonce can have made it."""
+        """Return the run id of ``starts[index]``, derived from the record's nonce."""
         return hashlib.sha256(f"{self.head.nonce}:{index}".encode()).hexdigest()[:16]
 
 
-# -- what a log amounts to --------------------------------------------------------------------------------------------
+# -- the ledger -------------------------------------------------------------------------------------------------------
 
 
 class MarkState(StrEnum):
-    """How far a listed occurrence came."""
+    """The state of an occurrence in the claim log."""
 
     CLAIMED = "claimed"
     STARTED = "started"
@@ -118,30 +96,22 @@ class MarkState(StrEnum):
 
 
 class Mark(Struct, frozen=True):
-    """The last word on one listed occurrence.
-
-    ``number``: of the record that claimed or skipped it; ``at``: when that was written, wall seconds.
-    """
+    """The latest logged decision about one occurrence."""
 
     state: MarkState
-    number: int
-    at: int
+    number: int  # the record that claimed or skipped it
+    at: int  # wall time of that record
     attempt: int = 0
     run_id: str = ""
     token: str = ""
     reason: str = ""
 
 
-Listed: TypeAlias = Mapping[EpochSeconds, Mapping[str, Mark]]
-
-
 class Ledger(Struct, frozen=True):
-    """Everything the log says, as far as record ``last``. ``marks``: T to job to the last word on it.
+    """The result of applying all claim records up to number ``last``.
 
-    ``low``: where the last record that could be read tells its readers to begin.
-
-    ``firsts``: T to the number of the first record with a mark on it. ``unstarted``: run id to (job, T) of what is
-    claimed and not known to be started; ``returned``: which of them their claimant gave up.
+    ``marks`` maps scheduled time and job to the latest decision. ``firsts`` maps a scheduled time to the first record
+    about it. ``unstarted`` maps run id to (job, scheduled time) for claims with no logged start.
     """
 
     last: int = 0
@@ -149,34 +119,31 @@ class Ledger(Struct, frozen=True):
     fence: int = 0
     term: str = ""
     known: Known = Known()
-    marks: Listed = field(default_factory=lambda: MappingProxyType({}))
+    marks: Mapping[EpochSeconds, Mapping[str, Mark]] = field(default_factory=lambda: MappingProxyType({}))
     firsts: Mapping[EpochSeconds, int] = field(default_factory=lambda: MappingProxyType({}))
     unstarted: Mapping[str, tuple[str, EpochSeconds]] = field(default_factory=lambda: MappingProxyType({}))
-    returned: frozenset[str] = frozenset()
-    low: int = 0
+    returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
+    low: int = 0  # from the last readable record; lower numbers may be trimmed
 
     def mark(self, job: str, at: EpochSeconds) -> Mark | None:
-        """The last word on a listed occurrence."""
-        return self.marks.get(at, _NO_JOBS).get(job)
+        """Return the latest decision about an occurrence, or None if the log does not list it."""
+        return self.marks.get(at, {}).get(job)
 
     def claimed(self, job: str, at: EpochSeconds) -> bool:
-        """Whether somebody decided about the occurrence, or is taken to have (claims.md 8)."""
-        return at <= self.floor or job in self.marks.get(at, _NO_JOBS)
+        """Return True if the log lists the occurrence or the floor covers it."""
+        return at <= self.floor or job in self.marks.get(at, ())
 
     def attempt(self, job: str, at: EpochSeconds) -> int:
-        """The highest attempt known to have been claimed, -1 when there is none."""
+        """Return the highest claimed attempt number of an occurrence, or -1 if the log does not list it."""
         mark = self.mark(job, at)
         return -1 if mark is None else mark.attempt
 
 
-_NO_JOBS: Final[Mapping[str, Mark]] = MappingProxyType({})
-
-
-# -- the machine: state -----------------------------------------------------------------------------------------------
+# -- state ------------------------------------------------------------------------------------------------------------
 
 
 class Phase(StrEnum):
-    """Where a term stands. Only OPEN starts anything (claims.md 2)."""
+    """The stage of a term. Runs start only in OPEN."""
 
     LOOK = "looking for the log"
     READ = "reading the log"
@@ -186,59 +153,45 @@ class Phase(StrEnum):
 
 
 class Claim(Struct, frozen=True):
-    """A claim that was won: to be spawned by this process, under this run id and fence, and by nobody else.
-
-    ``fence``: of the term that starts it, which is another one than it was won in when that ended before the spawn.
-    ``handed``: the launcher has it, and it waits there for a run before it; no further chunk is held up for it.
-    """
+    """A claim that this process has won. No other process may spawn it."""
 
     run_id: str
     start: Start
-    fence: int
-    handed: bool = False
+    fence: int  # of the term that starts it, which can be later than the term that won it
+    queued: bool = False  # waits in the launcher or for its retry, and does not delay the next chunk
 
 
 class PendingAppend(Struct, frozen=True):
-    """The append under way: the same number and bytes until it is settled (claims.md 3).
-
-    ``doubted_at``: boot instant at which an answer to it last failed to come, None before: it may stand there.
-    """
+    """The append in progress. It is resent with the same number and bytes until its outcome is known."""
 
     number: int
     record: Record
     data: bytes
-    doubted_at: float | None = None
+    unanswered_at: float | None = None  # boot time of the last try that got no answer
 
 
 class Term(Struct, frozen=True):
-    """One win of the lease. ``returned``: run ids that the holder before gave back when it let go.
-
-    ``first``, ``last``: the lowest and the highest number that is known to exist, from a listing or an answer; a
-    listing may lag behind. ``peek``: the record that is looked at for where to begin. ``cursor``: the record to read
-    next, then the number to open with. ``raised``: the log was absent or damaged, so the floor has to be raised.
-    ``doubt``: a record that must be there and was not found, and the boot instant of the first such read; ``holed``:
-    one was surely missing. ``unread``: how many in a row were missing or damaged.
-    """
+    """This process's progress in reading and opening the claim log after it won the lease."""
 
     phase: Phase = Phase.LOOK
-    returned: frozenset[str] = frozenset()
+    returned: frozenset[str] = frozenset()  # run ids that the previous holder gave back in its release
     nonce: str = ""
     fence: int = 0
     opened_at: float = 0.0
-    first: int = 0
-    last: int = 0
-    peek: int | None = None
-    cursor: int = 1
-    raised: bool = False
-    doubt: tuple[int, float] | None = None
-    holed: bool = False
-    unread: int = 0
+    first: int = 0  # lowest record number known to exist
+    last: int = 0  # highest record number known to exist; a listing can lag
+    peek: int | None = None  # the record being read to learn where the log starts
+    cursor: int = 1  # the next record to read, and finally the number of the open record
+    raise_floor: bool = False  # the log was absent or damaged, so opening must raise the floor
+    doubt: tuple[int, float] | None = None  # number of a record that must exist, and boot time of the first miss
+    has_gap: bool = False  # a record is definitely missing
+    unread: int = 0  # count of consecutive missing or damaged records
 
 
 class JobSet(Struct, frozen=True):
-    """The claimable jobs of the configuration. ``definitions``: name to a digest of (schedule, zone, enabled).
+    """The claimable jobs of one configuration.
 
-    ``since``: when this process first loaded each of them so, wall seconds.
+    ``definitions`` maps each name to a hash of (schedule, zone, enabled), ``since`` to the wall time it first loaded.
     """
 
     digest: str = ""
@@ -247,111 +200,89 @@ class JobSet(Struct, frozen=True):
 
 
 class ClaimState(Struct, frozen=True):
-    """Everything one process knows of the claim log. Only ``claim_log.step`` makes the next one.
-
-    ``pending``: claims won and not spawned, kept over terms (claims.md 7). ``dropped``: run id to reason of claims that
-    this process will not spawn, until that is in the log. ``returning``: claims that a stopping process gives up.
-    ``spawning``: their processes are being made. ``begun``: spawned, not yet in the log; ``begun_at``: the
-    boot instant of the oldest. ``store_at``: the store's clock when it last answered.
-    ``sets``: the job sets this process loaded, newest first. ``full``: the last append found no room.
-    ``fence``: the highest one known, in whichever log it was; the next term opens with a higher one (claims.md 11).
-    """
+    """The state of the claim log state machine in one process."""
 
     node: str
-    token: str
+    token: str  # unique to this process and election
     window: Seconds
     ledger: Ledger = Ledger()
     term: Term | None = None
     flight: PendingAppend | None = None
-    pending: tuple[Claim, ...] = ()
-    dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
-    returning: tuple[str, ...] = ()
-    spawning: tuple[str, ...] = ()
-    begun: tuple[str, ...] = ()
-    begun_at: float | None = None
-    store_at: float | None = None
-    sets: tuple[JobSet, ...] = ()
-    full: bool = False
-    fence: int = 0
+    pending: tuple[Claim, ...] = ()  # won but not spawned; kept across terms
+    dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))  # run id to unlogged skip reason
+    returning: tuple[str, ...] = ()  # run ids that a stopping process is giving back
+    spawning: tuple[str, ...] = ()  # run ids whose process is being created
+    begun: tuple[str, ...] = ()  # run ids that are spawned but not logged
+    begun_at: float | None = None  # boot time since which they have waited
+    store_at: float | None = None  # latest reading of the store's clock
+    sets: tuple[JobSet, ...] = ()  # loaded job sets, newest first
+    full: bool = False  # the last append found the log full
+    fence: int = 0  # highest fence seen in any log; the next term exceeds it
 
 
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
 class Loaded(Struct, frozen=True):
-    """A job set was read: name to a digest of (schedule, zone, enabled), claimable jobs only."""
+    """Event: a job set was loaded. ``definitions`` maps each claimable job to a hash of (schedule, zone, enabled)."""
 
     definitions: Mapping[str, str]
 
 
 class Began(Struct, frozen=True):
-    """The lease was won, with these run ids given back by the holder before.
+    """Event: this process won the lease."""
 
-    ``fence``: the lease's own; 0: it is the term of before, which is opened again.
-    """
-
-    returned: tuple[str, ...] = ()
-    fence: int = 0
+    returned: tuple[str, ...] = ()  # run ids that the previous holder gave back
+    fence: int = 0  # the lease's fence, or 0 when the current term is reopened
 
 
 class Ended(Struct, frozen=True):
-    """The lease is not ours any more."""
+    """Event: this process no longer holds the lease."""
 
 
 class Wants(Struct, frozen=True):
-    """What the sweep wants decided, most urgent first.
-
-    ``waiting``: the oldest T that has to wait for another sweep. ``rerun``: jobs of which a claim that was never
-    started may be tried again as a further attempt (``onUnfinishedClaim: rerun``). ``begun``: run ids that other
-    processes say they started, and could not say in the log; ``settled``: all that live had the time to say so, and
-    what nobody started is lost. ``lost``: (job, T) that left the window undecided, because nobody led for so long:
-    nothing is done about them here.
-    """
+    """The result of a sweep: the starts and skips to append, most urgent first."""
 
     starts: tuple[Start, ...] = ()
     skips: tuple[Skip, ...] = ()
-    waiting: EpochSeconds | None = None
-    rerun: frozenset[str] = frozenset()
-    begun: frozenset[str] = frozenset()
-    settled: bool = True
-    lost: tuple[tuple[str, EpochSeconds], ...] = ()
+    waiting: EpochSeconds | None = None  # oldest scheduled time left for a later sweep
+    rerun: frozenset[str] = frozenset()  # jobs with `onUnfinishedClaim: rerun`
+    begun: frozenset[str] = frozenset()  # run ids that other processes report as started in handover notes
+    settled: bool = True  # former holders had time to report, so any other unstarted claim is abandoned
+    lost: tuple[tuple[str, EpochSeconds], ...] = ()  # occurrences that left the window undecided; only reported
 
 
 class Ready(Struct, frozen=True):
-    """The driver is idle. ``nonce``: fresh and unguessable.
+    """Event: the driver is idle and can send a request."""
 
-    ``flush``: the process stops; write the ids of what was started and of what will not be, and claim nothing more.
-    From then on nothing is spawned either, whatever becomes of that append.
-    """
-
-    nonce: str
+    nonce: str  # new and unguessable
     wants: Wants = Wants()
-    flush: bool = False
+    flush: bool = False  # the process is stopping: log the outcome of its claims, and claim and spawn nothing more
 
 
 class Looked(Struct, frozen=True):
-    """Where the log begins and ends, according to the store."""
+    """Event: the store reported the first and last record numbers."""
 
     span: Span
 
 
 class Found(Struct, frozen=True):
-    """A record was read, None: there is none of that number."""
+    """Event: a record was read. ``data`` is None if the store has no record with that number."""
 
     number: int
     data: bytes | None
 
 
 class Answer(Struct, frozen=True):
-    """How the append under way went."""
+    """Event: the pending append finished with this result."""
 
     appended: Appended
 
 
 class Spawned(Struct, frozen=True):
-    """The process of this run lives. ``lives`` False: it is being made, and nobody else may start the run any more.
+    """Event: the process of a run was created or, if ``lives`` is False, is being created.
 
-    Only what lives is said in the log: a node that is killed in between has started nothing.
+    Only created processes are logged as started, because the node can be killed during the spawn.
     """
 
     run_id: str
@@ -359,14 +290,14 @@ class Spawned(Struct, frozen=True):
 
 
 class WaitingInLauncher(Struct, frozen=True):
-    """The launcher took this run, and it waits there for a run before it; ``waits`` False: it is not there any more."""
+    """Event: a run is waiting in the launcher behind an earlier run or, if ``waits`` is False, has stopped waiting."""
 
     run_id: str
     waits: bool = True
 
 
 class Dropped(Struct, frozen=True):
-    """This run will not be spawned, for a reason that holds for good; the next append says so."""
+    """Event: a claimed run will never be spawned. The next append logs it as skipped with ``reason``."""
 
     run_id: str
     reason: str
@@ -379,50 +310,50 @@ Event: TypeAlias = Loaded | Began | Ended | Ready | Looked | Found | Answer | Sp
 
 
 class Look(Struct, frozen=True):
-    """Ask the store where the log begins and ends."""
+    """Command: ask the store for the first and last record numbers."""
 
 
 class Read(Struct, frozen=True):
-    """Read one record."""
+    """Command: read one claim record."""
 
     number: int
 
 
 class Append(Struct, frozen=True):
-    """Create this record."""
+    """Command: create the claim record with this number."""
 
     number: int
     data: bytes
 
 
 class Spawn(Struct, frozen=True):
-    """Start these claims, in this order, after one more look at the deadline."""
+    """Command: start these claims in order, checking the lease deadline again before each spawn."""
 
     claims: tuple[Claim, ...]
 
 
 class Refused(Struct, frozen=True):
-    """These were not claimed, and may be asked for again."""
+    """Notice that these starts were not claimed. They may be requested again."""
 
     starts: tuple[Start, ...]
     reason: str
 
 
 class Logged(Struct, frozen=True):
-    """These skips are in the log now."""
+    """Notice that these skips were written to the claim log."""
 
     skips: tuple[Skip, ...]
 
 
 class Alarm(Struct, frozen=True):
-    """An operator should know. ``kind`` is constant per sort of alarm, for rate limiting."""
+    """A warning for the operator. Warnings of the same ``kind`` share a rate limit."""
 
     kind: str
     text: str
 
 
 class StandDown(Struct, frozen=True):
-    """Let go of the lease: this node's clock makes it unfit to lead."""
+    """Command: release the lease, because this node's clock is too far behind to lead."""
 
     text: str
 

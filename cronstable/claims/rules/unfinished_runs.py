@@ -1,98 +1,78 @@
-"""Unfinished runs across a handover: what a node that let go still runs, and whom that blocks (claims.md 16)."""
+"""Handover notes. Each process keeps one in the store to announce runs that continue after its term has ended."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
-from types import MappingProxyType
-from typing import Final
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, TypeAlias
 
-from msgspec import Struct, field
+from msgspec import Struct, ValidationError, convert, field, to_builtins
 
 from cronstable.model.clock import Seconds
 
 VERSION: Final = 1
 
 
-class UnfinishedRuns(Struct, frozen=True):
-    """What one process says. ``runs``: run id to job, still under way there; ``cancel``: run ids it wants ended.
-    ``begun``: run ids that it started in a term that is over, and could not say in the log.
+class UnfinishedRuns(Struct, frozen=True, omit_defaults=True):
+    """The handover note of one process."""
 
-    ``nonce`` changes with every refresh, so that standing still shows.
-    """
-
-    token: str
-    nonce: str
-    runs: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
-    cancel: tuple[str, ...] = ()
-    begun: tuple[str, ...] = ()
+    token: str = field(name="t")
+    nonce: str = field(name="n")  # changes with each refresh, which shows that the process is alive
+    runs: dict[str, str] = field(name="r")  # run id to job, for runs still active in this process
+    cancel: tuple[str, ...] = field(name="c")  # run ids that other processes are asked to end
+    begun: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
 
 
-def encode(entry: UnfinishedRuns) -> bytes:
-    """The entry as it stands in the store."""
-    document: dict[str, object] = {
-        "v": VERSION,
-        "t": entry.token,
-        "n": entry.nonce,
-        "r": dict(entry.runs),
-        "c": list(entry.cancel),
-    }
-    if entry.begun:
-        document["b"] = list(entry.begun)
-    return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+def encode(note: UnfinishedRuns) -> bytes:
+    """Return the stored form of a handover note."""
+    return json.dumps({"v": VERSION, **to_builtins(note)}, sort_keys=True, separators=(",", ":")).encode()
 
 
 def decode(data: bytes) -> UnfinishedRuns | None:
-    """Read an entry; None for what is none, which blocks nobody."""
+    """Parse a handover note, ignoring unknown keys. Return None if it is damaged or has another version."""
     try:
-        document = json.loads(data)
-        token, nonce, runs, cancel = (document[key] for key in ("t", "n", "r", "c"))
-        begun = document.get("b", [])
-        texts = [token, nonce, *runs, *runs.values(), *cancel, *begun]
-        if document["v"] != VERSION or not all(isinstance(text, str) for text in texts):
-            return None
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        document = json.loads(data)  # Job names may contain lone surrogates, which msgspec.json rejects.
+        note = convert(document, UnfinishedRuns)
+    except (ValueError, ValidationError, RecursionError):
         return None
-    return UnfinishedRuns(token, nonce, MappingProxyType(dict(runs)), tuple(cancel), tuple(begun))
+    return note if document.get("v") == VERSION else None
 
 
-class Standing(Struct, frozen=True):
-    """An entry, and since which boot instant it has stood unchanged before our eyes."""
+class ObservedNote(Struct, frozen=True):
+    """Another process's handover note, and the boot time since which this process has seen it unchanged."""
 
-    entry: UnfinishedRuns
+    note: UnfinishedRuns
     since: float
 
 
-Watch = Mapping[str, Standing]
-"""By token: what the other processes say."""
+NotesByToken: TypeAlias = Mapping[str, ObservedNote]
 
 
-def observe(watch: Watch, found: Iterable[bytes], own: str, boot: float) -> Watch:
-    """What stands there now, and since when. ``own``: the token whose entry does not count."""
-    seen: dict[str, Standing] = {}
-    for entry in map(decode, found):
-        if entry is None or entry.token == own:
-            continue
-        before = watch.get(entry.token)
-        seen[entry.token] = before if before is not None and before.entry == entry else Standing(entry, boot)
-    return MappingProxyType(seen)
+def observe(previous: NotesByToken, stored: Iterable[bytes], own_tokens: Collection[str], boot: float) -> NotesByToken:
+    """Parse the stored notes of other processes. A note that equals its ``previous`` version keeps its age."""
+    notes: dict[str, ObservedNote] = {}
+    for note in map(decode, stored):
+        if note is not None and note.token not in own_tokens:
+            before = previous.get(note.token)
+            notes[note.token] = before if before is not None and before.note == note else ObservedNote(note, boot)
+    return notes
 
 
-def blocking(watch: Watch, ttl: Seconds, boot: float) -> Mapping[str, tuple[str, ...]]:
-    """Job to the runs of it that still live elsewhere; an entry that stood still for one ttl is a dead process's."""
-    found: dict[str, tuple[str, ...]] = {}
-    for standing in watch.values():
-        if boot < standing.since + ttl:
-            for run_id, job in standing.entry.runs.items():
-                found[job] = (*found.get(job, ()), run_id)
-    return MappingProxyType(found)
+def find_active_runs(notes: NotesByToken, ttl: Seconds, boot: float) -> Mapping[str, tuple[str, ...]]:
+    """Return the run ids active in other processes, by job. A note unchanged for ``ttl`` is ignored as dead."""
+    active: dict[str, tuple[str, ...]] = {}
+    for observed in notes.values():
+        if boot < observed.since + ttl:
+            for run_id, job in observed.note.runs.items():
+                active[job] = (*active.get(job, ()), run_id)
+    return active
 
 
-def cancelled(watch: Watch) -> frozenset[str]:
-    """Run ids that somebody wants ended."""
-    return frozenset(run_id for standing in watch.values() for run_id in standing.entry.cancel)
+def collect_cancelled(notes: NotesByToken) -> frozenset[str]:
+    """Return the run ids that any note asks to end."""
+    return frozenset(run_id for observed in notes.values() for run_id in observed.note.cancel)
 
 
-def started(watch: Watch) -> frozenset[str]:
-    """Run ids that somebody says were started, whether they still live or not."""
-    return frozenset(run_id for standing in watch.values() for run_id in (*standing.entry.runs, *standing.entry.begun))
+def collect_started(notes: NotesByToken) -> frozenset[str]:
+    """Return the run ids that any note reports as started, including finished runs."""
+    return frozenset(run_id for observed in notes.values() for run_id in (*observed.note.runs, *observed.note.begun))

@@ -1,1 +1,1 @@
-"""The decisions of ``election``, as pure functions of values: no I/O, no clock, no randomness."""
+"""The decision logic of leader election. It uses no I/O, clock or randomness."""

@@ -1,17 +1,18 @@
-"""The cluster gate: may this node start this job now? A comparison; no I/O, no lock (reference 6.10)."""
+"""The cluster gate: decides from a cluster view whether this node may start a job now."""
 
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import Final, assert_never
+from typing import Final, TypeAlias, assert_never
 
 from cronstable.model.cluster_view import SPREAD, ClusterView
-from cronstable.model.decision import Decision, Evidence, Reason, Verdict
+from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy
 from cronstable.model.quorum import hrw_owner
 
 NO_ELECTION: Final = Decision(Verdict.RUN, Reason.NO_ELECTION)
-"""The answer for every job where no election is configured."""
+"""The decision for every job when no election is configured."""
+_Fact: TypeAlias = str | float | bool | None
 
 
 def decide(
@@ -23,11 +24,10 @@ def decide(
     boot: float,
     due: float | None = None,
 ) -> Decision:
-    """The gate's answer for one job at the boot instant ``boot``, with the facts that led to it.
+    """Decide whether ``job`` may start at boot time ``boot``. DEFER means: refresh the view and ask again.
 
-    ``view`` None: election is configured and no manager runs; Leader jobs fail closed, PreferLeader jobs run.
-    ``view`` must have been taken at ``boot`` or before; its deadline is compared again here.
-    ``due``: boot seconds at which the occurrence came due; None when there is none. DEFER: ask again after a refresh.
+    ``view`` must not be newer than ``boot``. It is None if the configured election is not running: Leader jobs are then
+    skipped and PreferLeader jobs run. ``due`` is the boot time at which the occurrence was due, if there is one.
     """
     if not election_configured:
         return NO_ELECTION
@@ -38,93 +38,85 @@ def decide(
         return Decision(Verdict.RUN if prefer else Verdict.SKIP, Reason.MANAGER_ABSENT)
     match policy:
         case ClusterPolicy.PREFER_LEADER:
-            return _prefer_leader(job, view, boot)
+            return _decide_prefer_leader(job, view, boot)
         case ClusterPolicy.LEADER:
-            return _leader(job, view, boot, due)
+            return _decide_leader(job, view, boot, due)
         case _:
             assert_never(policy)
 
 
-def _leader(job: str, view: ClusterView, boot: float, due: float | None) -> Decision:
+def _decide_leader(job: str, view: ClusterView, boot: float, due: float | None) -> Decision:
     if view.stale:
-        return Decision(Verdict.DEFER, Reason.STALE_VIEW, _frozen(_quorum(view)))
+        return Decision(Verdict.DEFER, Reason.STALE_VIEW, MappingProxyType(_describe_quorum(view)))
     if view.conflict:
-        return _skip(Reason.CONFLICT, **_conflict(view))
+        return _skip(Reason.CONFLICT, **_describe_conflict(view))
     if not view.quorate:
-        return _skip(Reason.NO_QUORUM, **_quorum(view))
-    late = view.deadline is not None and boot >= view.deadline
-    if late:
-        return _skip(Reason.DEADLINE_PASSED, deadline=view.deadline, boot=boot, **_holder(view))
+        return _skip(Reason.NO_QUORUM, **_describe_quorum(view))
+    if view.deadline is not None and boot >= view.deadline:
+        return _skip(Reason.DEADLINE_PASSED, deadline=view.deadline, boot=boot, **_describe_holder(view))
     if view.distribution == SPREAD:
         owner = hrw_owner(job, view.owners)
-        mine = owner is not None and owner == view.node_name
-        return (
-            (_before_move(job, view, due) or _run(Reason.OWNER, owner=owner))
-            if mine
-            else _skip(Reason.NOT_OWNER, owner=owner)
-        )
+        if owner is None or owner != view.node_name:
+            return _skip(Reason.NOT_OWNER, owner=owner)
+        return _skip_before_move(job, view, due) or _run(Reason.OWNER, owner=owner)
     if view.is_leader:
-        return _before_term(view, due) or _run(Reason.LEADER, deadline=view.deadline, **_holder(view))
-    return _skip(Reason.NOT_LEADER, **_holder(view))
+        return _skip_before_term(view, due) or _run(Reason.LEADER, deadline=view.deadline, **_describe_holder(view))
+    return _skip(Reason.NOT_LEADER, **_describe_holder(view))
 
 
-def _before_term(view: ClusterView, due: float | None) -> Decision | None:
-    """The skip of what came due before this node led: whoever led then has decided it."""
+def _skip_before_term(view: ClusterView, due: float | None) -> Decision | None:
+    """Skip an occurrence that was due before this node became leader. The previous leader decided it."""
     if due is None or view.since is None or due >= view.since:
         return None
     return _skip(Reason.DUE_BEFORE_TERM, late_by=view.since - due)
 
 
-def _before_move(job: str, view: ClusterView, due: float | None) -> Decision | None:
-    """The skip of what came due before the owners were these, unless the job was this node's then as well."""
-    before = _before_term(view, due)
-    if before is None or due is None or view.since_before is None or due < view.since_before:
-        return before
-    return None if hrw_owner(job, view.owners_before) == view.node_name else before
+def _skip_before_move(job: str, view: ClusterView, due: float | None) -> Decision | None:
+    """Skip an occurrence that was due before the owners last changed, unless this node already owned the job."""
+    skip = _skip_before_term(view, due)
+    if skip is None or due is None or view.since_before is None or due < view.since_before:
+        return skip
+    return None if hrw_owner(job, view.owners_before) == view.node_name else skip
 
 
-def _prefer_leader(job: str, view: ClusterView, boot: float) -> Decision:
+def _decide_prefer_leader(job: str, view: ClusterView, boot: float) -> Decision:
     if not view.settled:
         return _skip(Reason.CONVERGING, backend=view.backend)
     if view.distribution == SPREAD:
         owner = hrw_owner(job, view.available_owners)
-        mine = owner is None or owner == view.node_name
-        if mine and any(hrw_owner(job, names) == view.node_name for names in view.twins):
+        is_owner = owner is None or owner == view.node_name
+        if is_owner and any(hrw_owner(job, names) == view.node_name for names in view.twins):
             return _skip(Reason.NOT_OWNER, owner=owner, twin=True)
-        return _run(Reason.OWNER, owner=owner) if mine else _skip(Reason.NOT_OWNER, owner=owner)
-    # Never skip on doubt: a view whose own deadline has passed meanwhile says nothing against this node.
+        return _run(Reason.OWNER, owner=owner) if is_owner else _skip(Reason.NOT_OWNER, owner=owner)
+    # An expired deadline does not show that another node leads, and PreferLeader runs when in doubt.
     if view.available or (view.is_leader and view.deadline is not None and boot >= view.deadline):
-        return _run(Reason.AVAILABLE, **_quorum(view), **_holder(view))
-    return _skip(Reason.NOT_LEADER, **_quorum(view), **_holder(view))
+        return _run(Reason.AVAILABLE, **_describe_quorum(view), **_describe_holder(view))
+    return _skip(Reason.NOT_LEADER, **_describe_quorum(view), **_describe_holder(view))
 
 
-def _run(reason: Reason, **evidence: str | float | bool | None) -> Decision:
-    return Decision(Verdict.RUN, reason, _frozen(evidence))
+def _run(reason: Reason, **evidence: _Fact) -> Decision:
+    return Decision(Verdict.RUN, reason, MappingProxyType(evidence))
 
 
-def _skip(reason: Reason, **evidence: str | float | bool | None) -> Decision:
-    return Decision(Verdict.SKIP, reason, _frozen(evidence))
+def _skip(reason: Reason, **evidence: _Fact) -> Decision:
+    return Decision(Verdict.SKIP, reason, MappingProxyType(evidence))
 
 
-def _frozen(evidence: dict[str, str | float | bool | None]) -> Evidence:
-    return MappingProxyType(evidence)
-
-
-def _holder(view: ClusterView) -> dict[str, str | float | bool | None]:
-    facts: dict[str, str | float | bool | None] = {"leader": view.leader}
+def _describe_holder(view: ClusterView) -> dict[str, _Fact]:
+    facts: dict[str, _Fact] = {"leader": view.leader}
     if view.lease is not None:
         facts |= {"holder": view.lease.holder, "fence": view.lease.fence, "expiry": view.lease.expiry}
     return facts
 
 
-def _quorum(view: ClusterView) -> dict[str, str | float | bool | None]:
-    facts: dict[str, str | float | bool | None] = {"quorate": view.quorate, "need": view.quorum}
+def _describe_quorum(view: ClusterView) -> dict[str, _Fact]:
+    facts: dict[str, _Fact] = {"quorate": view.quorate, "need": view.quorum}
     if view.peers:
         facts["seen"] = 1 + sum(peer.status == "agreed" for peer in view.peers)
     return facts
 
 
-def _conflict(view: ClusterView) -> dict[str, str | float | bool | None]:
+def _describe_conflict(view: ClusterView) -> dict[str, _Fact]:
     kinds = {
         "names": ", ".join(view.conflict_names),
         "sizes": ", ".join(str(size) for size in view.conflicting_sizes),

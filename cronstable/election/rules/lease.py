@@ -1,17 +1,8 @@
-"""The lease state machine: ``step(state, event, now) -> (state, commands)``.
+"""The lease state machine of one process: ``step(state, event, now) -> (state, commands)``.
 
-One process's side of one lease. The driver reads the clock, carries out the one request a ``Ready`` yields, and feeds
-the answer back; nothing here waits, reads a clock or draws a random number. All instants are boot seconds
-of the node's own suspend-counting clock unless they are called wall.
-
-The rules that keep two nodes from leading at once (reference 3.5, claims 9 and 10):
-
-- A term may be acted on until the instant BEFORE its last landed write was sent, plus the granted ttl, minus a margin.
-- A failure, a late answer or an unknown outcome never extends it. A read never starts it, whoever's name it bears.
-- Every write leaves a nonce. Our token with a nonce that we never sent is a clone of this process: step down, and take
-  a new token.
-- A record is taken over when it stood still for the ttl its holder stored, on our own clock, and the wall expiry has
-  passed (or it stood still for twice as long). The write itself is a compare-and-swap on what was seen.
+The driver sends ``Ready``, carries out the resulting store request and feeds the answer back. Times are seconds on the
+boot clock, which counts suspend, unless they are called wall times. docs/design/election.md explains the rules that
+prevent two leaders.
 """
 
 from __future__ import annotations
@@ -55,33 +46,28 @@ from cronstable.model.clock import Instant, Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
 LONGEST_STORED_TTL: Final = 3600.0
-"""Seconds. A stored ttl above this (and above our own) is an accident or an edit: it is honoured for this long only."""
-
+"""Upper limit in seconds for a ttl read from the store, unless this node's own ttl is longer."""
 CHALLENGER_MARGIN: Final = 1.0
-"""Seconds past a record's wall expiry before a challenger acts on it."""
-
-RETRY_AT_LEAST: Final = 0.5
-"""Seconds between requests to a store that fails: at most two a second (L4)."""
-
-RETRY_AT_MOST: Final = 2.0
-
+"""Seconds that a challenger waits after a record's wall expiry before taking over."""
+MIN_RETRY_DELAY: Final = 0.5
+"""Minimum seconds between requests to a failing store."""
+MAX_RETRY_DELAY: Final = 2.0
 RELEASE_WITHIN: Final = 5.0
-"""Seconds from a stop to the end of the last request, whatever the ttl: a supervisor kills after ten, or thirty."""
-
+"""Maximum seconds to release the lease on shutdown. Supervisors usually kill the daemon after 10 or 30 seconds."""
 REMEMBERED_NONCES: Final = 32
-LATE: Final = "the answer came after its deadline"
+LATE_ANSWER_MESSAGE: Final = "the answer came after its deadline"
 
 
-# -- queries: pure comparisons, nothing cached ------------------------------------------------------------------------
+# -- queries ----------------------------------------------------------------------------------------------------------
 
 
 def is_quorate(state: LeaseState, boot: float) -> bool:
-    """The store answered within the last ttl."""
+    """Return True if the store answered within the last ttl."""
     return state.quorum_until is not None and boot < state.quorum_until
 
 
 def is_leader(state: LeaseState, boot: float) -> bool:
-    """This process may act as leader at this instant."""
+    """Return True if this process may act as leader at boot time ``boot``."""
     return (
         state.phase is Phase.RUNNING
         and state.grant is not None
@@ -92,12 +78,12 @@ def is_leader(state: LeaseState, boot: float) -> bool:
 
 
 def available(state: LeaseState, boot: float) -> bool:
-    """The never-skip answer for PreferLeader (reference 3.5): run unless another node is known to lead."""
+    """Return True if PreferLeader jobs may run here, which they do unless another node is known to lead."""
     return not is_quorate(state, boot) or state.grant is not None or state.holder is None
 
 
 def leader_name(state: LeaseState, boot: float) -> str | None:
-    """The display name of the leader: ours while we lead, another's while it is known and we are quorate."""
+    """Return the leader's display name, or None if no leader is known or this node has no quorum."""
     if not is_quorate(state, boot):
         return None
     if is_leader(state, boot):
@@ -107,19 +93,19 @@ def leader_name(state: LeaseState, boot: float) -> str | None:
     return state.holder.name
 
 
-def next_change(state: LeaseState, boot: float) -> float | None:
-    """When an answer of this section changes although no event comes: the next deadline ahead."""
-    ahead = [at for at in (state.deadline, state.quorum_until) if at is not None and at > boot]
-    return min(ahead, default=None)
+def find_next_expiry(state: LeaseState, boot: float) -> float | None:
+    """Return the next boot time at which leadership or quorum expires, or None."""
+    upcoming = [at for at in (state.deadline, state.quorum_until) if at is not None and at > boot]
+    return min(upcoming, default=None)
 
 
 def stored_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:
-    """How long ``record`` must stand still: the ttl its holder stored, within bounds; ours when it stored none."""
+    """Return the seconds for which ``record`` must stay unchanged before a takeover."""
     return bounded_ttl(record, timing.ttl, timing.floor)
 
 
 def bounded_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
-    """As ``stored_ttl``. ``own``: the ttl of whoever looks; ``floor``: no ttl is shorter."""
+    """Return the record's ttl, at least ``floor`` and at most an hour or ``own``. Use ``own`` for an invalid ttl."""
     ttl = record.ttl
     if math.isnan(ttl) or ttl <= 0:
         return own
@@ -127,7 +113,7 @@ def bounded_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
 
 
 def takeover_at(state: LeaseState, now: Instant) -> float | None:
-    """The boot instant at which the standing record may be taken over, None when it never may."""
+    """Return the boot time from which the observed record may be taken over, or None if it never may."""
     standing = state.standing
     if standing is None or state.expires_itself:
         return None
@@ -135,14 +121,14 @@ def takeover_at(state: LeaseState, now: Instant) -> float | None:
 
 
 def dead_at(standing: Standing, ttl: Seconds, now: Instant) -> float:
-    """The boot instant from which the holder of a record that stands still counts as dead (claims.md 10)."""
-    still = standing.since + ttl
+    """Return the boot time from which the holder of an unchanged record counts as dead."""
+    unchanged_until = standing.since + ttl
     if standing.record.expires_at is None:
-        return still
+        return unchanged_until
     if not math.isfinite(standing.record.expires_at):
         return standing.since + 2 * ttl
     expired = now.boot + max(0.0, standing.record.expires_at + CHALLENGER_MARGIN - now.wall)
-    return max(still, min(expired, standing.since + 2 * ttl))
+    return max(unchanged_until, min(expired, standing.since + 2 * ttl))
 
 
 # -- the machine ------------------------------------------------------------------------------------------------------
@@ -151,14 +137,14 @@ Result: TypeAlias = tuple[LeaseState, tuple[Command, ...]]
 
 
 def step(state: LeaseState, event: Event, now: Instant) -> Result:
-    """Take in one event. At most one ``Request``, ``Wait`` or ``Finished`` comes out, and only for ``Ready``."""
+    """Apply one event. Only ``Ready`` produces a ``Request``, ``Wait`` or ``Finished``, and at most one."""
     match event:
         case Ready():
-            after, commands = _ready(state, event, now)
+            after, commands = _handle_ready(state, event, now)
         case Answered(observation):
-            after, commands = _answered(state, observation, now)
+            after, commands = _handle_answer(state, observation, now)
         case Failed(detail):
-            after, commands = _failed(state, detail, now)
+            after, commands = _handle_failure(state, detail, now)
         case Cut():
             after, commands = structs.replace(state, in_flight=None, next_at=now.boot), ()
         case Tick():
@@ -186,106 +172,93 @@ def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) ->
     return structs.replace(state, leading=leading, quorate=quorate, loss=None), (*notices, *commands)
 
 
-def _ready(state: LeaseState, event: Ready, now: Instant) -> Result:
+def _handle_ready(state: LeaseState, event: Ready, now: Instant) -> Result:
     if state.in_flight is not None:
-        raise ValueError("Ready while a request is in flight: the driver asks one thing at a time")
+        raise ValueError("Ready while a request is in flight: the driver must send one request at a time")
     if state.phase is not Phase.RUNNING:
         return _wind_down(state, now)
     if state.rekey:
         state = structs.replace(state, me=Holder(state.me.name, event.token), rekey=False, unsettled=())
     if state.retry_due:
-        # Jitter is drawn here, where the driver brings it, and once per failure.
-        state = structs.replace(state, retry_due=False, next_at=now.boot + _retry_delay(state, event.jitter))
-    request = _due(state, event.nonce, now)
+        # The delay is computed here, once per failure, because only `Ready` carries jitter.
+        state = structs.replace(state, retry_due=False, next_at=now.boot + _compute_retry_delay(state, event.jitter))
+    request = _choose_request(state, event.nonce, now)
     if isinstance(request, Wait):
         return state, (request,)
     return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)
 
 
-def _retry_delay(state: LeaseState, jitter: float) -> Seconds:
-    longest = RETRY_AT_LEAST if state.grant is not None else min(RETRY_AT_MOST, state.timing.renew_every)
-    base = min(RETRY_AT_LEAST * 2.0 ** min(state.failures - 1, 8), max(RETRY_AT_LEAST, longest))
+def _compute_retry_delay(state: LeaseState, jitter: float) -> Seconds:
+    longest = MIN_RETRY_DELAY if state.grant is not None else min(MAX_RETRY_DELAY, state.timing.renew_every)
+    base = min(MIN_RETRY_DELAY * 2.0 ** min(state.failures - 1, 8), max(MIN_RETRY_DELAY, longest))
     return base * (1 + jitter / 2)
 
 
-def _due(state: LeaseState, nonce: str, now: Instant) -> Request | Wait:
+def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | Wait:
     by = now.boot + state.timing.op_timeout
     if state.resigning and state.grant is not None:
         return Release(state.grant, by)
-    if state.failures == 0 and state.grant is None:
-        over = _acquirable(state, now)
-        if over is not None:
-            return Acquire(state.me, state.timing.ttl, nonce, over[0], by)
+    acquire_at = _find_acquire_time(state, now) if state.failures == 0 and state.grant is None else None
+    if acquire_at is not None and now.boot >= acquire_at:
+        over = Seen(state.standing.record) if state.vacant is None and state.standing is not None else None
+        return Acquire(state.me, state.timing.ttl, nonce, over, by)
     if now.boot < state.next_at:
-        until = state.next_at
-        if state.failures == 0 and state.grant is None:
-            until = min(until, _opens_at(state, now) or until)
-        return Wait(until)
+        return Wait(min(state.next_at, acquire_at or state.next_at))
     if state.grant is not None:
         return Renew(state.grant, nonce, by)
-    # While the store fails, only an answer helps: a watch that is cut short at once would be asked again for ever.
-    watches = state.timing.watch > 0 and state.failures == 0
-    return Observe(by + state.timing.watch, _opens_at(state, now) if watches else None)
+    # After a failure the watch has no cut-off. One in the past would cancel every watch before the store could answer.
+    return Observe(by + state.timing.watch, acquire_at if state.timing.watch > 0 else None)
 
 
-def _opens_at(state: LeaseState, now: Instant) -> float | None:
-    """When the lease can be tried for next, going by what was seen last."""
+def _find_acquire_time(state: LeaseState, now: Instant) -> float | None:
+    """Return the earliest boot time to try acquiring the lease, based on the last observation."""
     at = state.vacant_since if state.vacant is not None else takeover_at(state, now)
     return None if at is None else max(at, state.abstain_until)
 
 
-def _acquirable(state: LeaseState, now: Instant) -> tuple[Seen | None] | None:
-    at = _opens_at(state, now)
-    if at is None or now.boot < at:
-        return None
-    if state.vacant is not None:
-        return (None,)
-    return (Seen(state.standing.record),) if state.standing is not None else None
-
-
-def _answered(state: LeaseState, observation: Observation | None, now: Instant) -> Result:
+def _handle_answer(state: LeaseState, observation: Observation | None, now: Instant) -> Result:
     flight = state.in_flight
     if flight is None:
         return state, ()
     request = flight.request
     if isinstance(request, Release):
-        return structs.replace(_let_go(state, now), holder=None), ()
+        return structs.replace(_finish_release(state, now), holder=None), ()
     if observation is None:
-        return _failed(state, "the store answered nothing", now)
+        return _handle_failure(state, "the store returned no observation", now)
     late = now.boot > request.by
     match observation:
         case Held(grant):
-            return _held(state, flight, grant, late, now)
+            return _handle_held(state, flight, grant, late, now)
         case Unreadable(detail):
-            return _unreadable(state, detail, now)
+            return _handle_unreadable(state, detail, now)
         case Seen(record):
-            after, notes = _seen(_contact(state, now), flight, record, now)
+            after, notes = _handle_seen(_record_contact(state, now), flight, record, now)
         case Vacant():
-            after, notes = _vacant(_contact(state, now), request, observation, now), ()
+            after, notes = _handle_vacant(_record_contact(state, now), request, observation, now), ()
         case _:
             assert_never(observation)
     if late:
-        # What it says against us is believed, the contact is not.
+        # A late answer can end this node's leadership, but it does not extend quorum.
         after = structs.replace(after, quorum_until=state.quorum_until, failures=state.failures + 1, retry_due=True)
-        notes = (*notes, Note("round", Level.WARNING, LATE))
+        notes = (*notes, Note("round", Level.WARNING, LATE_ANSWER_MESSAGE))
     return after, notes
 
 
-def _contact(state: LeaseState, now: Instant) -> LeaseState:
+def _record_contact(state: LeaseState, now: Instant) -> LeaseState:
     until = now.boot + state.timing.ttl
     return structs.replace(state, quorum_until=until, failures=0, retry_due=False, in_flight=None)
 
 
-def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: Instant) -> Result:
+def _handle_held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: Instant) -> Result:
     request = flight.request
     if not isinstance(request, Acquire | Renew) or grant.nonce != request.nonce or grant.holder.token != state.me.token:
-        return _failed(state, "the store says held for a write that was not ours", now)
+        return _handle_failure(state, "the store returned a grant that this process did not request", now)
     if isinstance(request, Renew) and grant.fence != request.grant.fence:
-        return _failed(state, "the store changed the fence of a term at its renewal", now)
+        return _handle_failure(state, "the store changed the fence of a term at its renewal", now)
     notes: list[Command] = []
     if isinstance(request, Acquire) and state.fence is not None and grant.fence <= state.fence:
         notes.append(Note("fence", Level.ERROR, f"the fence went back from {state.fence} to {grant.fence}"))
-    known = structs.replace(
+    holding = structs.replace(
         state,
         grant=replace(grant, tried=()) if grant.tried else grant,
         holder=state.me,
@@ -297,8 +270,8 @@ def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: In
         unsettled=(),
     )
     if late:
-        # The term is ours in the store, yet nothing says how much of it is left: renew before acting.
-        failed, more = _failed(known, LATE, now)
+        # This node holds the lease, but the remaining time is unknown. Renew it before acting.
+        failed, more = _handle_failure(holding, LATE_ANSWER_MESSAGE, now)
         return failed, (*notes, *more)
     granted = min(grant.ttl, state.timing.ttl)
     usable = granted >= state.timing.floor
@@ -310,11 +283,7 @@ def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: In
         notes.append(Note("ttl", Level.INFO, f"the store grants {granted:g} s again"))
     cadence = min(state.timing.renew_every, max(1.0, granted / 3)) if usable else state.timing.renew_every
     after = structs.replace(
-        known,
-        quorum_until=now.boot + state.timing.ttl,
-        failures=0,
-        retry_due=False,
-        in_flight=None,
+        _record_contact(holding, now),
         deadline=flight.sent + granted - state.timing.margin if usable else None,
         short_ttl=not usable,
         next_at=max(now.boot, flight.sent + cadence),
@@ -323,145 +292,128 @@ def _held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: In
     return after, tuple(notes)
 
 
-def _seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
+def _handle_seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
     request = flight.request
-    ours = record.holder.token == state.me.token
+    has_own_token = record.holder.token == state.me.token
     if state.grant is not None and isinstance(request, Renew):
-        tried = _with_tried(state.grant, request.nonce)
+        tried = _add_tried_nonce(state.grant, request.nonce)
         if tried.owns(record):
-            # Refused, yet it still stands as ours: a race inside the store. No loss, and no extension either.
-            return _again(structs.replace(state, grant=tried)), (
-                Note("round", Level.WARNING, "the store refused to renew"),
-            )
-        state = structs.replace(state, grant=None, deadline=None, loss=Loss.CLONED if ours else Loss.TAKEN)
-    if ours:
-        return _own_token(_shown(state, record), flight, record, now)
-    if isinstance(request, Acquire) and request.over is not None and _same(request.over.record, record):
-        note = Note("round", Level.WARNING, "the store refused a takeover of an unchanged record")
-        return _again(_shown(state, record)), (note,)
-    return _watching(state, flight, record, now), ()
+            # A race inside the store: the record is still this node's, so the term is neither lost nor extended.
+            return _schedule_retry(structs.replace(state, grant=tried), "the store refused to renew")
+        state = structs.replace(state, grant=None, deadline=None, loss=Loss.CLONED if has_own_token else Loss.TAKEN)
+    if has_own_token:
+        return _handle_own_token(_record_holder(state, record), flight, record, now)
+    if isinstance(request, Acquire) and request.over is not None and _is_same_record(request.over.record, record):
+        return _schedule_retry(_record_holder(state, record), "the store refused a takeover of an unchanged record")
+    return _watch_record(state, flight, record, now), ()
 
 
-def _shown(state: LeaseState, record: LeaseRecord) -> LeaseState:
+def _record_holder(state: LeaseState, record: LeaseRecord) -> LeaseState:
     return structs.replace(
         state, holder=record.holder, fence=max(record.fence, state.fence or 0), expiry=record.expires_at
     )
 
 
-def _own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
-    """Our token in a record that we do not hold knowingly: a lost acquisition of ours, or a clone of this process."""
+def _handle_own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
+    """Handle an unexpected record with this process's token, written by an unanswered acquisition or by a clone."""
     request = flight.request
     tried = (*state.unsettled, request.nonce) if isinstance(request, Acquire) else state.unsettled
     if record.nonce in tried:
         grant = Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
         adopted = structs.replace(state, grant=grant, deadline=None, standing=None, vacant=None, next_at=now.boot)
-        return adopted, (Note("adopt", Level.INFO, "an acquisition without an answer had landed: renewing it"),)
+        return adopted, (Note("adopt", Level.INFO, "an unanswered acquisition succeeded: renewing the lease"),)
     note = Note("clone", Level.ERROR, f"{Loss.CLONED}: taking a new token")
-    return structs.replace(_watching(state, flight, record, now), rekey=True), (note,)
+    return structs.replace(_watch_record(state, flight, record, now), rekey=True), (note,)
 
 
-def _watching(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
+def _watch_record(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
     standing = state.standing
-    if standing is None or not _same(standing.record, record):
+    if standing is None or not _is_same_record(standing.record, record):
         standing = Standing(record, now.boot)
     raced = isinstance(flight.request, Acquire)
-    # A watch that answered after a while is asked again at once; one that answers in no time must not make us spin.
+    # Restart a watch at once if it blocked for a while. Pause after an immediate answer, to avoid a busy loop.
     waited = state.timing.watch > 0 and now.boot - flight.sent >= state.timing.poll
-    pause = max(RETRY_AT_LEAST, state.timing.poll) if raced else state.timing.poll
+    pause = max(MIN_RETRY_DELAY, state.timing.poll) if raced else state.timing.poll
     next_at = now.boot if waited and not raced else now.boot + pause
-    return structs.replace(
-        state,
-        holder=record.holder,
-        fence=max(record.fence, state.fence or 0),
-        expiry=record.expires_at,
-        standing=standing,
-        vacant=None,
-        doubt=None,
-        next_at=next_at,
-    )
+    return structs.replace(_record_holder(state, record), standing=standing, vacant=None, doubt=None, next_at=next_at)
 
 
-def _same(one: LeaseRecord, other: LeaseRecord) -> bool:
-    return one.mark == other.mark if one.mark and other.mark else one == other
+def _is_same_record(record: LeaseRecord, other: LeaseRecord) -> bool:
+    return record.mark == other.mark if record.mark and other.mark else record == other
 
 
-def _vacant(state: LeaseState, request: Request, answer: Vacant, now: Instant) -> LeaseState:
+def _handle_vacant(state: LeaseState, request: Request, answer: Vacant, now: Instant) -> LeaseState:
     raced = isinstance(request, Acquire)
-    opens = _vacancy_opens(state, answer, raced, now)
-    # While the last holder may still act, PreferLeader jobs leave the work to it, as they do beside a silent record.
-    held_over = opens > now.boot and not raced and state.grant is None
+    acquire_at = _find_vacancy_time(state, answer, raced, now)
+    # Remember the last holder while it may still act, so that PreferLeader jobs do not run here too.
+    holder_may_act = acquire_at > now.boot and not raced and state.grant is None
     return structs.replace(
         state,
         grant=None,
         deadline=None,
-        holder=state.holder if held_over else None,
+        holder=state.holder if holder_may_act else None,
         expiry=None,
         fence=state.fence if answer.fence is None else max(answer.fence, state.fence or 0),
         standing=None,
         vacant=answer,
-        vacant_since=opens,
+        vacant_since=acquire_at,
         next_at=now.boot + state.timing.poll,
         loss=Loss.VANISHED if state.grant is not None else None,
     )
 
 
-def _vacancy_opens(state: LeaseState, answer: Vacant, raced: bool, now: Instant) -> float:
-    """From when on a vacant lease may be taken: at once, unless it looks deleted or rolled back rather than released.
+def _find_vacancy_time(state: LeaseState, answer: Vacant, raced: bool, now: Instant) -> float:
+    """Return the boot time from which a vacant lease may be acquired.
 
-    The holder of a record that vanished may act on it for up to its ttl more (reference 13, row 37). A release keeps
-    the fence, so a fence below the one last seen is no release of that record.
+    A released lease is free at once. After a deletion or rollback, its holder may act for one more ttl. A release keeps
+    the fence, so a missing or lower fence reveals those cases.
     """
     if state.vacant is not None and state.vacant_since is not None and not raced:
         return state.vacant_since
-    opens = now.boot + max(RETRY_AT_LEAST, state.timing.poll) if raced else now.boot
+    acquire_at = now.boot + max(MIN_RETRY_DELAY, state.timing.poll) if raced else now.boot
     standing = state.standing
     released = answer.fence is not None and (standing is None or answer.fence >= standing.record.fence)
     if not released and not state.expires_itself:
         if standing is not None:
-            opens = now.boot + stored_ttl(standing.record, state.timing)
+            acquire_at = now.boot + stored_ttl(standing.record, state.timing)
         if state.doubt is not None:
-            opens = max(opens, state.doubt + state.timing.ttl)
-    return opens
+            acquire_at = max(acquire_at, state.doubt + state.timing.ttl)
+    return acquire_at
 
 
-def _unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
-    after, _ = _failed(state, detail, now)
-    text = f"the lease cannot be read, and is left alone: {detail}"
+def _handle_unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
+    after, _ = _handle_failure(state, detail, now)
+    note = Note("unreadable", Level.ERROR, f"the lease cannot be read, and is left alone: {detail}")
     standing = None if state.standing is None else Standing(state.standing.record, now.boot)
-    return structs.replace(after, standing=standing, vacant=None, doubt=now.boot), (
-        Note("unreadable", Level.ERROR, text),
-    )
+    return structs.replace(after, standing=standing, vacant=None, doubt=now.boot), (note,)
 
 
-def _failed(state: LeaseState, detail: str, now: Instant) -> Result:
+def _handle_failure(state: LeaseState, detail: str, now: Instant) -> Result:
     flight = state.in_flight
     if flight is None:
         return state, ()
-    after = _settle_unknown(state, flight.request)
+    after = _remember_nonce(state, flight.request)
     if isinstance(flight.request, Release):
         note = Note("release", Level.WARNING, f"the lease was not released and runs out by itself: {detail}")
-        return _let_go(after, now), (note,)
-    return _again(after), (Note("round", Level.WARNING, detail),)
+        return _finish_release(after, now), (note,)
+    return _schedule_retry(after, detail)
 
 
-def _again(state: LeaseState) -> LeaseState:
-    return structs.replace(state, in_flight=None, failures=state.failures + 1, retry_due=True)
+def _schedule_retry(state: LeaseState, detail: str) -> Result:
+    after = structs.replace(state, in_flight=None, failures=state.failures + 1, retry_due=True)
+    return after, (Note("round", Level.WARNING, detail),)
 
 
-def _settle_unknown(state: LeaseState, request: Request) -> LeaseState:
-    """A write without an answer may have landed: its nonce stays ours."""
-    match request:
-        case Acquire(nonce=nonce) if state.grant is None:
-            return structs.replace(state, unsettled=(*state.unsettled, nonce)[-REMEMBERED_NONCES:], vacant=None)
-        case Renew(nonce=nonce) if state.grant is not None:
-            return structs.replace(state, grant=_with_tried(state.grant, nonce))
-        case Acquire() | Renew() | Observe() | Release():
-            return state
-        case _:
-            assert_never(request)
+def _remember_nonce(state: LeaseState, request: Request) -> LeaseState:
+    """Remember the nonce of an unanswered write, because the write may have taken effect."""
+    if isinstance(request, Acquire) and state.grant is None:
+        return structs.replace(state, unsettled=(*state.unsettled, request.nonce)[-REMEMBERED_NONCES:], vacant=None)
+    if isinstance(request, Renew) and state.grant is not None:
+        return structs.replace(state, grant=_add_tried_nonce(state.grant, request.nonce))
+    return state
 
 
-def _with_tried(grant: Grant, nonce: str) -> Grant:
+def _add_tried_nonce(grant: Grant, nonce: str) -> Grant:
     if nonce == grant.nonce:
         return grant
     return replace(grant, tried=(*grant.tried, nonce)[-REMEMBERED_NONCES:])
@@ -481,8 +433,8 @@ def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
     )
 
 
-def _let_go(state: LeaseState, now: Instant) -> LeaseState:
-    """A release went out, whatever became of it."""
+def _finish_release(state: LeaseState, now: Instant) -> LeaseState:
+    """Forget the grant after a release, whether or not the release succeeded."""
     phase = state.phase if state.phase is Phase.RUNNING else Phase.STOPPED
     return structs.replace(state, in_flight=None, grant=None, resigning=False, next_at=now.boot, phase=phase)
 
@@ -491,19 +443,19 @@ def _stop(state: LeaseState, now: Instant) -> Result:
     if state.phase is not Phase.RUNNING:
         return state, ()
     if state.in_flight is not None:
-        state = structs.replace(_settle_unknown(state, state.in_flight.request), in_flight=None)
+        state = structs.replace(_remember_nonce(state, state.in_flight.request), in_flight=None)
     stop_by = now.boot + min(2 * state.timing.op_timeout, RELEASE_WITHIN)
     return structs.replace(state, phase=Phase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
 
 
 def _wind_down(state: LeaseState, now: Instant) -> Result:
-    """After ``Stop``: release what is ours; an acquisition of unknown fate is looked for once."""
+    """Release the lease after ``Stop``. If an acquisition went unanswered, first read the lease once to check."""
     by = min(now.boot + state.timing.op_timeout, state.stop_by)
     request: Request
     if state.phase is not Phase.STOPPED and state.grant is not None:
         request = Release(state.grant, by)
     elif state.phase is Phase.STOPPING and state.unsettled:
-        state, request = structs.replace(state, phase=Phase.LOOKED), Observe(by)
+        state, request = structs.replace(state, phase=Phase.FINAL_READ), Observe(by)
     else:
         return structs.replace(state, phase=Phase.STOPPED), (Finished(),)
     return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)

@@ -1,4 +1,4 @@
-"""The values of the lease state machine: its timing, its state, what goes in and what comes out."""
+"""Timing, state, events and commands of the lease state machine."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from cronstable.model.lease import Grant, Holder, LeaseRecord, Observation, Seen
 
 @dataclass(frozen=True, slots=True)
 class LeaseTiming:
-    """The cadence and the deadlines of one lease, in seconds.
+    """The intervals and deadlines of a lease, in seconds.
 
-    ``renew_every``: from one renewal's send to the next. ``round_deadline``: what one round may take, retries included.
-    ``op_timeout``: one request. ``poll``: between observations while waiting. ``watch``: how long the store's
-    ``observe`` may wait for a change before it answers (0: it answers at once). ``margin``: how long before the granted
-    ttl ends the holder stops. ``floor``: a granted ttl below this closes leadership.
+    - ``renew_every``: time between sending two renewals.
+    - ``round_deadline``: limit for one round, including retries. ``op_timeout``: limit for one request.
+    - ``poll``: time between reads while another node holds the lease.
+    - ``watch``: how long the store's ``observe`` may block waiting for a change, or 0 if it answers at once.
+    - ``margin``: how long before the granted ttl ends the holder stops leading.
+    - ``floor``: the shortest granted ttl with which a node leads.
     """
 
     ttl: Seconds
@@ -42,22 +44,18 @@ class LeaseTiming:
 
     @classmethod
     def for_ttl(cls, ttl: Seconds, connect_timeout: Seconds = 10.0) -> LeaseTiming:
-        """The filesystem and etcd cadence of reference 3.5; ``ttl`` at least 3."""
+        """Return the timing that the filesystem and etcd backends use for a ``ttl`` of at least 3 seconds."""
         renew = max(1.0, ttl / 3)
         deadline = max(1.0, ttl - renew - 1)
-        return cls(
-            ttl=ttl,
-            renew_every=renew,
-            round_deadline=deadline,
-            op_timeout=min(connect_timeout, max(0.5, deadline / 4)),
-        )
+        op_timeout = min(connect_timeout, max(0.5, deadline / 4))
+        return cls(ttl=ttl, renew_every=renew, round_deadline=deadline, op_timeout=op_timeout)
 
 
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
 class Ready(Struct, frozen=True):
-    """The driver is idle. ``nonce`` and ``token`` are fresh and unguessable, ``jitter`` is in [0, 1)."""
+    """Event: the driver is idle. ``nonce`` and ``token`` are new and unguessable, and ``jitter`` is in [0, 1)."""
 
     nonce: str
     token: str
@@ -65,31 +63,31 @@ class Ready(Struct, frozen=True):
 
 
 class Answered(Struct, frozen=True):
-    """The store answered the request in flight. ``observation`` is None for a release."""
+    """Event: the store answered the request in flight. ``observation`` is None for a release."""
 
     observation: Observation | None
 
 
 class Failed(Struct, frozen=True):
-    """The request in flight gave no usable answer: it may have landed all the same."""
+    """Event: the request in flight got no usable answer. A write may still have taken effect."""
 
     detail: str
 
 
 class Cut(Struct, frozen=True):
-    """The observation in flight was ended by us because something else is due. It says nothing about the store."""
+    """Event: the driver cancelled a watch because another request is due. This is not a store failure."""
 
 
 class Tick(Struct, frozen=True):
-    """Time has passed; nothing else."""
+    """Event: time has passed, so leadership or quorum may have expired."""
 
 
 class Stop(Struct, frozen=True):
-    """Let go. A request in flight was abandoned."""
+    """Event: the election is stopping and must release the lease. Any request in flight was cancelled."""
 
 
 class Resign(Struct, frozen=True):
-    """Let go of the term, and do not ask for the lease again for so many seconds."""
+    """Event: this node must release the lease and not acquire it again for ``seconds``."""
 
     seconds: Seconds
 
@@ -101,7 +99,7 @@ Event: TypeAlias = Ready | Answered | Failed | Cut | Tick | Stop | Resign
 
 
 class Acquire(Struct, frozen=True):
-    """Ask the store for the lease; an answer after ``by`` is worthless."""
+    """Command: acquire the lease, replacing the record ``over`` if given. The answer is due at boot time ``by``."""
 
     me: Holder
     ttl: Seconds
@@ -111,7 +109,7 @@ class Acquire(Struct, frozen=True):
 
 
 class Renew(Struct, frozen=True):
-    """Extend ``grant``."""
+    """Command: renew ``grant``. The answer is due at boot time ``by``."""
 
     grant: Grant
     nonce: str
@@ -119,31 +117,31 @@ class Renew(Struct, frozen=True):
 
 
 class Observe(Struct, frozen=True):
-    """Read the lease. ``cut``: end the request then without holding it against the store, something else is due."""
+    """Command: read the lease. At boot time ``cut``, if given, cancel the read without counting it as a failure."""
 
     by: float
     cut: float | None = None
 
 
 class Release(Struct, frozen=True):
-    """Let go of ``grant``, best effort."""
+    """Command: try once to release ``grant``."""
 
     grant: Grant
     by: float
 
 
 class Wait(Struct, frozen=True):
-    """Ask again at ``until``."""
+    """Command: send the next ``Ready`` at boot time ``until``."""
 
     until: float
 
 
 class Finished(Struct, frozen=True):
-    """Nothing is left to do after ``Stop``."""
+    """Notice that the state machine has finished stopping."""
 
 
 class Loss(StrEnum):
-    """Why leadership ended."""
+    """The reason why leadership ended, as shown in the log."""
 
     TAKEN = "another node holds the lease"
     VANISHED = "the lease is gone from the store"
@@ -155,26 +153,26 @@ class Loss(StrEnum):
 
 
 class Gained(Struct, frozen=True):
-    """This process leads, until ``deadline``."""
+    """Notice that this process became leader. It may act until boot time ``deadline``."""
 
     fence: int
     deadline: float
 
 
 class Lost(Struct, frozen=True):
-    """This process no longer leads."""
+    """Notice that this process no longer leads."""
 
     reason: Loss
 
 
 class Quorum(Struct, frozen=True):
-    """Contact with the store began or ended."""
+    """Notice that contact with the store began or ended."""
 
     quorate: bool
 
 
 class Level(StrEnum):
-    """How loud a ``Note`` is."""
+    """The log level of a ``Note``."""
 
     INFO = "info"
     WARNING = "warning"
@@ -182,7 +180,7 @@ class Level(StrEnum):
 
 
 class Note(Struct, frozen=True):
-    """Something an operator should read. ``kind`` is constant per sort of note, for rate limiting."""
+    """A log message for the operator. Messages of the same ``kind`` share a rate limit."""
 
     kind: str
     level: Level
@@ -197,69 +195,60 @@ Command: TypeAlias = Request | Wait | Finished | Gained | Lost | Quorum | Note
 
 
 class Phase(StrEnum):
-    """Where the life of a process's side of the lease stands."""
+    """The lifecycle stage of the lease state machine."""
 
     RUNNING = "running"
     STOPPING = "stopping"
-    LOOKED = "looked"
+    FINAL_READ = "final read"
     STOPPED = "stopped"
 
 
 class Standing(Struct, frozen=True):
-    """A foreign record and since when (the end of the first read that showed it) it has stood unchanged."""
+    """Another holder's lease record, unchanged since boot time ``since``, when the first read that showed it ended."""
 
     record: LeaseRecord
     since: float
 
 
 class InFlight(Struct, frozen=True):
-    """The one request under way. ``sent`` was read before it left."""
+    """The request in progress. ``sent`` is the boot time just before it was sent."""
 
     request: Request
     sent: float
 
 
 class LeaseState(Struct, frozen=True):
-    """Everything a process knows of its lease. Build it with ``initial``; only ``step`` makes the next one.
-
-    ``grant``: the term that is ours as far as we know, renewable although perhaps not to be acted on.
-    ``deadline``: until when that term may be acted on. ``quorum_until``: until when the last contact counts.
-    ``holder``: the last one known, None when the store said there is none or was never heard.
-    ``vacant``, ``vacant_since``: that nobody holds it, and from when on it may be taken. ``doubt``: when it was last
-    unreadable, until it reads again. ``unsettled``: nonces of acquisitions whose fate is unknown. ``leading`` and
-    ``quorate``: as last announced. ``resigning``: the term is to be released; ``abstain_until``: and none asked for.
-    ``stop_by``: when the last request after a stop is to be over.
-    """
+    """The state of the lease state machine in one process. All times except ``expiry`` are boot times."""
 
     me: Holder
     timing: LeaseTiming
     expires_itself: bool = False
     phase: Phase = Phase.RUNNING
-    grant: Grant | None = None
-    deadline: float | None = None
-    quorum_until: float | None = None
-    holder: Holder | None = None
+    grant: Grant | None = None  # the term held; it can be renewed even after `deadline`
+    deadline: float | None = None  # when this process must stop acting as leader
+    quorum_until: float | None = None  # when the last contact with the store expires
+    holder: Holder | None = None  # None if the lease is vacant or was never read
     expiry: float | None = None
     fence: int | None = None
     standing: Standing | None = None
-    vacant_since: float | None = None
+    vacant_since: float | None = None  # when the vacant lease may be acquired
     vacant: Vacant | None = None
-    doubt: float | None = None
-    unsettled: tuple[str, ...] = ()
+    doubt: float | None = None  # when the lease was last unreadable; cleared by a readable record
+    unsettled: tuple[str, ...] = ()  # nonces of unanswered acquisitions
     in_flight: InFlight | None = None
     next_at: float = -math.inf
     retry_due: bool = False
     failures: int = 0
-    rekey: bool = False
+    rekey: bool = False  # a clone was detected, so this process needs a new token
     short_ttl: bool = False
     loss: Loss | None = None
-    leading: bool = False
-    quorate: bool = False
-    resigning: bool = False
-    abstain_until: float = -math.inf
-    stop_by: float = math.inf
+    leading: bool = False  # as last announced
+    quorate: bool = False  # as last announced
+    resigning: bool = False  # the term must be released
+    abstain_until: float = -math.inf  # no acquisition before this time
+    stop_by: float = math.inf  # deadline for all requests after `Stop`
 
 
 def initial(me: Holder, timing: LeaseTiming, *, expires_itself: bool = False) -> LeaseState:
-    """A process that has not asked yet. ``expires_itself``: the store removes a dead holder's record on its own."""
+    """Return the state before any request. ``expires_itself`` means that the store removes expired records itself."""
     return LeaseState(me=me, timing=timing, expires_itself=expires_itself)

@@ -1,4 +1,4 @@
-"""Run ids that a released lease gives back."""
+"""Passes the run ids that a holder gave back in its release to the next term."""
 
 from __future__ import annotations
 
@@ -10,27 +10,23 @@ from msgspec.structs import replace
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Request
 from cronstable.model.lease import Grant, Held, HeldTerm, Seen, Unreadable, Vacant
 
-UNSETTLED: Final = 16
-"""So many acquisitions in a row that were not answered are kept in mind: the last of them are those that may land."""
+MAX_UNANSWERED_ACQUISITIONS: Final = 16
+"""Number of recent unanswered acquisitions to remember. They may still take effect."""
 
 
 class ReturnedClaims(Struct, frozen=True):
-    """Run ids that a released lease gives back, for the term that is won right after it was seen released.
+    """The run ids found in a released lease. Only the term that directly follows the release inherits them."""
 
-    ``seen``: what the lease showed last; ``returned``: what the term ``fence`` got. ``unsettled``: the nonces of
-    acquisitions that were not answered: one that landed all the same is adopted when the lease shows it.
-    """
-
-    seen: tuple[str, ...] = ()
+    seen: tuple[str, ...] = ()  # run ids in the last read of the vacant lease
     fence: int = -1
-    returned: tuple[str, ...] = ()
-    unsettled: tuple[str, ...] = ()
+    returned: tuple[str, ...] = ()  # run ids inherited by the term with that fence
+    unsettled: tuple[str, ...] = ()  # nonces of unanswered acquisitions, which inherit too if they took effect
 
     def note(self, request: Request, event: Event) -> ReturnedClaims:
-        """Take in how a request went."""
+        """Return the state after a lease request ended with ``event``."""
         if not isinstance(event, Answered):
             if isinstance(request, Acquire) and request.over is None:
-                return replace(self, unsettled=(*self.unsettled, request.nonce)[-UNSETTLED:])
+                return replace(self, unsettled=(*self.unsettled, request.nonce)[-MAX_UNANSWERED_ACQUISITIONS:])
             return self
         match event.observation:
             case Vacant(returned=returned):
@@ -45,7 +41,7 @@ class ReturnedClaims(Struct, frozen=True):
                 return ReturnedClaims((), self.fence, self.returned) if self.seen or self.unsettled else self
 
     def term(self, grant: Grant | None) -> HeldTerm | None:
-        """The term of ``grant``, with what it inherited."""
+        """Return the term of ``grant`` with the run ids that it inherited."""
         if grant is None:
             return None
         return HeldTerm(grant.fence, self.returned if self.fence == grant.fence else ())

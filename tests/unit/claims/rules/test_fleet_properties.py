@@ -1,7 +1,7 @@
-"""Claims under pauses, crashes, lost answers, stale reads, clones and wrong clocks: a modelled fleet over one log.
+"""Property tests of claims in a modelled fleet with freezes, crashes, lost answers, clones and wrong clocks.
 
-The log is linearisable and bound to the lease's term; reads and listings may lag (as over NFS). Checked all along: S2,
-S3 and S4 of the design; in the end, when everything works again, L2. The planted bugs at the bottom must each be found.
+Appends are linearisable and tied to the term. Reads and listings may be stale, as on NFS. No attempt may start twice,
+fences must grow, and an old term must not append. Once the faults stop, every occurrence must be decided.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import copy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC
 
 import pytest
@@ -23,11 +23,11 @@ from msgspec import structs
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules import sweep
-from cronstable.claims.rules.known_jobs import known_now
-from cronstable.claims.rules.log import give_back, initial, is_open, may_spawn, step
+from cronstable.claims.rules.known_jobs import merge_known_times
+from cronstable.claims.rules.log import give_back, is_open, may_spawn, step
 from cronstable.claims.rules.sweep import Claimable, Horizon, Local, Rules
 from cronstable.claims.rules.types import (
-    CHUNK,
+    CLAIMS_PER_APPEND,
     Alarm,
     Answer,
     Append,
@@ -62,27 +62,27 @@ WINDOW = 60.0
 TTL = 6.0
 MARGIN = 1.0
 EPOCH = 1_800_000_000
-HIDDEN = 2.0
-"""Seconds for which a new record may not be seen by those who read or list."""
-TROUBLE = 40.0
-"""Seconds of faults: less than the window, so that nothing can age out of it unseen."""
+STALE_SECONDS = 2.0
+"""Seconds for which a new record may be invisible to reads and listings."""
+FAULT_SECONDS = 40.0
+"""Seconds during which faults are injected. It is shorter than the window, so no occurrence expires."""
 
 
-def _job(name: str, order: int, text: str, *, coalesce: bool = False) -> Claimable:
+def make_job(name: str, order: int, text: str, *, coalesce: bool = False) -> Claimable:
     return Claimable(name, order, Schedule.parse(text, job_name=name, zone=UTC), coalesce)
 
 
 TICKS = (
-    _job("five", 0, "*/5 * * * * * *"),
-    _job("seven", 1, "*/7 * * * * * *"),
-    _job("forbid", 2, "*/10 * * * * * *", coalesce=True),
+    make_job("five", 0, "*/5 * * * * * *"),
+    make_job("seven", 1, "*/7 * * * * * *"),
+    make_job("forbid", 2, "*/10 * * * * * *", coalesce=True),
 )
-CROWD = tuple(_job(f"crowd-{n}", n, "0,30 * * * * * *") for n in range(120))
+BURST = tuple(make_job(f"burst-{n}", n, "0,30 * * * * * *") for n in range(120))
 
 
 @dataclass
 class Options:
-    """What goes wrong in a world, and how the modelled driver is broken in a planted bug."""
+    """The faults to inject and the bugs to plant in the modelled driver."""
 
     jobs: tuple[Claimable, ...] = TICKS
     crashes: bool = True
@@ -104,7 +104,7 @@ class Options:
 
 @dataclass
 class Node:
-    """One process: the machine, its horizon, and what its driver holds."""
+    """One modelled process: its state machine, due occurrences and driver state."""
 
     name: str
     state: ClaimState
@@ -120,7 +120,7 @@ class Node:
 
 
 class World:
-    """N nodes, one lease, one log."""
+    """Several nodes that share one lease and one claim log."""
 
     def __init__(self, rng: random.Random, options: Options) -> None:
         self.rng = rng
@@ -140,12 +140,12 @@ class World:
         self.skipped_here: set[tuple[str, int]] = set()
         self.lost_claims = 0
         self.tokens = itertools.count()
-        self.nodes = [self.born(f"n{i}") for i in range(3)]
+        self.nodes = [self.make_node(f"n{i}") for i in range(3)]
 
     # -- nodes ---------------------------------------------------------------------------------------------------------
 
-    def born(self, name: str) -> Node:
-        node = Node(name, initial(name, f"{name}-{next(self.tokens)}", WINDOW), Horizon(WINDOW))
+    def make_node(self, name: str) -> Node:
+        node = Node(name, ClaimState(name, f"{name}-{next(self.tokens)}", WINDOW), Horizon(WINDOW))
         if self.options.clocks and self.options.pauses:
             node.offset = self.rng.uniform(-4, 4)
         if self.options.pauses and self.rng.random() < 0.3:
@@ -161,7 +161,7 @@ class World:
         node.state, commands = step(node.state, event, Instant(self.wall(node), self.t))
         return commands
 
-    def lead(self, node: Node) -> bool:
+    def is_leader(self, node: Node) -> bool:
         return node.term == self.term and self.t < node.deadline
 
     # -- the lease -----------------------------------------------------------------------------------------------------
@@ -171,11 +171,11 @@ class World:
             self.until = self.t + TTL
             node.deadline = self.t + TTL - MARGIN
         elif self.t >= self.until:
-            given, self.returned = self.returned, ()
+            returned, self.returned = self.returned, ()
             self.term += 1
             self.holder, self.until = node.name, self.t + TTL
             node.term, node.deadline = self.term, self.t + TTL - MARGIN
-            self.feed(node, Began(given, self.term))
+            self.feed(node, Began(returned, self.term))
         elif node.term:
             node.term = 0
             node.horizon.forget_waiting()
@@ -194,37 +194,37 @@ class World:
         return Won(self.t)
 
     def append(self, node: Node, number: int, data: bytes) -> Answer:
-        fate = self.rng.random()
-        if fate < self.options.lost / 3:
+        draw = self.rng.random()
+        if draw < self.options.lost / 3:
             return Answer(Unknown("lost before the commit"))
-        if fate < 2 * self.options.lost / 3:
+        if draw < 2 * self.options.lost / 3:
             self.commit(node.term, number, data)
             return Answer(Unknown("lost after the commit"))
-        if fate < self.options.lost:
+        if draw < self.options.lost:
             self.late.append((node.term, number, data))
             return Answer(Unknown("late"))
-        if fate < self.options.lost + self.options.full:
-            # A store may find that it has no room before it finds that it has the record.
+        if draw < self.options.lost + self.options.full:
+            # A store may report a full log even though it already has this record.
             return Answer(Full(self.t))
         return Answer(self.commit(node.term, number, data))
 
-    def look(self) -> Looked:
+    def list_records(self) -> Looked:
         last = max(self.log, default=0)
         if self.rng.random() < self.options.stale:
             last = max(0, last - self.rng.randrange(1, 6))
-            last = max([last, *(n for n, at in self.written.items() if self.t - at >= HIDDEN)])
+            last = max([last, *(n for n, at in self.written.items() if self.t - at >= STALE_SECONDS)])
         return Looked(Span(min(1, last), last, self.t))
 
     def read(self, number: int) -> Found:
         data = self.log.get(number)
-        if self.t - self.written.get(number, self.t) < HIDDEN and self.rng.random() < 2 * self.options.stale:
+        if self.t - self.written.get(number, self.t) < STALE_SECONDS and self.rng.random() < 2 * self.options.stale:
             data = None
         return Found(number, data)
 
-    # -- one thing at a time -------------------------------------------------------------------------------------------
+    # -- the driver ----------------------------------------------------------------------------------------------------
 
     def act(self, node: Node) -> None:
-        """One round of a node's driver."""
+        """Run one round of a node's driver."""
         if not node.alive or self.t < node.frozen_until:
             return
         if self.rng.random() < 0.5 or not node.term:
@@ -236,7 +236,7 @@ class World:
         if node.spawning:
             return
         for command in self.feed(node, Ready(next(self.nonces), self.wants(node))):
-            self.obey(node, command)
+            self.execute(node, command)
 
     def wants(self, node: Node) -> Wants:
         term = node.state.term
@@ -244,28 +244,28 @@ class World:
             return Wants()
         rules = Rules(rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset())
         local = Local(paused=lambda job, at: job in node.paused)
-        known = known_now(node.state)
+        known = merge_known_times(node.state)
         wall = self.wall(node)
         wants = sweep.sweep(node.horizon, node.state.ledger, known, rules, local, wall, term.opened_at)
         if self.options.skip_unlogged:
-            self.skipped_here |= {(skip.job, skip.at) for skip in wants.skips if self.lead(node)}
+            self.skipped_here |= {(skip.job, skip.at) for skip in wants.skips if self.is_leader(node)}
             wants = structs.replace(wants, skips=())
         retry, node.retry = tuple(node.retry), []
         return structs.replace(wants, starts=(*retry, *wants.starts))
 
-    def obey(self, node: Node, command: Command) -> None:
+    def execute(self, node: Node, command: Command) -> None:
         match command:
             case Append(number, data):
                 assert node.state.flight is not None
                 record = node.state.flight.record
-                at_stake = sum(not claim.handed for claim in node.state.pending) + len(record.starts)
-                assert at_stake <= CHUNK, "a crash would lose more than one chunk"
+                at_stake = sum(not claim.queued for claim in node.state.pending) + len(record.starts)
+                assert at_stake <= CLAIMS_PER_APPEND, "a crash would lose more than one chunk"
                 early = [s for s in record.starts if s.at > record.head.at and s.attempt == 0 and not s.late]
                 assert not early, f"claimed before its time: {early}"
                 for after in self.feed(node, self.append(node, number, data)):
-                    self.obey(node, after)
+                    self.execute(node, after)
             case Look():
-                self.feed(node, self.look())
+                self.feed(node, self.list_records())
             case Read(number):
                 self.feed(node, self.read(number))
             case Spawn(claims):
@@ -279,38 +279,38 @@ class World:
                 pass
 
     def spawn(self, node: Node, claim: Claim) -> None:
-        if not self.lead(node) or not may_spawn(node.state, claim):
+        if not self.is_leader(node) or not may_spawn(node.state, claim):
             return
-        # A clone may write off what its twin is about to start: a wrong reason in the log, but no second start.
+        # A clone may log a skip for a claim that the original is about to start. That is no second start.
         given_away = claim.run_id not in self.truth.unstarted
         assert self.options.clones or not given_away, "started although the log had given it away"
-        self.started(node, claim.start)
-        # Twins hold one lease, and each of them opens it for itself.
+        self.record_start(node, claim.start)
+        # Clones share one lease, but each opens the term with its own fence.
         falls = claim.fence < self.fence and not self.options.clones
-        assert not falls, f"S3: {claim.start} was started with {claim.fence} after {self.fence}"
+        assert not falls, f"{claim.start} was started with {claim.fence} after {self.fence}"
         self.fence = claim.fence
         self.feed(node, Spawned(claim.run_id))
         if self.options.retries and claim.start.attempt == 0 and self.rng.random() < 0.2:
             again = structs.replace(claim.start, attempt=1)
             if self.options.retry_unlogged:
-                self.started(node, again)
+                self.record_start(node, again)
             else:
                 node.retry.append(again)
 
-    def started(self, node: Node, start: Start) -> None:
+    def record_start(self, node: Node, start: Start) -> None:
         self.starts[start.job, start.at, start.attempt] += 1
-        assert self.starts[start.job, start.at, start.attempt] == 1, f"S2: {start} was started twice"
+        assert self.starts[start.job, start.at, start.attempt] == 1, f"{start} was started twice"
         assert (start.job, start.at) not in self.skipped_here, f"{start} was skipped before"
 
     # -- faults --------------------------------------------------------------------------------------------------------
 
     def crash(self, node: Node) -> None:
-        unspawned = [claim for claim in node.state.pending if not claim.handed]
+        unspawned = [claim for claim in node.state.pending if not claim.queued]
         self.lost_claims += len(unspawned) + (len(node.state.flight.record.starts) if node.state.flight else 0)
         node.alive = False
 
     def stop(self, node: Node) -> None:
-        """SIGTERM: settle, give back, let go."""
+        """Model SIGTERM: finish the pending append, return unspawned claims and release the lease."""
         for _ in range(60):
             if node.term != self.term or not is_open(node.state):
                 break
@@ -318,7 +318,7 @@ class World:
             if not commands:
                 break
             for command in commands:
-                self.obey(node, command)
+                self.execute(node, command)
         node.spawning.clear()
         flight = node.state.flight
         node.state, ids = give_back(node.state)
@@ -330,7 +330,7 @@ class World:
             self.lost_claims += len(flight.record.starts)
 
     def clone(self, node: Node) -> None:
-        """A second machine that wakes up with the same memory; not while it owes something to one process alone."""
+        """Add a copy of ``node`` with the same memory, unless it has a pending append or claim."""
         if node.state.flight is None and not node.state.pending and not node.spawning and len(self.nodes) < 5:
             twin = copy(node)
             twin.horizon, twin.retry, twin.spawning = Horizon(WINDOW), [], []
@@ -338,7 +338,7 @@ class World:
             twin.horizon.load(self.options.jobs, self.wall(twin))
             self.nodes.append(twin)
 
-    def trouble(self) -> None:
+    def inject_fault(self) -> None:
         options, rng = self.options, self.rng
         node = rng.choice(self.nodes)
         kinds: list[Callable[[], None]] = []
@@ -358,23 +358,23 @@ class World:
             rng.choice(kinds)()
 
     def arrive(self) -> None:
-        """A delayed request reaches the store at last."""
+        """Deliver one delayed append to the store."""
         self.commit(*self.late.pop(self.rng.randrange(len(self.late))))
 
     def revive(self) -> None:
         for i, node in enumerate(self.nodes):
             if not node.alive:
-                self.nodes[i] = self.born(node.name)
+                self.nodes[i] = self.make_node(node.name)
 
-    # -- the play ------------------------------------------------------------------------------------------------------
+    # -- the run -------------------------------------------------------------------------------------------------------
 
-    def play(self) -> None:
-        while self.t < EPOCH + TROUBLE:
+    def simulate(self) -> None:
+        while self.t < EPOCH + FAULT_SECONDS:
             self.t += self.rng.choice((0.05, 0.2, 0.5))
             for node in list(self.nodes):
                 self.act(node)
             if self.rng.random() < 0.15:
-                self.trouble()
+                self.inject_fault()
             if self.rng.random() < 0.3:
                 self.revive()
         self.heal()
@@ -384,7 +384,7 @@ class World:
         self.revive()
         while self.late:
             self.arrive()
-        self.options = structs.replace(self.options, lost=0.0, stale=0.0)
+        self.options = replace(self.options, lost=0.0, stale=0.0)
         for node in self.nodes:
             node.frozen_until, node.offset = -1.0, 0.0
         self.nodes = [node for node in self.nodes if node.name != self.holder or node.term == self.term] or self.nodes
@@ -400,90 +400,96 @@ class World:
         term, fence = "", 0
         for record in records:
             if record.head.opens:
-                assert record.head.fence > fence, "S3: a fence did not grow"
+                assert record.head.fence > fence, "a fence did not grow"
                 term, fence = record.head.term, record.head.fence
-            assert record.head.term == term, "S4: a record of an older term, or of none, after a newer one opened"
+            assert record.head.term == term, "a record of an older term, or of none, after a newer one opened"
             assert record.head.fence == fence
         skips = [skip for record in records for skip in record.skips]
         unstarted = sum(skip.reason == "claimed-not-started" for skip in skips)
         if not self.options.rerun:
-            assert unstarted <= self.lost_claims + self.abandoned(), "claims were given up that no crash explains"
+            assert unstarted <= self.lost_claims + self.count_abandonable(), (
+                "claims were given up that no crash explains"
+            )
         decided = {(skip.job, skip.at) for skip in skips} | {(job, at) for job, at, _ in self.starts}
         begin = records[0].head.floor
         for job in self.options.jobs:
             for at in job.schedule.fires(begin, int(self.t) - 2, 1000):
-                assert (job.name, at) in decided, f"L2: {job.name} at {at - EPOCH} was neither started nor skipped"
+                assert (job.name, at) in decided, f"{job.name} at {at - EPOCH} was neither started nor skipped"
 
-    def abandoned(self) -> int:
-        """Claims that another term cut short: only freezes, crashes and clones do that."""
+    def count_abandonable(self) -> int:
+        """Return how many claims a change of term may abandon. Only freezes, crashes and clones cause that."""
         return 10_000 if self.options.freezes or self.options.clones or self.options.crashes else 0
 
 
-def play(seed: int, options: Options) -> World:
+def simulate(seed: int, options: Options) -> World:
     world = World(random.Random(seed), options)
-    world.play()
+    world.simulate()
     return world
 
 
 MILD = Options(crashes=False, freezes=False, clones=False, clocks=False, pauses=False, retries=False)
-"""Lost answers, stale reads and orderly stops only: then no claim at all may be given up."""
+"""Only lost answers, stale reads and orderly stops. These faults must not lose any claim."""
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=60, deadline=None)
-def test_no_attempt_starts_twice_and_none_is_lost_whatever_fails(seed: int) -> None:
-    assert play(seed, Options()).starts
+def test_no_attempt_starts_twice_and_every_occurrence_is_decided(seed: int) -> None:
+    assert simulate(seed, Options()).starts
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
-def test_the_same_with_reruns(seed: int) -> None:
-    assert play(seed, Options(rerun=True)).starts
+def test_guarantees_hold_with_reruns(seed: int) -> None:
+    assert simulate(seed, Options(rerun=True)).starts
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
-def test_without_clones_nothing_starts_that_the_log_has_given_away(seed: int) -> None:
-    assert play(seed, Options(rerun=True, clones=False)).starts
+def test_without_clones_a_reassigned_claim_never_starts(seed: int) -> None:
+    assert simulate(seed, Options(rerun=True, clones=False)).starts
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
-def test_orderly_stops_and_lost_answers_give_up_nothing(seed: int) -> None:
-    assert play(seed, MILD).starts
+def test_orderly_stops_and_lost_answers_lose_no_claim(seed: int) -> None:
+    assert simulate(seed, MILD).starts
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=15, deadline=None)
-def test_many_jobs_at_one_instant_go_in_chunks(seed: int) -> None:
-    assert play(seed, Options(jobs=CROWD, clones=False)).starts
+def test_a_burst_is_claimed_in_chunks(seed: int) -> None:
+    assert simulate(seed, Options(jobs=BURST, clones=False)).starts
 
 
-# -- the model bites: planted bugs ------------------------------------------------------------------------------------
+# -- planted bugs -----------------------------------------------------------------------------------------------------
 
 Plant = Callable[[pytest.MonkeyPatch], Options]
 
 
+def substitute(patch: pytest.MonkeyPatch, function: Callable[..., object], faulty: Callable[..., object]) -> None:
+    patch.setattr(claim_log, function.__name__, faulty)
+
+
 def ignores_the_append_result(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._answered
-    patch.setattr(claim_log, "_answered", lambda state, event, now: real(state, Answer(Won()), now))
+    real = claim_log._handle_answer
+    substitute(patch, claim_log._handle_answer, lambda state, event, now: real(state, Answer(Won()), now))
     return Options()
 
 
 def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._answered
+    real = claim_log._handle_answer
 
     def forgets(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown):
             return structs.replace(state, flight=None), ()
         return real(state, event, now)
 
-    patch.setattr(claim_log, "_answered", forgets)
+    substitute(patch, claim_log._handle_answer, forgets)
     return MILD
 
 
-def takes_an_absent_read_back_for_proof(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._answered
+def skips_the_number_of_an_unknown_append(patch: pytest.MonkeyPatch) -> Options:
+    real = claim_log._handle_answer
 
     def gives_up(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown) and state.flight is not None:
@@ -492,7 +498,7 @@ def takes_an_absent_read_back_for_proof(patch: pytest.MonkeyPatch) -> Options:
             ), ()
         return real(state, event, now)
 
-    patch.setattr(claim_log, "_answered", gives_up)
+    substitute(patch, claim_log._handle_answer, gives_up)
     return MILD
 
 
@@ -503,30 +509,30 @@ def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
             state, term=structs.replace(term, phase=Phase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)
         ), ()
 
-    patch.setattr(claim_log, "_open", opens_in_memory)
+    substitute(patch, claim_log._open, opens_in_memory)
     return Options()
 
 
 def claims_the_next_chunk_before_the_first_is_spawned(patch: pytest.MonkeyPatch) -> Options:
-    patch.setattr(claim_log, "unspawned", lambda state: ())
-    return Options(jobs=CROWD, clones=False)
+    substitute(patch, claim_log.unspawned, lambda state: ())
+    return Options(jobs=BURST, clones=False)
 
 
 def trusts_a_fast_clock_with_the_floor(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log.next_floor
-    patch.setattr(
-        claim_log,
-        "next_floor",
+    substitute(
+        patch,
+        claim_log.next_floor,
         lambda ledger, wall, at, window, waiting: max(int(wall), real(ledger, wall, at, window, waiting)),
     )
     return Options()
 
 
-def lets_the_floor_pass_what_waits(patch: pytest.MonkeyPatch) -> Options:
-    patch.setattr(claim_log, "_oldest", lambda state, wants, starts: None)
-    patch.setattr(
-        claim_log,
-        "next_floor",
+def moves_the_floor_past_waiting_occurrences(patch: pytest.MonkeyPatch) -> Options:
+    substitute(patch, claim_log._find_oldest_waiting, lambda state, wants, starts: None)
+    substitute(
+        patch,
+        claim_log.next_floor,
         lambda ledger, wall, at, window, waiting: max(
             ledger.floor, int(wall) - 4 if waiting is None else min(int(wall) - 4, waiting - 1)
         ),
@@ -536,7 +542,7 @@ def lets_the_floor_pass_what_waits(patch: pytest.MonkeyPatch) -> Options:
 
 def sweeps_only_when_leadership_is_gained(patch: pytest.MonkeyPatch) -> Options:
     def once(horizon: Horizon, wall: float) -> None:
-        """What a sweep has shown once is not shown again."""
+        """Show each occurrence to only one sweep."""
         real(horizon, wall)
         for name in horizon._due:
             horizon._due[name] = [at for at in horizon._due[name] if (name, at) not in shown.setdefault(horizon, set())]
@@ -557,12 +563,12 @@ def skips_without_an_append(patch: pytest.MonkeyPatch) -> Options:
 
 
 def releases_without_giving_back(patch: pytest.MonkeyPatch) -> Options:
-    patch.setattr(claim_log, "_given_up", lambda state: ())
-    return structs.replace(MILD, jobs=CROWD)
+    substitute(patch, claim_log._given_up, lambda state: ())
+    return replace(MILD, jobs=BURST)
 
 
 def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._answered
+    real = claim_log._handle_answer
 
     def takes_the_next_number(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
         flight = state.flight
@@ -572,11 +578,11 @@ def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
         term = state.term and structs.replace(state.term, cursor=flight.number + 1)
         return structs.replace(state, flight=None, ledger=after, term=term), ()
 
-    patch.setattr(claim_log, "_answered", takes_the_next_number)
+    substitute(patch, claim_log._handle_answer, takes_the_next_number)
     return Options(stale=0.5)
 
 
-def sweeps_what_is_not_due_yet(patch: pytest.MonkeyPatch) -> Options:
+def sweeps_future_occurrences(patch: pytest.MonkeyPatch) -> Options:
     real = sweep.sweep
     patch.setattr(
         sweep,
@@ -585,41 +591,41 @@ def sweeps_what_is_not_due_yet(patch: pytest.MonkeyPatch) -> Options:
             horizon, ledger, known, rules, local, wall + 20, at
         ),
     )
-    patch.setattr(claim_log, "_claimable", lambda ledger, starts, now: (starts, ()))
+    substitute(patch, claim_log._split_claimable, lambda ledger, starts, now: (starts, ()))
     return Options()
 
 
-def knows_its_own_by_name(patch: pytest.MonkeyPatch) -> Options:
-    patch.setattr(
-        claim_log, "is_mine", lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node
+def recognises_records_by_node_name(patch: pytest.MonkeyPatch) -> Options:
+    substitute(
+        patch, claim_log.is_mine, lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node
     )
     return Options(stale=0.5)
 
 
 def keeps_its_claims_through_another_term(patch: pytest.MonkeyPatch) -> Options:
-    patch.setattr(claim_log, "_own", lambda state, fence: state)
+    substitute(patch, claim_log._own, lambda state, fence: state)
     return Options(rerun=True, clones=False, crashes=False, stops=False, clocks=False, prompt=0.2)
 
 
-def starts_what_it_carried_over_with_the_old_fence(patch: pytest.MonkeyPatch) -> Options:
+def carries_claims_over_with_the_old_fence(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._own
 
     def own(state: ClaimState, fence: int) -> ClaimState:
         won_with = {claim.run_id: claim.fence for claim in state.pending}
         state = real(state, fence)
         return structs.replace(
-            state, pending=tuple(structs.replace(one, fence=won_with[one.run_id]) for one in state.pending)
+            state, pending=tuple(structs.replace(claim, fence=won_with[claim.run_id]) for claim in state.pending)
         )
 
-    patch.setattr(claim_log, "_own", own)
+    substitute(patch, claim_log._own, own)
     return Options(clones=False, crashes=False, clocks=False, prompt=0.2)
 
 
 def reuses_its_fence(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._head
-    patch.setattr(
-        claim_log,
-        "_head",
+    substitute(
+        patch,
+        claim_log._head,
         lambda state, term, nonce, floor, now: real(
             state, structs.replace(term, fence=int(now.wall)), nonce, floor, now
         ),
@@ -630,20 +636,20 @@ def reuses_its_fence(patch: pytest.MonkeyPatch) -> Options:
 PLANTED: tuple[Plant, ...] = (
     ignores_the_append_result,
     retries_an_unknown_append_with_a_new_nonce,
-    takes_an_absent_read_back_for_proof,
+    skips_the_number_of_an_unknown_append,
     starts_without_an_open_record,
     claims_the_next_chunk_before_the_first_is_spawned,
     trusts_a_fast_clock_with_the_floor,
-    lets_the_floor_pass_what_waits,
+    moves_the_floor_past_waiting_occurrences,
     sweeps_only_when_leadership_is_gained,
     retries_without_an_append,
     skips_without_an_append,
     releases_without_giving_back,
     trusts_the_listing,
-    sweeps_what_is_not_due_yet,
-    knows_its_own_by_name,
+    sweeps_future_occurrences,
+    recognises_records_by_node_name,
     keeps_its_claims_through_another_term,
-    starts_what_it_carried_over_with_the_old_fence,
+    carries_claims_over_with_the_old_fence,
     reuses_its_fence,
 )
 
@@ -654,11 +660,11 @@ def planted(plant: Plant) -> Iterator[Options]:
         yield plant(patch)
 
 
-def found_after(options: Options, seeds: int) -> int | None:
-    """The first seed that shows a violation."""
+def find_failing_seed(options: Options, seeds: int) -> int | None:
+    """Return the first seed that violates a guarantee, or None."""
     for seed in range(seeds):
         try:
-            play(seed, options)
+            simulate(seed, options)
         except (AssertionError, KeyError, IndexError):
             return seed
     return None
@@ -667,4 +673,4 @@ def found_after(options: Options, seeds: int) -> int | None:
 @pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
 def test_a_planted_bug_is_found(plant: Plant) -> None:
     with planted(plant) as options:
-        assert found_after(options, 300) is not None
+        assert find_failing_seed(options, 300) is not None

@@ -1,65 +1,62 @@
-"""How often a leader looks at what others say of runs that go on (claims.md 16)."""
+"""Tests how often a leader reads the handover notes."""
 
 from __future__ import annotations
 
 import itertools
-from types import MappingProxyType
 
-from cronstable.claims.rules.handover import LOOK_EVERY, LOOK_OFTEN, Handover
+from cronstable.claims.rules.handover import ACTIVE_NOTE_INTERVAL, LOOK_EVERY, Handover
 from cronstable.claims.rules.unfinished_runs import UnfinishedRuns, encode
 
 TTL = 15.0
-SAID = encode(UnfinishedRuns("other", "1", MappingProxyType({"run": "job"})))
+NOTE = encode(UnfinishedRuns("other", "1", {"run": "job"}, ()))
 
 
-def looks(handover: Handover, begin: float, seconds: int, found: list[bytes]) -> list[float]:
-    """When a leader that asks ten times a second reads the entries, and finds these."""
+def poll(handover: Handover, begin: float, seconds: int, stored: list[bytes]) -> list[float]:
+    """Check ten times a second whether a read is due, and return the times of the reads."""
     times = []
     for tenth in range(10 * seconds):
         boot = begin + tenth / 10
         if handover.is_look_due(boot):
-            handover.looked(found, boot, boot)
+            handover.looked(stored, boot, boot)
             times.append(boot)
     return times
 
 
-def test_a_leader_looks_often_while_somebody_who_lives_has_runs() -> None:
+def test_notes_are_read_often_while_a_live_process_has_runs() -> None:
     handover = Handover("me", TTL)
     handover.begin(100.0)
     times = [
-        at
-        for second in range(60)
-        for at in looks(handover, 100.0 + second, 1, [SAID.replace(b'"1"', b'"%d"' % second)])
+        at for second in range(60) for at in poll(handover, 100.0 + second, 1, [NOTE.replace(b'"1"', b'"%d"' % second)])
     ]
-    assert max(after - before for before, after in itertools.pairwise(times)) <= LOOK_OFTEN + 0.1
+    assert max(after - before for before, after in itertools.pairwise(times)) <= ACTIVE_NOTE_INTERVAL + 0.1
 
 
-def test_what_a_dead_process_left_behind_is_not_looked_at_often_for_as_long_as_it_stands() -> None:
+def test_a_dead_process_note_is_read_at_the_slow_interval() -> None:
     handover = Handover("me", TTL)
     handover.begin(100.0)
-    looks(handover, 100.0, int(TTL) + 1, [SAID])
+    poll(handover, 100.0, int(TTL) + 1, [NOTE])
     assert handover.is_quiet(117.0)
-    times = looks(handover, 117.0, 3600, [SAID])
+    times = poll(handover, 117.0, 3600, [NOTE])
     assert len(times) <= 3600 / LOOK_EVERY + 1
     assert handover.started == {"run"}
 
 
-def test_an_entry_that_changes_again_is_looked_at_often_again() -> None:
+def test_a_changed_note_restores_the_fast_interval() -> None:
     handover = Handover("me", TTL)
     handover.begin(100.0)
-    looks(handover, 100.0, 60, [SAID])
+    poll(handover, 100.0, 60, [NOTE])
     assert handover.is_quiet(160.0)
-    looks(handover, 160.0, 6, [SAID.replace(b'"1"', b'"2"')])
+    poll(handover, 160.0, 6, [NOTE.replace(b'"1"', b'"2"')])
     assert not handover.is_quiet(166.0)
-    assert handover.is_look_due(166.0 + LOOK_OFTEN)
+    assert handover.is_look_due(166.0 + ACTIVE_NOTE_INTERVAL)
 
 
-def test_what_others_say_is_news_until_it_was_read() -> None:
+def test_a_note_counts_as_changed_until_it_is_read() -> None:
     handover = Handover("me", TTL)
     handover.begin(100.0)
-    assert handover.is_news([SAID], 100.0)
-    handover.looked([SAID], 100.0, 100.0)
-    assert not handover.is_news([SAID], 101.0)
-    assert not handover.is_news([SAID, b"nothing that can be read"], 101.0)
-    assert handover.is_news([SAID.replace(b'"1"', b'"2"')], 102.0)
+    assert handover.is_news([NOTE], 100.0)
+    handover.looked([NOTE], 100.0, 100.0)
+    assert not handover.is_news([NOTE], 101.0)
+    assert not handover.is_news([NOTE, b"nothing that can be read"], 101.0)
+    assert handover.is_news([NOTE.replace(b'"1"', b'"2"')], 102.0)
     assert handover.is_news([], 102.0)

@@ -1,4 +1,4 @@
-"""The desk: the last question before a spawn, and what PreferLeader starts while the store is away."""
+"""Tests the final check before a spawn, and unclaimed PreferLeader starts during a store outage."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ CACHE = Job(
 )
 
 
-def with_a_claim_of_a_past_term() -> Session:
+def make_session_with_old_claim() -> Session:
     session = Session("a", "a1", Handover("a1", 15.0), window=WINDOW)
     session.state = replace(session.state, pending=(Claim("run", Start("cache", AT), 7),))
     return session
 
 
-def test_a_claim_that_was_not_spawned_is_started_alone_while_its_window_is_open() -> None:
-    session, now = with_a_claim_of_a_past_term(), Instant(AT + 30.0, 30.0)
+def test_a_recent_unspawned_claim_starts_during_an_outage() -> None:
+    session, now = make_session_with_old_claim(), Instant(AT + 30.0, 30.0)
     assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == [(CACHE, AT)]
 
 
-def test_a_claim_of_a_past_term_is_not_started_hours_later_because_the_store_is_away_then() -> None:
-    session, now = with_a_claim_of_a_past_term(), Instant(AT + 63_000.0, 63_000.0)
+def test_an_old_unspawned_claim_does_not_start_during_an_outage() -> None:
+    session, now = make_session_with_old_claim(), Instant(AT + 63_000.0, 63_000.0)
     assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == []
 
 
-def test_a_claim_on_its_way_to_a_process_with_the_fence_of_an_ended_term_is_launched_anew() -> None:
-    """Meanwhile a later term may have started something with a higher one (claims.md 11)."""
-    session, now, run = with_a_claim_of_a_past_term(), Instant(AT + 30.0, 30.0), Decision(Verdict.RUN, Reason.LEADER)
-    on_its_way = session.state.pending[0]
-    carried = replace(on_its_way, fence=9)
+def test_growing_fence_rule_defers_a_launch_with_an_old_fence() -> None:
+    """A term in between may have started a run with a higher fence."""
+    session, now, run = make_session_with_old_claim(), Instant(AT + 30.0, 30.0), Decision(Verdict.RUN, Reason.LEADER)
+    launching = session.state.pending[0]
+    carried = replace(launching, fence=9)
     session.state = replace(session.state, term=Term(phase=Phase.OPEN, fence=9), pending=(carried,))
-    refused = PendingClaims().permit(session, on_its_way, run, True, now)
+    refused = PendingClaims().permit(session, launching, run, True, now)
     assert (refused.verdict, refused.reason) == (Verdict.DEFER, Reason.FENCED)
     assert session.state.pending == (carried,)
     assert PendingClaims().permit(session, carried, run, True, now) == run

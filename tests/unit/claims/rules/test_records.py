@@ -1,4 +1,4 @@
-"""Claim records as bytes."""
+"""Tests the encoding of claim records and their effect on the ledger."""
 
 from __future__ import annotations
 
@@ -10,48 +10,66 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.claims.rules.records import Damaged, apply, decode, encode, lowest
+from cronstable.claims.rules.records import DamagedRecordError, apply, decode, encode, find_lowest_needed
 from cronstable.claims.rules.types import Head, Known, Ledger, MarkState, Record, Skip, Start
+from cronstable.model.decision import Reason
 from cronstable.model.lease import may_be_record
 
-whole = st.integers(0, 2**40)
+numbers = st.integers(0, 2**40)
 text = st.text(max_size=8)
 heads = st.builds(
     Head,
     nonce=text,
     term=text,
-    fence=whole,
+    fence=numbers,
     node=text,
     token=text,
-    at=whole,
-    floor=whole,
-    low=whole,
+    at=numbers,
+    floor=numbers,
+    low=numbers,
     known=st.builds(
-        Known, text, whole, st.dictionaries(text, whole, max_size=3).map(lambda d: MappingProxyType(dict(d)))
+        Known, text, numbers, st.dictionaries(text, numbers, max_size=3).map(lambda d: MappingProxyType(dict(d)))
     ),
 )
 records = st.builds(
     Record,
     heads,
-    st.lists(st.builds(Start, text, whole, whole), max_size=3).map(tuple),
-    st.lists(st.builds(Skip, text, whole, text), max_size=3).map(tuple),
+    st.lists(st.builds(Start, text, numbers, numbers), max_size=3).map(tuple),
+    st.lists(st.builds(Skip, text, numbers, text), max_size=3).map(tuple),
     st.lists(text, max_size=3).map(tuple),
     st.lists(text, max_size=3).map(tuple),
 )
 
 
-def head(number: int, floor: int = 0, at: int = 1000) -> Head:
+def make_head(number: int, floor: int = 0, at: int = 1000) -> Head:
     return Head(f"n{number}", "n1", 7, "node", "token", at, floor, 1, Known())
 
 
 @given(records)
-def test_a_record_reads_back_as_it_was_written(record: Record) -> None:
+def test_a_record_survives_a_round_trip(record: Record) -> None:
     assert decode(encode(record)) == record
 
 
+def test_the_stored_format_is_stable_and_allows_lone_surrogates() -> None:
+    known = Known("set", 5, {"b\udc80": 7, "a": 6})
+    record = Record(
+        Head("n2", "n1", 7, "nöde", "token", 1000, 90, 1, known),
+        (Start("b\udc80", 100, 1),),
+        (Skip("a", 100, Reason.PAUSED),),
+        ("r1",),
+        ("r2",),
+    )
+    data = (
+        b'{"b":["r1"],"f":7,"fl":90,"k":["set",5,{"a":6,"b\xed\xb2\x80":7}],"lo":1,"n":"n2","o":"n1","r":["r2"],'
+        b'"s":[["b\xed\xb2\x80",100,1]],"t":1000,"v":1,"w":["n\xc3\xb6de","token"],"x":[["a",100,"paused"]]}'
+    )
+    assert encode(record) == data
+    assert decode(data) == record
+
+
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_record_or_damaged(data: bytes) -> None:
-    with contextlib.suppress(Damaged):
+def test_arbitrary_bytes_decode_or_count_as_damaged(data: bytes) -> None:
+    with contextlib.suppress(DamagedRecordError):
         assert encode(decode(data)) == data
 
 
@@ -65,65 +83,67 @@ def test_any_bytes_are_a_record_or_damaged(data: bytes) -> None:
         {"f": 10**309},
         {"fl": 10**309},
         {"s": {}},
+        {"s": []},
+        {"unknown": 1},
         {"s": [["job", 1]]},
         {"w": ["a"]},
     ],
 )
-def test_a_record_of_another_kind_is_damaged(change: dict[str, object]) -> None:
-    document = json.loads(encode(Record(head(1)))) | change
-    with pytest.raises(Damaged):
+def test_a_record_with_an_invalid_field_is_damaged(change: dict[str, object]) -> None:
+    document = json.loads(encode(Record(make_head(1)))) | change
+    with pytest.raises(DamagedRecordError):
         decode(json.dumps(document, sort_keys=True, separators=(",", ":")).encode())
 
 
 def test_a_record_of_fifty_claims_is_small() -> None:
-    record = Record(head(1), tuple(Start(f"some-job-name-{n}", 1_800_000_000) for n in range(50)))
+    record = Record(make_head(1), tuple(Start(f"some-job-name-{n}", 1_800_000_000) for n in range(50)))
     assert len(encode(record)) < 3000
 
 
-def test_run_ids_come_from_the_nonce_and_the_place() -> None:
-    one, two = Record(head(1)), Record(head(2))
-    assert len({one.run_id(0), one.run_id(1), two.run_id(0)}) == 3
-    assert one.run_id(0) == Record(head(1), (Start("job", 1),)).run_id(0)
+def test_run_ids_depend_on_nonce_and_index() -> None:
+    first, second = Record(make_head(1)), Record(make_head(2))
+    assert len({first.run_id(0), first.run_id(1), second.run_id(0)}) == 3
+    assert first.run_id(0) == Record(make_head(1), (Start("job", 1),)).run_id(0)
 
 
-def test_a_ledger_keeps_what_is_above_the_floor_and_later_attempts_for_as_long() -> None:
-    ledger = apply(Ledger(), 1, Record(head(1), (Start("a", 100), Start("b", 300))))
-    ledger = apply(ledger, 2, Record(head(2), (Start("a", 100, 1),)))
-    assert lowest(ledger, 3, 0) == 1
-    assert lowest(ledger, 3, 200) == 1
-    assert lowest(ledger, 3, 300) == 2
-    assert lowest(ledger, 3, 1000) == 3
-    ledger = apply(ledger, 3, Record(head(3, floor=200)))
+def test_a_ledger_keeps_marks_above_the_floor_and_recent_retries() -> None:
+    ledger = apply(Ledger(), 1, Record(make_head(1), (Start("a", 100), Start("b", 300))))
+    ledger = apply(ledger, 2, Record(make_head(2), (Start("a", 100, 1),)))
+    assert find_lowest_needed(ledger, 3, 0) == 1
+    assert find_lowest_needed(ledger, 3, 200) == 1
+    assert find_lowest_needed(ledger, 3, 300) == 2
+    assert find_lowest_needed(ledger, 3, 1000) == 3
+    ledger = apply(ledger, 3, Record(make_head(3, floor=200)))
     assert (ledger.attempt("a", 100), ledger.attempt("b", 300)) == (1, 0)
     assert ledger.claimed("a", 150)
-    ledger = apply(ledger, 4, Record(head(4, floor=1000)))
+    ledger = apply(ledger, 4, Record(make_head(4, floor=1000)))
     assert ledger.marks == {}
     assert ledger.unstarted == {}
-    assert lowest(ledger, 5, 0) == 5
+    assert find_lowest_needed(ledger, 5, 0) == 5
 
 
 def test_started_ids_settle_their_claims() -> None:
-    first = Record(head(1), (Start("a", 100), Start("b", 100)))
+    first = Record(make_head(1), (Start("a", 100), Start("b", 100)))
     ledger = apply(Ledger(), 1, first)
     assert set(ledger.unstarted.values()) == {("a", 100), ("b", 100)}
-    ledger = apply(ledger, 2, Record(head(2), begun=(first.run_id(1), "unknown")))
+    ledger = apply(ledger, 2, Record(make_head(2), begun=(first.run_id(1), "unknown")))
     assert set(ledger.unstarted.values()) == {("a", 100)}
     mark = ledger.mark("b", 100)
     assert mark is not None
     assert mark.state is MarkState.STARTED
 
 
-def test_a_new_claim_of_the_same_attempt_takes_the_old_run_id_away() -> None:
-    first, second = Record(head(1), (Start("a", 100),)), Record(head(2), (Start("a", 100),))
+def test_a_new_claim_of_the_same_attempt_replaces_the_run_id() -> None:
+    first, second = Record(make_head(1), (Start("a", 100),)), Record(make_head(2), (Start("a", 100),))
     ledger = apply(apply(Ledger(), 1, first), 2, second)
     assert set(ledger.unstarted) == {second.run_id(0)}
 
 
 @given(records)
-def test_whatever_is_a_record_may_be_one(record: Record) -> None:
+def test_may_be_record_accepts_every_record(record: Record) -> None:
     assert may_be_record(encode(record))
 
 
 @pytest.mark.parametrize("data", [b"", b"x", b"[7]", b"7", b"{}", b"\xff", b"[" * 100_000])
-def test_what_says_no_version_is_a_record_of_none(data: bytes) -> None:
+def test_may_be_record_rejects_bytes_without_a_version(data: bytes) -> None:
     assert not may_be_record(data)

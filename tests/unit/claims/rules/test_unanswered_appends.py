@@ -1,8 +1,8 @@
-"""An append whose answer did not come, in a log that has no room (claims.md 3)."""
+"""Tests the resend rule of docs/design/claims.md when the log is full."""
 
 from __future__ import annotations
 
-from cronstable.claims.rules.log import STILL_LANDS, give_back, initial, step
+from cronstable.claims.rules.log import LATE_WRITE_LIMIT, give_back, step
 from cronstable.claims.rules.types import (
     Answer,
     Append,
@@ -26,25 +26,25 @@ NOON = 1_800_000_000.0
 DUE = Wants(starts=(Start("job", int(NOON) + 60, 0, late=False),))
 
 
-class Log:
-    """One process that leads, and the clock that it is asked by."""
+class Leader:
+    """A leader with an open term and a manual clock."""
 
     def __init__(self) -> None:
-        self.state: ClaimState = initial("a", "token", 3600.0)
+        self.state: ClaimState = ClaimState("a", "token", 3600.0)
         self.now = 0.0
         self.nonces = (f"{number:016x}" for number in range(1, 100))
         self.feed(Began(()))
-        opening = self.ask()
+        opening = self.run_to_append()
         self.answer(Won(NOON))
         assert opening.number == 1
-        self.now = 60.0  # past what a log that begins leaves alone
+        self.now = 60.0  # past the floor of the new log
 
     def feed(self, event: Event) -> tuple[Command, ...]:
         self.state, commands = step(self.state, event, Instant(NOON + self.now, self.now))
         return commands
 
-    def ask(self, wants: Wants = Wants()) -> Append:  # noqa: B008 - a value
-        """What it appends next."""
+    def run_to_append(self, wants: Wants = Wants()) -> Append:  # noqa: B008 - immutable
+        """Run the state machine until it appends, and return that command."""
         for _ in range(10):
             for command in self.feed(Ready(next(self.nonces), wants)):
                 match command:
@@ -62,43 +62,43 @@ class Log:
         return self.feed(Answer(appended))
 
 
-def test_a_first_answer_that_there_is_no_room_is_one() -> None:
-    log = Log()
-    log.ask(DUE)
-    assert any(isinstance(command, Refused) for command in log.answer(Full()))
-    assert log.state.flight is None
+def test_a_full_log_refuses_the_first_try_of_an_append() -> None:
+    leader = Leader()
+    leader.run_to_append(DUE)
+    assert any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert leader.state.flight is None
 
 
-def test_no_room_for_an_append_that_is_sent_again_says_nothing_about_the_one_before() -> None:
-    log = Log()
-    first = log.ask(DUE)
-    # It is asked for again without an answer: whoever waited for that was cancelled.
-    assert log.ask(DUE) == first
-    assert not any(isinstance(command, Refused) for command in log.answer(Full()))
-    assert log.ask(DUE) == first
-    log.answer(Taken(first.data))
-    assert [claim.start for claim in log.state.pending] == list(DUE.starts)
+def test_a_full_log_does_not_settle_a_resent_append() -> None:
+    leader = Leader()
+    first = leader.run_to_append(DUE)
+    # The driver was cancelled before the answer came, so the append is resent.
+    assert leader.run_to_append(DUE) == first
+    assert not any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert leader.run_to_append(DUE) == first
+    leader.answer(Taken(first.data))
+    assert [claim.start for claim in leader.state.pending] == list(DUE.starts)
 
 
-def test_each_answer_that_does_not_come_is_a_new_doubt() -> None:
-    log = Log()
-    first = log.ask(DUE)
+def test_each_unanswered_try_restarts_the_late_write_limit() -> None:
+    leader = Leader()
+    first = leader.run_to_append(DUE)
     for second in range(60, 100, 5):
-        log.now = float(second)
-        log.answer(Unknown())
-        assert log.ask(DUE) == first
-    log.now += STILL_LANDS - 1
-    log.answer(Full())
-    assert log.ask(DUE) == first
-    log.now += 2
-    assert any(isinstance(command, Refused) for command in log.answer(Full()))
-    assert log.state.flight is None
+        leader.now = float(second)
+        leader.answer(Unknown())
+        assert leader.run_to_append(DUE) == first
+    leader.now += LATE_WRITE_LIMIT - 1
+    leader.answer(Full())
+    assert leader.run_to_append(DUE) == first
+    leader.now += 2
+    assert any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert leader.state.flight is None
 
 
-def test_who_stops_gives_back_what_may_stand_there() -> None:
-    log = Log()
-    log.ask(DUE)
-    flight = log.state.flight
+def test_a_stop_returns_the_run_ids_of_an_unanswered_append() -> None:
+    leader = Leader()
+    leader.run_to_append(DUE)
+    flight = leader.state.flight
     assert flight is not None
-    _, ids = give_back(log.state)
+    _, ids = give_back(leader.state)
     assert ids == (flight.record.run_id(0),)

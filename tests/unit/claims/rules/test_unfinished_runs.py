@@ -1,72 +1,87 @@
-"""Entries of unfinished runs (claims.md 16)."""
+"""Tests the encoding and ageing of handover notes."""
 
 from __future__ import annotations
 
-from types import MappingProxyType
-
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.claims.rules.unfinished_runs import (
+    NotesByToken,
     UnfinishedRuns,
-    Watch,
-    blocking,
-    cancelled,
+    collect_cancelled,
+    collect_started,
     decode,
     encode,
+    find_active_runs,
     observe,
-    started,
 )
 
-NOTHING: Watch = MappingProxyType({})
+NOTHING: NotesByToken = {}
 TTL = 5.0
 
 
-def entry(token: str = "a", nonce: str = "1", runs: dict[str, str] | None = None, *cancel: str) -> bytes:
-    return encode(UnfinishedRuns(token, nonce, MappingProxyType(runs or {}), cancel))
+def make_note(token: str = "a", nonce: str = "1", runs: dict[str, str] | None = None, *cancel: str) -> bytes:
+    return encode(UnfinishedRuns(token, nonce, runs or {}, cancel))
 
 
 def test_a_run_elsewhere_blocks_its_job() -> None:
-    watch = observe(NOTHING, [entry(runs={"r1": "job", "r2": "job"}), entry("b", runs={"r3": "other"})], "me", 10)
-    assert blocking(watch, TTL, 12) == {"job": ("r1", "r2"), "other": ("r3",)}
+    notes = observe(
+        NOTHING, [make_note(runs={"r1": "job", "r2": "job"}), make_note("b", runs={"r3": "other"})], {"me"}, 10
+    )
+    assert find_active_runs(notes, TTL, 12) == {"job": ("r1", "r2"), "other": ("r3",)}
 
 
-def test_an_entry_that_stood_still_for_one_ttl_blocks_nobody() -> None:
-    watch = observe(NOTHING, [entry(runs={"r1": "job"})], "me", 10)
-    watch = observe(watch, [entry(runs={"r1": "job"})], "me", 14)
-    assert blocking(watch, TTL, 14.9) == {"job": ("r1",)}
-    assert blocking(watch, TTL, 15) == {}
+def test_a_note_unchanged_for_one_ttl_blocks_nothing() -> None:
+    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
+    notes = observe(notes, [make_note(runs={"r1": "job"})], {"me"}, 14)
+    assert find_active_runs(notes, TTL, 14.9) == {"job": ("r1",)}
+    assert find_active_runs(notes, TTL, 15) == {}
 
 
-def test_a_refreshed_entry_goes_on_blocking() -> None:
-    watch = observe(NOTHING, [entry(runs={"r1": "job"})], "me", 10)
-    watch = observe(watch, [entry(nonce="2", runs={"r1": "job"})], "me", 14)
-    assert blocking(watch, TTL, 18) == {"job": ("r1",)}
+def test_a_refreshed_note_keeps_blocking() -> None:
+    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
+    notes = observe(notes, [make_note(nonce="2", runs={"r1": "job"})], {"me"}, 14)
+    assert find_active_runs(notes, TTL, 18) == {"job": ("r1",)}
 
 
-def test_an_entry_that_is_gone_blocks_nobody() -> None:
-    watch = observe(NOTHING, [entry(runs={"r1": "job"})], "me", 10)
-    assert blocking(observe(watch, [], "me", 11), TTL, 11) == {}
+def test_a_removed_note_blocks_nothing() -> None:
+    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
+    assert find_active_runs(observe(notes, [], {"me"}, 11), TTL, 11) == {}
 
 
-def test_ones_own_entry_does_not_count() -> None:
-    assert blocking(observe(NOTHING, [entry("me", runs={"r1": "job"})], "me", 10), TTL, 10) == {}
+def test_a_process_ignores_its_own_note() -> None:
+    assert find_active_runs(observe(NOTHING, [make_note("me", runs={"r1": "job"})], {"me"}, 10), TTL, 10) == {}
 
 
-def test_a_successor_says_which_runs_it_wants_ended() -> None:
-    assert cancelled(observe(NOTHING, [entry("a", "1", {}, "r1", "r2")], "me", 10)) == {"r1", "r2"}
+def test_a_note_lists_the_runs_to_cancel() -> None:
+    assert collect_cancelled(observe(NOTHING, [make_note("a", "1", {}, "r1", "r2")], {"me"}, 10)) == {"r1", "r2"}
 
 
-def test_what_a_process_started_and_could_not_say_in_the_log_counts_as_started() -> None:
-    said = encode(UnfinishedRuns("a", "1", MappingProxyType({"r1": "job"}), (), ("r2",)))
-    assert started(observe(NOTHING, [said, entry("me", runs={"r3": "job"})], "me", 10)) == {"r1", "r2"}
+def test_active_and_unlogged_runs_count_as_started() -> None:
+    stored = encode(UnfinishedRuns("a", "1", {"r1": "job"}, (), ("r2",)))
+    assert collect_started(observe(NOTHING, [stored, make_note("me", runs={"r3": "job"})], {"me"}, 10)) == {"r1", "r2"}
 
 
 @given(st.binary(max_size=40))
-def test_bytes_that_are_no_entry_block_nobody(data: bytes) -> None:
-    assert blocking(observe(NOTHING, [data], "me", 10), TTL, 10) == {}
+def test_arbitrary_bytes_block_nothing(data: bytes) -> None:
+    assert find_active_runs(observe(NOTHING, [data], {"me"}, 10), TTL, 10) == {}
 
 
-def test_an_entry_reads_back_as_it_was_written() -> None:
-    written = UnfinishedRuns("a", "n", MappingProxyType({"r1": "jöb"}), ("r2",), ("r3",))
+def test_a_note_survives_a_round_trip() -> None:
+    written = UnfinishedRuns("a", "n", {"r1": "jöb"}, ("r2",), ("r3",))
     assert decode(encode(written)) == written
+
+
+STORED = b'{"c":[],"n":"1","r":{"r1":"j\\u00f6b\\udc80"},"t":"a","v":1}'
+
+
+def test_the_stored_format_is_stable_and_unknown_keys_are_ignored() -> None:
+    note = UnfinishedRuns("a", "1", {"r1": "jöb\udc80"}, ())
+    assert encode(note) == STORED
+    assert decode(STORED.replace(b'"v"', b'"new":0,"v"')) == note
+
+
+@pytest.mark.parametrize(("old", "new"), [(b'"v":1', b'"v":2'), (b',"v":1', b""), (b'"c":[],', b""), (b'"a"', b"7")])
+def test_an_invalid_note_is_ignored(old: bytes, new: bytes) -> None:
+    assert decode(STORED.replace(old, new)) is None

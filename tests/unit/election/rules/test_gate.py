@@ -1,4 +1,4 @@
-"""The gate, row by row (reference 6.10), and that every answer says why."""
+"""Tests the cluster gate's decision table and the evidence in its decisions."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def gate(policy: ClusterPolicy, view: ClusterView | None, *, job: str = "job", b
         (EVERY, replace(CUT_OFF, stale=True), RUN, Reason.EVERY_NODE),
     ],
 )
-def test_the_gate_answers_as_the_decision_table_says(
+def test_the_gate_follows_the_decision_table(
     policy: ClusterPolicy, view: ClusterView | None, verdict: Verdict, reason: Reason
 ) -> None:
     decision = gate(policy, view)
@@ -106,7 +106,7 @@ def test_a_skip_names_the_holder_and_its_fence() -> None:
     assert (evidence["leader"], evidence["holder"], evidence["fence"]) == ("b", "b", 7)
 
 
-def test_a_conflict_says_which() -> None:
+def test_a_conflict_lists_the_conflicting_values() -> None:
     assert gate(LEADER, replace(CONFLICTED, conflicting_sizes=(3, 5))).evidence == {"names": "a", "sizes": "3, 5"}
 
 
@@ -118,13 +118,13 @@ def test_a_conflict_says_which() -> None:
         (None, RUN, Reason.LEADER),
     ],
 )
-def test_what_came_due_before_this_node_led_is_not_its_own(due: float | None, verdict: Verdict, reason: Reason) -> None:
+def test_an_occurrence_due_before_the_term_is_skipped(due: float | None, verdict: Verdict, reason: Reason) -> None:
     view = replace(LEADING, since=50.0)
     decision = decide(LEADER, "job", election_configured=True, view=view, boot=51.0, due=due)
     assert (decision.verdict, decision.reason) == (verdict, reason)
 
 
-def test_under_spread_what_came_due_before_the_owners_were_these_is_skipped() -> None:
+def test_under_spread_an_occurrence_due_before_an_owner_change_is_skipped() -> None:
     view = replace(SPREAD_VIEW, owners=("a",), since=50.0)
     assert decide(LEADER, "job", election_configured=True, view=view, boot=51.0, due=49.0).verdict is SKIP
     assert decide(LEADER, "job", election_configured=True, view=view, boot=51.0, due=50.5).verdict is RUN
@@ -141,7 +141,7 @@ def test_under_spread_what_came_due_before_the_owners_were_these_is_skipped() ->
         ((), 20.0, 49.0, SKIP),
         (("b",), 20.0, 50.0, RUN),
     ],
-    ids=["kept", "since then", "before that", "unknown", "another's", "nobody's", "due in its own term"],
+    ids=["kept", "at previous change", "before previous change", "unknown", "moved", "unowned", "due after change"],
 )
 def test_under_spread_a_job_that_did_not_move_is_not_skipped_when_the_owners_change(
     before: tuple[str, ...], since_before: float | None, due: float, verdict: Verdict
@@ -153,11 +153,11 @@ def test_under_spread_a_job_that_did_not_move_is_not_skipped_when_the_owners_cha
     assert decision.reason is (Reason.OWNER if verdict is RUN else Reason.DUE_BEFORE_TERM)
 
 
-def test_a_twin_that_goes_first_runs_what_it_owns_in_its_own_view() -> None:
+def test_prefer_leader_skips_jobs_owned_by_a_node_of_the_same_name() -> None:
     view = replace(SPREAD_VIEW, available_owners=("a",))
     assert gate(PREFER, replace(view, twins=(("a",),))).reason is Reason.NOT_OWNER
     jobs = [f"job-{i}" for i in range(20)]
     twin = replace(view, twins=(("a", "b"),))
-    theirs = {name for name in jobs if gate(PREFER, twin, job=name).verdict is SKIP}
-    assert theirs == {name for name in jobs if hrw_owner(name, ("a", "b")) == "a"}
-    assert 0 < len(theirs) < len(jobs)
+    skipped = {name for name in jobs if gate(PREFER, twin, job=name).verdict is SKIP}
+    assert skipped == {name for name in jobs if hrw_owner(name, ("a", "b")) == "a"}
+    assert 0 < len(skipped) < len(jobs)

@@ -1,4 +1,4 @@
-"""Several lease machines against one modelled store: lost, late and hung requests, frozen nodes, wrong clocks."""
+"""Property tests of several lease state machines with lost and late requests, frozen nodes and wrong clocks."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ FAULTS_END = 150.0
 
 @dataclass
 class ModelClock:
-    """A node's clocks as functions of true time: offsets, a rate, and no steps."""
+    """A node's clocks, with fixed offsets and a fixed rate relative to true time."""
 
     rate: float
     boot: float
@@ -68,7 +68,7 @@ class Node:
 
 
 class World:
-    """An event heap in true seconds. Everything that is drawn comes from one seed."""
+    """A seeded discrete-event simulation of several nodes and one lease."""
 
     def __init__(
         self,
@@ -107,7 +107,7 @@ class World:
         self.serial += 1
         heapq.heappush(self.heap, (when, self.serial, act))
 
-    def faulty(self) -> bool:
+    def is_faulty(self) -> bool:
         return self.now < self.faults_end
 
     def run(self, until: float) -> None:
@@ -126,12 +126,14 @@ class World:
 
     def check(self) -> None:
         leaders = self.leaders()
-        assert len(leaders) <= self.allowed, f"S1 at {self.now:.3f}: {[n.name for n in leaders]}\n{self.told()}"
+        assert len(leaders) <= self.allowed, (
+            f"two leaders: {[n.name for n in leaders]} at {self.now}\n{self.format_trace()}"
+        )
         for node in leaders:
-            assert is_quorate(node.state, node.clock.now().boot), "S5: leading without contact"
+            assert is_quorate(node.state, node.clock.now().boot), "leading without contact"
             assert available(node.state, node.clock.now().boot), "a leader is always available"
 
-    def told(self) -> str:
+    def format_trace(self) -> str:
         return "\n".join(f"{at:9.3f} {name} {event} -> {commands}" for at, name, event, commands in self.log[-40:])
 
     # -- one node -----------------------------------------------------------------------------------------------------
@@ -141,7 +143,7 @@ class World:
         self.log.append((self.now, node.name, event, commands))
         for command in commands:
             if isinstance(command, Gained):
-                assert not self.fences or command.fence >= self.fences[-1], "S3: the fence went back"
+                assert not self.fences or command.fence >= self.fences[-1], "the fence went back"
                 if not self.fences or command.fence != self.fences[-1]:
                     self.fences.append(command.fence)
         return commands
@@ -165,12 +167,12 @@ class World:
     def send(self, node: Node, request: Request) -> None:
         node.requests.append(self.now)
         draw = self.rng.random
-        there = back = 0.005
+        request_delay = answer_delay = 0.005
         lost = False
-        if self.faulty():
+        if self.is_faulty():
             lost = draw() < 0.1
-            there += draw() * (8.0 if draw() < 0.1 else 0.3)
-            back += draw() * (8.0 if draw() < 0.1 else 0.3)
+            request_delay += draw() * (8.0 if draw() < 0.1 else 0.3)
+            answer_delay += draw() * (8.0 if draw() < 0.1 else 0.3)
             if draw() < 0.02:
                 node.frozen_until = self.now + draw() * 3 * self.timing.ttl
         answer: list[Observation | None] = []
@@ -190,9 +192,9 @@ class World:
             self.feed(node, event())
             self.ready(node)
 
-        self.at(self.now + there, commit)
+        self.at(self.now + request_delay, commit)
         if not lost:
-            self.at(self.now + there + back, lambda: arrive(lambda: Answered(answer[0])))
+            self.at(self.now + request_delay + answer_delay, lambda: arrive(lambda: Answered(answer[0])))
         timeout = (request.by - node.clock.now().boot) / node.clock.rate
         self.at(self.now + timeout + 0.001, lambda: arrive(lambda: Failed("timed out")))
 
@@ -217,7 +219,7 @@ def test_no_two_nodes_lead_at_one_instant_and_one_leads_once_the_faults_stop(see
     # The last fault may freeze a node or delay a write for a while more.
     settle = 3 * ttl + 16
     world.run(FAULTS_END + settle + 2 * ttl + 5)
-    assert len(world.leaders()) == 1, f"L1\n{world.told()}"
+    assert len(world.leaders()) == 1, f"no leader\n{world.format_trace()}"
     leader = world.leaders()[0].name
     world.run(world.now + 4 * ttl)
     assert [node.name for node in world.leaders()] == [leader], "a healthy leader stays"
@@ -230,12 +232,12 @@ def test_nodes_with_different_ttls_never_lead_together(seed: int) -> None:
     for node, ttl in zip(world.nodes, (6.0, 15.0, 45.0), strict=True):
         node.state = initial(node.state.me, LeaseTiming.for_ttl(ttl))
     world.run(FAULTS_END)
-    assert world.fences, "somebody led"
+    assert world.fences, "no node ever led"
 
 
 @given(seed=st.integers(0, 2**32), at=st.floats(0, 10))
 @settings(max_examples=25)
-def test_a_clone_of_the_leader_is_found_out_within_a_round(seed: int, at: float) -> None:
+def test_a_clone_of_the_leader_is_detected_within_a_round(seed: int, at: float) -> None:
     world = World(seed, 15.0, nodes=1, skew=0.0, faults=False)
     world.run(20 + at)
     original = world.nodes[0]
@@ -244,7 +246,7 @@ def test_a_clone_of_the_leader_is_found_out_within_a_round(seed: int, at: float)
     clone.state = replace(original.state, in_flight=None, next_at=original.clock.now().boot)
     clone.clock.true = world.now
     world.nodes.append(clone)
-    # Two processes hold one token: until one of them meets the other's nonce, both lead. No store can tell them apart.
+    # Both processes have the same token, so both lead until one of them reads the other's nonce.
     world.allowed = 2
     world.at(world.now, lambda: world.ready(clone))
     world.run(world.now + world.timing.renew_every + world.timing.op_timeout + 1)
@@ -297,5 +299,5 @@ def test_the_model_catches_a_broken_store(kind: type[MemoryLeaseStore]) -> None:
         for seed in range(100):
             World(seed, 6.0, kind=kind).run(FAULTS_END)
 
-    with pytest.raises(AssertionError, match=r"^(S1|S3)"):
+    with pytest.raises(AssertionError, match=r"^(two leaders|the fence went back)"):
         search()

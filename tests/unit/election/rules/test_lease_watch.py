@@ -1,4 +1,4 @@
-"""Of a store that can watch, a waiting node asks in a way that lets it be answered."""
+"""Tests when a follower cancels a watch on the lease."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ TIMING = replace(LeaseTiming.for_ttl(15), watch=5.0)
 READY = Ready("nonce", "token")
 
 
-def ask(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]:
-    """The observation that is due, however long the machine wants to wait for it first."""
+def run_to_observe(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]:
+    """Run the state machine through any waits and return its next ``Observe``."""
     while True:
         state, commands = step(state, READY, Instant(boot, boot))
         command = commands[-1]
@@ -33,21 +33,21 @@ def ask(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]:
         boot = command.until
 
 
-def watching() -> LeaseState:
-    state, _ = ask(initial(Holder("b", "bb"), TIMING), 0.0)
+def make_follower() -> LeaseState:
+    state, _ = run_to_observe(initial(Holder("b", "bb"), TIMING), 0.0)
     record = LeaseRecord(Holder("a", "aa"), 1, "n1", 15.0, mark="m1")
     return step(state, Answered(Seen(record)), Instant(0.1, 0.1))[0]
 
 
-def test_a_watch_is_cut_when_the_record_may_be_taken_over() -> None:
-    _, observe = ask(watching(), 14.0)
+def test_a_watch_is_cancelled_at_the_takeover_time() -> None:
+    _, observe = run_to_observe(make_follower(), 14.0)
     assert observe.cut == 15.1
 
 
-def test_a_store_that_failed_is_asked_until_it_answers_also_when_the_record_may_be_taken_over() -> None:
-    state, _ = ask(watching(), 14.0)
+def test_a_watch_after_a_failure_is_not_cancelled() -> None:
+    state, _ = run_to_observe(make_follower(), 14.0)
     state, _ = step(state, Failed("refused"), Instant(14.5, 14.5))
     for boot in (15.0, 16.0, 20.0):
-        asked, observe = ask(state, boot)
-        assert observe.cut is None, "it would be ended before any answer can come, and asked again for ever"
+        asked, observe = run_to_observe(state, boot)
+        assert observe.cut is None, "every watch would be cancelled before the store could answer"
         state, _ = step(asked, Failed("refused"), Instant(boot + 0.2, boot + 0.2))

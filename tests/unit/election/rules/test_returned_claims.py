@@ -1,4 +1,4 @@
-"""Run ids that a release gives back, and the term that gets them."""
+"""Tests which term inherits the run ids that a release returns."""
 
 from __future__ import annotations
 
@@ -11,36 +11,36 @@ from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Unrea
 ME, OTHER = Holder("a", "aaa"), Holder("b", "bbb")
 ACQUIRE = Acquire(ME, 15.0, "n1", None, 10.0)
 GRANT = Grant(ME, 7, "n1", 15.0)
-LOOK = Observe(10.0)
-GIVEN = ("run-1", "run-2")
-RELEASED = (LOOK, Answered(Vacant(6, GIVEN)))
+OBSERVE = Observe(10.0)
+RUN_IDS = ("run-1", "run-2")
+RELEASED = (OBSERVE, Answered(Vacant(6, RUN_IDS)))
 
 
-def after(*steps: tuple[Request, Event]) -> ReturnedClaims:
-    inheritance = ReturnedClaims()
+def replay(*steps: tuple[Request, Event]) -> ReturnedClaims:
+    claims = ReturnedClaims()
     for request, event in steps:
-        inheritance = inheritance.note(request, event)
-    return inheritance
+        claims = claims.note(request, event)
+    return claims
 
 
-def got(inheritance: ReturnedClaims) -> tuple[str, ...]:
-    term = inheritance.term(GRANT)
+def get_inherited(claims: ReturnedClaims) -> tuple[str, ...]:
+    term = claims.term(GRANT)
     assert term is not None
     return term.returned
 
 
-def test_the_term_that_is_won_right_after_a_release_gets_what_was_given_back() -> None:
-    assert got(after(RELEASED, (ACQUIRE, Answered(Held(GRANT))))) == GIVEN
+def test_the_term_after_a_release_inherits_the_run_ids() -> None:
+    assert get_inherited(replay(RELEASED, (ACQUIRE, Answered(Held(GRANT))))) == RUN_IDS
 
 
-@pytest.mark.parametrize("between", [(), ((LOOK, Failed("no answer")),), ((LOOK, Answered(Unreadable("torn"))),)])
-def test_an_acquisition_whose_answer_was_lost_gets_it_when_it_is_adopted(between: tuple[tuple[Request, Event]]) -> None:
-    adopted = (LOOK, Answered(Seen(LeaseRecord(ME, 7, "n1", 15.0))))
+@pytest.mark.parametrize("between", [(), ((OBSERVE, Failed("no answer")),), ((OBSERVE, Answered(Unreadable("torn"))),)])
+def test_an_adopted_acquisition_inherits_the_run_ids(between: tuple[tuple[Request, Event]]) -> None:
+    adopted = (OBSERVE, Answered(Seen(LeaseRecord(ME, 7, "n1", 15.0))))
     renewed = (Renew(GRANT, "n2", 20.0), Answered(Held(GRANT)))
-    assert got(after(RELEASED, (ACQUIRE, Failed("no answer")), *between, adopted, renewed)) == GIVEN
+    assert get_inherited(replay(RELEASED, (ACQUIRE, Failed("no answer")), *between, adopted, renewed)) == RUN_IDS
 
 
-def test_what_another_node_won_meanwhile_is_not_ours() -> None:
-    others = (LOOK, Answered(Seen(LeaseRecord(OTHER, 7, "x1", 15.0))))
+def test_nothing_is_inherited_after_another_node_held_the_lease() -> None:
+    others = (OBSERVE, Answered(Seen(LeaseRecord(OTHER, 7, "x1", 15.0))))
     later = (ACQUIRE, Answered(Held(GRANT)))
-    assert got(after(RELEASED, (ACQUIRE, Failed("no answer")), others, later)) == ()
+    assert get_inherited(replay(RELEASED, (ACQUIRE, Failed("no answer")), others, later)) == ()
