@@ -1,4 +1,4 @@
-"""A fleet of real daemons on this machine, watched through their own /cluster answers."""
+"""Fixtures that run a fleet of real daemons and monitor them through GET /cluster."""
 
 from __future__ import annotations
 
@@ -24,15 +24,13 @@ import pytest
 
 TTL = 5
 PER_SECOND = "* * * * * * *"
-SLACK = 5.0
-"""For a busy two-core machine; what is measured belongs in benchmarks, these tests only must not hang."""
 
 
 Ports = Callable[[int], list[int]]
 
 
 def get(port: int, path: str, timeout: float = 5.0) -> tuple[int, bytes] | None:
-    """One GET; None when there is no answer."""
+    """Send a GET request and return status and body, or None if there is no answer."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     try:
         connection.request("GET", path)
@@ -46,7 +44,7 @@ def get(port: int, path: str, timeout: float = 5.0) -> tuple[int, bytes] | None:
 
 @dataclass(frozen=True)
 class Answer:
-    """Whether a node said that it leads: it did or did not at some time between these two."""
+    """One poll of a node. ``leads`` was its status at some moment between ``asked`` and ``received``."""
 
     asked: float
     received: float
@@ -55,7 +53,7 @@ class Answer:
 
 @dataclass
 class Node:
-    """One daemon: its files, its process, and the answers it gave."""
+    """One daemon with its files, process and poll results."""
 
     name: str
     port: int
@@ -93,7 +91,7 @@ class Node:
 
 
 class Fleet:
-    """Daemons that share one election. ``backend_of``: backend and section of node i, as YAML below ``cluster``."""
+    """Daemons that share one election. ``backend_of(i)`` returns the YAML below ``cluster`` for node ``i``."""
 
     def __init__(self, directory: Path, ports: list[int], backend_of: Callable[[int], str], jobs: str) -> None:
         self.stamps = directory / "stamps"
@@ -125,36 +123,36 @@ class Fleet:
                 node.answers.append(Answer(asked, time.monotonic(), bool(view.get("is_leader"))))
 
     def leaders(self) -> list[Node]:
-        """Nodes that answer right now that they lead."""
+        """Return the nodes that currently report that they lead."""
         return [n for n in self.nodes if n.alive and (n.cluster() or {}).get("is_leader")]
 
     def wait_for_leader(self, within: float, *, other_than: Node | None = None) -> Node:
         found: list[Node] = []
 
-        def look() -> bool:
+        def has_leader() -> bool:
             now = time.monotonic()
             recent = [n for n in self.nodes if n is not other_than and n.answers and now - n.answers[-1].received < 0.5]
             found[:] = [n for n in recent if n.answers[-1].leads]
             return bool(found)
 
-        wait_until(look, within, "a leader")
+        wait_until(has_leader, within, "a leader")
         return found[0]
 
     def wait_until_whole(self, within: float = 30.0) -> None:
-        """Every node answers, is quorate, and exactly one leads."""
+        """Wait until every node has quorum and exactly one leads."""
 
-        def whole() -> bool:
+        def is_healthy() -> bool:
             views = [n.cluster() for n in self.nodes]
             return (
                 all(v is not None and v.get("quorate") for v in views)
                 and sum(bool(v and v["is_leader"]) for v in views) == 1
             )
 
-        wait_until(whole, within, "a whole cluster")
+        wait_until(is_healthy, within, "a healthy cluster")
 
     def two_leaders_at(self) -> list[tuple[float, float, str, str]]:
-        """Stretches of time in which two nodes both answered that they lead."""
-        spans = [(n.name, span) for n in self.nodes for span in _spans(n.answers)]
+        """Return the intervals in which two nodes both reported that they lead."""
+        spans = [(n.name, span) for n in self.nodes for span in _find_leading_spans(n.answers)]
         return [
             (max(a[0], b[0]), min(a[1], b[1]), x, y)
             for i, (x, a) in enumerate(spans)
@@ -163,27 +161,27 @@ class Fleet:
         ]
 
     def occurrences(self) -> list[tuple[str, str, float]]:
-        """Starts of the stamping job: node, scheduled time, when it ran."""
+        """Return (node, scheduled time, start time) for each start in the stamps file."""
         if not self.stamps.exists():
             return []
         rows = [line.split() for line in self.stamps.read_text().splitlines()]
         return [(r[0], r[1], float(r[2])) for r in rows if len(r) == 3]
 
     def heal(self) -> None:
-        """Start what is dead and wake what is frozen."""
+        """Restart dead nodes and resume frozen ones."""
         for node in self.nodes:
             if node.alive:
                 node.send(signal.SIGCONT)
             else:
                 node.start()
 
-    def account(self) -> tuple[set[str], Counter[str]]:
-        """Every second from the first start of this story to the last, and how often each was started."""
-        since = _written(datetime.fromtimestamp(self.since, UTC))
+    def count_starts(self) -> tuple[set[str], Counter[str]]:
+        """Return the seconds between this test's first and last start, and the number of starts for each."""
+        since = _format_time(datetime.fromtimestamp(self.since, UTC))
         starts = Counter(scheduled for _, scheduled, _ in self.occurrences() if scheduled >= since)
         times = sorted(datetime.fromisoformat(text) for text in starts)
         seconds = int((times[-1] - times[0]).total_seconds())
-        return {_written(times[0] + timedelta(seconds=n)) for n in range(seconds)}, starts
+        return {_format_time(times[0] + timedelta(seconds=n)) for n in range(seconds)}, starts
 
     def stop(self) -> None:
         self._stop.set()
@@ -198,15 +196,12 @@ class Fleet:
                 thread.join(10)
 
 
-def _written(at: datetime) -> str:
+def _format_time(at: datetime) -> str:
     return at.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _spans(answers: list[Answer]) -> list[tuple[float, float]]:
-    """Each unbroken stretch of claims, as far as it is certain: from the first one heard to the last one asked for.
-
-    A gap over half a second breaks one.
-    """
+def _find_leading_spans(answers: list[Answer]) -> list[tuple[float, float]]:
+    """Return the intervals in which a node certainly led. A gap of over half a second between polls ends one."""
     stretches: list[list[Answer]] = []
     before: Answer | None = None
     for answer in answers:
@@ -237,33 +232,33 @@ STAMP = (
 
 
 class Store(Protocol):
-    """What a fleet elects over. ``bound``: seconds within which a dead leader is replaced (DESIGN 6, L1)."""
+    """An election store. ``bound`` is the maximum time in seconds to replace a dead leader."""
 
     bound: float
 
     def section(self, i: int) -> str:
-        """Backend and section of node i, as YAML below ``cluster``."""
+        """Return the YAML below ``cluster`` for node ``i``."""
         ...
 
-    def take_away(self) -> None: ...
-    def give_back(self) -> None: ...
+    def take_down(self) -> None: ...
+    def bring_up(self) -> None: ...
     def records(self) -> list[bytes]:
-        """The claim log as it stands."""
+        """Return the current claim records."""
         ...
 
-    def numbered(self) -> dict[int, bytes]:
-        """The same, by number."""
+    def read_numbered_records(self) -> dict[int, bytes]:
+        """Return the current claim records by number."""
         ...
 
 
-def written_off(store: Store) -> set[str]:
-    """What the log itself calls claimed and not started."""
+def find_abandoned(store: Store) -> set[str]:
+    """Return the scheduled times that the log lists as ``claimed-not-started``."""
     skips = [skip for record in store.records() for skip in json.loads(record).get("x", [])]
-    return {_written(datetime.fromtimestamp(at, UTC)) for _, at, reason in skips if reason == "claimed-not-started"}
+    return {_format_time(datetime.fromtimestamp(at, UTC)) for _, at, reason in skips if reason == "claimed-not-started"}
 
 
 class Directory:
-    """A shared directory. With the ``topology`` "shared" a dead leader's ttl has to run out, as on a mount."""
+    """A shared directory. With ``topology="shared"``, a takeover waits for the ttl, as on a network mount."""
 
     bound = TTL + 1 + max(1.0, TTL / 3)
 
@@ -277,24 +272,24 @@ class Directory:
         where = f"    path: {self.path}\n    ttl: {TTL}\n    topology: {self._topology}\n"
         return f"  backend: filesystem\n  filesystem:\n{where}"
 
-    def take_away(self) -> None:
+    def take_down(self) -> None:
         os.rename(self.path, self._away)
         self.path.write_text("")
 
-    def give_back(self) -> None:
+    def bring_up(self) -> None:
         self.path.unlink()
         os.rename(self._away, self.path)
 
     def records(self) -> list[bytes]:
-        return list(self.numbered().values())
+        return list(self.read_numbered_records().values())
 
-    def numbered(self) -> dict[int, bytes]:
+    def read_numbered_records(self) -> dict[int, bytes]:
         found = self.path.glob("default/claims/*/" + "[0-9]" * 12)
         return {int(record.name): record.read_bytes() for record in found}
 
 
 class Etcd:
-    """One member, whose data outlives its process."""
+    """A single etcd member that keeps its data across restarts."""
 
     bound = TTL + 2.0
     election = "live/leader"
@@ -312,14 +307,14 @@ class Etcd:
         where = f"    endpoints:\n      - {self.url}\n    electionName: {self.election}\n    ttl: {TTL}\n"
         return f"  backend: etcd\n  etcd:\n{where}"
 
-    def give_back(self) -> None:
+    def bring_up(self) -> None:
         peer = f"http://127.0.0.1:{self._peer_port}"
         command = [self._binary, "--name", "m", "--data-dir", str(self._directory / "etcd"), "--log-level", "error"]
         command += ["--listen-client-urls", self.url, "--advertise-client-urls", self.url]
         command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"m={peer}"]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=None)
 
-    def take_away(self) -> None:
+    def take_down(self) -> None:
         if self.process is not None and self.process.poll() is None:
             self.process.kill()
             self.process.wait(10)
@@ -336,65 +331,65 @@ class Etcd:
             connection.close()
 
     def pairs(self, key: bytes, end: bytes = b"") -> list[tuple[str, bytes]]:
-        """What stands at ``key``, or from it to before ``end``, by key."""
+        """Return the key-value pairs at ``key``, or in the range [key, end)."""
         body = {"key": base64.b64encode(key).decode(), "range_end": base64.b64encode(end).decode()}
         found = self.call("/v3/kv/range", body) or {}
         return [(base64.b64decode(kv["key"]).decode(), base64.b64decode(kv["value"])) for kv in found.get("kvs", [])]
 
     def values(self, key: bytes, end: bytes = b"") -> list[bytes]:
-        """What stands at ``key``, or from it to before ``end``."""
+        """Return the values at ``key``, or in the range [key, end)."""
         return [value for _, value in self.pairs(key, end)]
 
     def records(self) -> list[bytes]:
-        return list(self.numbered().values())
+        return list(self.read_numbered_records().values())
 
-    def numbered(self) -> dict[int, bytes]:
+    def read_numbered_records(self) -> dict[int, bytes]:
         log = f"{self.election}/log/".encode()
         return {int(key[-12:]): value for key, value in self.pairs(log, log[:-1] + b"0")}
 
     @property
     def leader(self) -> str | None:
-        """What ``etcdctl get`` shows."""
+        """The value of the leader key."""
         return next((value.decode() for value in self.values(self.election.encode())), None)
 
 
 @pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Iterator[Etcd]:
-    """A real etcd, or a skip that says what is missing."""
+    """Start a real etcd, or skip the test if it is not installed."""
     binary = shutil.which("etcd") or shutil.which("etcd", path="/usr/bin")
     if binary is None:
-        pytest.skip("no etcd on this machine: Debian's etcd-server makes these tests run")
+        pytest.skip("etcd is not installed: apt-get install etcd-server")
     server = Etcd(binary, tmp_path_factory.mktemp("etcd"), *free_ports(2))
-    server.give_back()
+    server.bring_up()
     try:
         wait_until(lambda: server.call("/v3/kv/range", {"key": "eA=="}), 30, "etcd to answer")
         yield server
     finally:
-        server.take_away()
+        server.take_down()
 
 
 @pytest.fixture(scope="module", params=["filesystem", "etcd"])
 def store(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Store:
-    """Each store that keeps claims."""
+    """Provide each kind of store that has a claim log."""
     if request.param == "filesystem":
         return Directory(tmp_path_factory.mktemp("store") / "shared", "shared")
-    made: Store = request.getfixturevalue("etcd")
-    return made
+    server: Store = request.getfixturevalue("etcd")
+    return server
 
 
 @pytest.fixture(params=["filesystem", "etcd"])
 def fresh_store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
-    """Each store that keeps claims, without a log in it."""
+    """Provide each kind of store with an empty claim log."""
     if request.param == "filesystem":
         return Directory(tmp_path / "shared")
-    made: Etcd = request.getfixturevalue("etcd")
-    made.election = f"live/{tmp_path.name}"
-    return made
+    server: Etcd = request.getfixturevalue("etcd")
+    server.election = f"live/{tmp_path.name}"
+    return server
 
 
 @pytest.fixture(scope="module")
-def standing_fleet(store: Store, tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Iterator[Fleet]:
-    """Three daemons over ``store`` that stay for all stories of a module: a start and a fresh log cost ten seconds."""
+def module_fleet(store: Store, tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Iterator[Fleet]:
+    """Run three daemons for a whole module, because starting them with a new log takes ten seconds."""
     fleet = Fleet(tmp_path_factory.mktemp("fleet"), free_ports(3), store.section, STAMP_FACTS)
     try:
         fleet.start()
@@ -404,13 +399,13 @@ def standing_fleet(store: Store, tmp_path_factory: pytest.TempPathFactory, free_
 
 
 @pytest.fixture
-def fleet(standing_fleet: Fleet) -> Iterator[Fleet]:
-    """The standing fleet, whole and at work, whatever became of it in the story before; its story begins here."""
-    fleet = standing_fleet
+def fleet(module_fleet: Fleet) -> Iterator[Fleet]:
+    """Restore the module's fleet after the previous test and wait until it runs jobs."""
+    fleet = module_fleet
     fleet.heal()
     fleet.wait_until_whole()
     count = len(fleet.occurrences())
-    # A log that just began starts nothing for five seconds.
+    # A new claim log starts nothing for five seconds.
     wait_until(lambda: len(fleet.occurrences()) >= count + 2, 30, "an occurrence")
     fleet.since = time.time()
     yield fleet
@@ -429,8 +424,8 @@ STAMP_FACTS = (
 
 @pytest.fixture
 def make_fleet(tmp_path: Path, free_ports: Ports) -> Iterator[Callable[..., Fleet]]:
-    """Build fleets that are stopped whatever happens; their logs are shown when a test fails."""
-    made: list[Fleet] = []
+    """Provide a fleet factory. Its fleets are always stopped, and their logs are shown if the test fails."""
+    fleets: list[Fleet] = []
 
     def make(
         count: int = 3,
@@ -439,15 +434,15 @@ def make_fleet(tmp_path: Path, free_ports: Ports) -> Iterator[Callable[..., Flee
         backend_of: Callable[[int], str] | None = None,
         jobs: str = STAMP,
     ) -> Fleet:
-        def over_files(i: int) -> str:
+        def make_filesystem_section(i: int) -> str:
             return Directory(path_of(i) if path_of is not None else tmp_path / "shared").section(i)
 
-        fleet = Fleet(tmp_path, free_ports(count), backend_of or over_files, jobs)
-        made.append(fleet)
+        fleet = Fleet(tmp_path, free_ports(count), backend_of or make_filesystem_section, jobs)
+        fleets.append(fleet)
         return fleet
 
     yield make
-    for fleet in made:
+    for fleet in fleets:
         fleet.stop()
         for node in fleet.nodes:
             if node.log.exists():
@@ -456,17 +451,17 @@ def make_fleet(tmp_path: Path, free_ports: Ports) -> Iterator[Callable[..., Flee
 
 @pytest.fixture
 def waiting() -> Callable[[Callable[[], object], float, str], None]:
-    """``wait_until`` for test modules."""
+    """Provide ``wait_until`` to test modules."""
     return wait_until
 
 
 @pytest.fixture
 def rounds() -> int:
-    """How often a fault is repeated: a few times in CI, ten in ``make endurance``."""
+    """Return how often to repeat a fault: twice by default, ten times in ``make endurance``."""
     return int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "2"))
 
 
-@pytest.fixture(name="written_off")
-def written_off_fixture() -> Callable[[Store], set[str]]:
-    """``written_off`` for test modules."""
-    return written_off
+@pytest.fixture(name="find_abandoned")
+def find_abandoned_fixture() -> Callable[[Store], set[str]]:
+    """Provide ``find_abandoned`` to test modules."""
+    return find_abandoned

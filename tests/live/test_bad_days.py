@@ -1,4 +1,4 @@
-"""What a real daemon does when its surroundings are odd: renamed nodes, closed and clogged outputs."""
+"""Tests a real daemon in unusual conditions: a renamed node, closed or blocked outputs and too many connections."""
 
 from __future__ import annotations
 
@@ -40,9 +40,7 @@ def test_a_node_that_is_renamed_by_a_reload_runs_its_jobs_under_the_new_name(
 
 
 @pytest.mark.parametrize("closed", ["1>&-", "2>&-", "0<&- 1>&- 2>&-"])
-def test_a_daemon_started_with_closed_outputs_serves_and_writes_into_nothing_else(
-    waiting: Wait, tmp_path: Path, closed: str
-) -> None:
+def test_closed_standard_streams_are_redirected_to_dev_null(waiting: Wait, tmp_path: Path, closed: str) -> None:
     out, config = tmp_path / "out", tmp_path / "c.yaml"
     config.write_text(
         f"web:\n  listen: ['unix://{tmp_path}/c.sock']\n"
@@ -63,7 +61,7 @@ def test_a_daemon_started_with_closed_outputs_serves_and_writes_into_nothing_els
             daemon.wait(10)
 
 
-def test_a_job_that_floods_an_output_nobody_reads_still_ends(waiting: Wait, tmp_path: Path) -> None:
+def test_a_job_that_floods_an_unread_pipe_still_ends(waiting: Wait, tmp_path: Path) -> None:
     done, config = tmp_path / "done", tmp_path / "c.yaml"
     config.write_text(
         f"jobs:\n- name: flood\n  command: 'seq 6000000; touch {done}'\n  captureStdout: true\n  schedule: '@reboot'\n"
@@ -83,34 +81,32 @@ def test_a_job_that_floods_an_output_nobody_reads_still_ends(waiting: Wait, tmp_
         os.close(writing)
 
 
-def test_a_reload_that_is_asked_for_while_the_daemon_starts_does_not_end_it(
-    make_fleet: Callable[..., Any], waiting: Wait
-) -> None:
+def test_sighup_during_startup_does_not_stop_the_daemon(make_fleet: Callable[..., Any], waiting: Wait) -> None:
     (node,) = make_fleet(1).nodes
     node.start()
 
-    def minds_hangups() -> bool:
+    def handles_sighup() -> bool:
         status = Path(f"/proc/{node.process.pid}/status").read_text()
         masks = dict(re.findall(r"^(SigIgn|SigCgt):\s*(\w+)", status, re.MULTILINE))
         return any(int(mask, 16) & 1 for mask in masks.values())
 
-    waiting(minds_hangups, 30, "the first lines of the program")
+    waiting(handles_sighup, 30, "SIGHUP to be caught or ignored")
 
-    def ready() -> bool:
+    def is_ready() -> bool:
         node.send(signal.SIGHUP)
         return node.cluster() is not None
 
-    waiting(ready, 30, "an answer")
+    waiting(is_ready, 30, "an answer")
     assert node.alive
 
 
-def test_thousands_of_half_open_connections_cost_no_run_and_who_is_connected_is_answered(
+def test_half_open_connections_do_not_affect_runs_or_existing_clients(
     waiting: Wait, tmp_path: Path, free_ports: Callable[[int], list[int]]
 ) -> None:
-    descriptors, strangers = 256, 2000
+    descriptors, client_count = 256, 2000
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard != resource.RLIM_INFINITY and hard < 2 * strangers:
-        pytest.skip(f"this process may open {hard} files, and the test needs {2 * strangers}")
+    if hard != resource.RLIM_INFINITY and hard < 2 * client_count:
+        pytest.skip(f"this process may open {hard} files, and the test needs {2 * client_count}")
     out, log, config = tmp_path / "out", tmp_path / "log", tmp_path / "c.yaml"
     (port,) = free_ports(1)
     config.write_text(
@@ -124,10 +120,10 @@ def test_thousands_of_half_open_connections_cost_no_run_and_who_is_connected_is_
             ["/bin/sh", "-c", shell], start_new_session=True, stdin=subprocess.DEVNULL, stdout=file, stderr=file
         )
 
-    def runs() -> list[str]:
+    def read_runs() -> list[str]:
         return out.read_text().split() if out.exists() else []
 
-    def served() -> bool:
+    def is_serving() -> bool:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=5)) as fresh:
             try:
                 fresh.request("GET", "/healthz")
@@ -135,32 +131,32 @@ def test_thousands_of_half_open_connections_cost_no_run_and_who_is_connected_is_
             except (OSError, http.client.HTTPException):
                 return False
 
-    crowd: list[socket.socket] = []
+    clients: list[socket.socket] = []
     try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (2 * strangers, hard))
-        waiting(lambda: len(runs()) >= 2 and served(), 20, "two runs")
+        resource.setrlimit(resource.RLIMIT_NOFILE, (2 * client_count, hard))
+        waiting(lambda: len(read_runs()) >= 2 and is_serving(), 20, "two runs")
         old = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
         old.request("GET", "/healthz")
         assert old.getresponse().read() == b'{"status":"ok"}'
-        for _ in range(strangers):
-            crowd.append(socket.create_connection(("127.0.0.1", port), 10))
-            with contextlib.suppress(ConnectionError):  # it was closed at once
-                crowd[-1].sendall(b"GET /healthz HTTP/1.1\r\nHost: x\r\n")
-        so_far = len(runs())
-        waiting(lambda: len(runs()) >= so_far + 3, 20, "three more runs")
+        for _ in range(client_count):
+            clients.append(socket.create_connection(("127.0.0.1", port), 10))
+            with contextlib.suppress(ConnectionError):  # the daemon closed the connection at once
+                clients[-1].sendall(b"GET /healthz HTTP/1.1\r\nHost: x\r\n")
+        so_far = len(read_runs())
+        waiting(lambda: len(read_runs()) >= so_far + 3, 20, "three more runs")
         old.request("GET", "/healthz")
         assert old.getresponse().read() == b'{"status":"ok"}', "on the connection that was there before"
         old.close()
-        waiting(served, 40, "room for others, once the time for a head is over")
+        waiting(is_serving, 40, "a new connection after the request head timeout")
         assert log.read_text().count("refused a connection, 128 are open") == 1
-        seconds = [datetime.fromisoformat(text).timestamp() for text in runs()]
+        seconds = [datetime.fromisoformat(text).timestamp() for text in read_runs()]
         assert seconds == [seconds[0] + n for n in range(len(seconds))], "every second, once"
         daemon.terminate()
         assert daemon.wait(30) == 0
         assert "failed" not in log.read_text()
     finally:
-        for one in crowd:
-            one.close()
+        for client in clients:
+            client.close()
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
         if daemon.poll() is None:
             daemon.kill()

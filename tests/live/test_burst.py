@@ -1,4 +1,4 @@
-"""What a real daemon writes to a real store when 1,000 jobs are due at one instant."""
+"""Counts a real daemon's store writes when 1,000 jobs are due at the same time."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import pytest
 pytestmark = pytest.mark.integration
 
 JOBS = 1000
-AHEAD = 15
-"""Seconds to the first instant: a daemon with a fresh log starts nothing before. Else it is the next minute's."""
+LEAD_TIME = 15
+"""Seconds until the jobs are due. A daemon that is not ready by then starts them a minute later."""
 
 Fleet = Any
 Store = Any
@@ -21,7 +21,7 @@ Wait = Callable[[Callable[[], object], float, str], None]
 
 
 def jobs(unfinished: str) -> str:
-    second = int(time.time() + AHEAD) % 60
+    second = int(time.time() + LEAD_TIME) % 60
     return "".join(
         f'  - name: job-{n}\n    command: ["true"]\n    schedule: "{second} * * * * * *"\n'
         f"    clusterPolicy: Leader\n    onUnfinishedClaim: {unfinished}\n"
@@ -29,10 +29,10 @@ def jobs(unfinished: str) -> str:
     )
 
 
-def burst(store: Store) -> int | None:
-    """How many records claim the jobs of the burst; None: all its claims and starts are not said yet."""
+def count_claim_records(store: Store) -> int | None:
+    """Return the number of records with claims, or None until all claims and starts are logged."""
     claimed = started = claims = 0
-    for _, data in sorted(store.numbered().items()):
+    for _, data in sorted(store.read_numbered_records().items()):
         record = json.loads(data)
         claims += bool(record.get("s"))
         claimed += len(record.get("s", []))
@@ -43,12 +43,11 @@ def burst(store: Store) -> int | None:
 
 
 @pytest.mark.parametrize("unfinished", ["skip", "rerun"])
-def test_a_thousand_jobs_of_one_instant_are_claimed_in_eighteen_writes_and_their_starts_are_recorded(
+def test_a_thousand_simultaneous_jobs_are_claimed_in_eighteen_writes(
     make_fleet: Callable[..., Fleet], fresh_store: Store, waiting: Wait, unfinished: str
 ) -> None:
     fleet = make_fleet(1, backend_of=fresh_store.section, jobs=jobs(unfinished))
     fleet.start()
-    waiting(lambda: burst(fresh_store), 150, "the burst and what is said of it")
-    # What is said of the starts goes with the last claims and in two writes more, if a machine is quick enough to start
-    # all before then; on a slow one it takes more of them, so that only the unit test of the driver counts those too.
-    assert burst(fresh_store) == 18
+    waiting(lambda: count_claim_records(fresh_store), 150, "all claims and starts to be logged")
+    # The number of writes that only log starts depends on the machine's speed. The driver's unit test counts those.
+    assert count_claim_records(fresh_store) == 18

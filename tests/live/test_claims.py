@@ -1,7 +1,4 @@
-"""Three real daemons and one shared directory: a run that outlives its term.
-
-What becomes of the occurrences when leaders go is in test_failover, on every store.
-"""
+"""Tests a run that outlives its term, with three real daemons and a shared directory."""
 
 from __future__ import annotations
 
@@ -13,10 +10,10 @@ import pytest
 
 pytestmark = pytest.mark.integration
 
-BOUND = 8.0
-"""Seconds within which a dead leader is replaced at the latest (L1), with a ttl of five."""
+TAKEOVER_BOUND = 8.0
+"""Maximum seconds to replace a dead leader with a ttl of five seconds."""
 SLACK = 10.0
-"""For a busy two-core machine; what is measured belongs in benchmarks, these tests only must not hang."""
+"""Extra seconds for a busy machine. These timeouts only prevent hangs and do not measure speed."""
 
 Fleet = Any
 Wait = Callable[[Callable[[], object], float, str], None]
@@ -33,9 +30,7 @@ LONG = """\
 """
 
 
-def test_forbid_is_honoured_against_a_run_that_a_stopping_node_waits_for(
-    make_fleet: Callable[..., Fleet], waiting: Wait
-) -> None:
+def test_forbid_respects_a_run_on_a_stopping_node(make_fleet: Callable[..., Fleet], waiting: Wait) -> None:
     fleet = make_fleet(jobs=LONG)
     fleet.start()
     fleet.wait_until_whole()
@@ -43,12 +38,12 @@ def test_forbid_is_honoured_against_a_run_that_a_stopping_node_waits_for(
     old = fleet.wait_for_leader(30)
     before = old.log.stat().st_size
     old.send(signal.SIGTERM)
-    fleet.wait_for_leader(BOUND + SLACK, other_than=old)
-    # Led elsewhere while its run goes on, which ends when it may.
+    fleet.wait_for_leader(TAKEOVER_BOUND + SLACK, other_than=old)
+    # Another node leads while the old leader still waits for its run.
     assert old.alive
     fleet.stamps.with_name("stamps.gate").touch()
     assert old.wait(20) == 0
-    # Nobody had to wait for the lease to run out.
+    # The lease was released, so the successor did not wait for it to expire.
     assert "was not released and runs out by itself" not in old.log.read_bytes()[before:].decode()
     waiting(
         lambda: any(row[0].endswith("-begin") and not row[0].startswith(old.name) for row in fleet.occurrences()),

@@ -1,4 +1,4 @@
-"""Cases of a whole daemon as data: what a user does to it, step by step, and what has to be there at the end."""
+"""Runs the YAML cases with ``how: daemon``. Each lists a user's steps on a real daemon and the expected result."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ import yaml
 pytestmark = pytest.mark.integration
 
 EXTRA = Path(__file__).parents[1] / "cases" / "extra"
-PATIENCE = 25.0
-"""Seconds for any step on a busy machine."""
+STEP_TIMEOUT = 25.0
+"""Maximum seconds for one step on a busy machine."""
 
 Wait = Callable[[Callable[[], object], float, str], None]
 
 
-def cases() -> list[Any]:
+def load_cases() -> list[Any]:
     found = [yaml.safe_load(path.read_text()) for path in sorted(EXTRA.glob("*.yaml"))]
     return [pytest.param(case, id=case["id"]) for case in found if case["input"].get("how") == "daemon"]
 
 
-class Stage:
-    """A daemon, its directory, and the steps that cases are made of. Methods named ``do_*`` are steps."""
+class CaseRunner:
+    """A daemon in its own directory. Each ``do_*`` method implements one kind of case step."""
 
     def __init__(self, directory: Path, waiting: Wait, number: int) -> None:
         self.directory = directory
@@ -42,22 +42,21 @@ class Stage:
         self.process: subprocess.Popen[bytes] | None = None
         self._mark = ""
 
-    # -- looking --------------------------------------------------------------------------------------------------
+    # -- queries --------------------------------------------------------------------------------------------------
 
-    def says(self, text: str) -> bool:
-        """The log has it."""
+    def has_logged(self, text: str) -> bool:
         return text in self.text()
 
     def text(self) -> str:
         return (self.directory / "log").read_text(errors="replace")
 
-    def after_mark(self) -> str:
+    def read_log_after_mark(self) -> str:
         return self.text().split(self._mark, 1)[1]
 
-    def until(self, condition: Callable[[], object], what: object) -> None:
-        self._wait(condition, PATIENCE, f"{what}\n{self.text()[-3000:]}")
+    def wait_until(self, condition: Callable[[], object], what: object) -> None:
+        self._wait(condition, STEP_TIMEOUT, f"{what}\n{self.text()[-3000:]}")
 
-    def ask(self, method: str, path: str) -> tuple[int, Any]:
+    def request(self, method: str, path: str) -> tuple[int, Any]:
         connection = HTTPConnection("localhost", timeout=5)
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(5)
@@ -72,7 +71,7 @@ class Stage:
         finally:
             connection.close()
 
-    def living(self) -> list[int]:
+    def find_job_pids(self) -> list[int]:
         found = []
         for entry in Path("/proc").iterdir():
             if entry.name.isdigit():
@@ -105,46 +104,46 @@ class Stage:
                 start_new_session=True,
                 cwd=self.directory,
             )
-        self.until(lambda: self.ask("GET", "/readyz")[0] == 200, "the daemon to be ready")
+        self.wait_until(lambda: self.request("GET", "/readyz")[0] == 200, "the daemon to be ready")
 
     def do_kill(self, _: object = None) -> None:
         if self.process is not None and self.process.poll() is None:
             self.process.kill()
-            self.process.wait(PATIENCE)
+            self.process.wait(STEP_TIMEOUT)
 
     def do_signal(self, name: str) -> None:
         assert self.process is not None
-        # The daemon may be gone by the last of several.
+        # An earlier signal may already have stopped the daemon.
         with contextlib.suppress(ProcessLookupError):
             os.kill(self.process.pid, signal.Signals[f"SIG{name}"])
 
     def do_start(self, job: str) -> None:
-        assert self.ask("POST", f"/jobs/{job}/start")[0] == 200
+        assert self.request("POST", f"/jobs/{job}/start")[0] == 200
 
     def do_refused(self, job: str) -> None:
-        assert self.ask("POST", f"/jobs/{job}/start")[0] == 409
+        assert self.request("POST", f"/jobs/{job}/start")[0] == 409
 
     def do_cancel(self, job: str) -> None:
-        assert self.ask("POST", f"/jobs/{job}/cancel")[0] == 200
+        assert self.request("POST", f"/jobs/{job}/cancel")[0] == 200
 
     def do_gone(self, job: str) -> None:
-        self.until(lambda: self.ask("GET", f"/jobs/{job}")[0] == 404, f"{job} to be gone")
+        self.wait_until(lambda: self.request("GET", f"/jobs/{job}")[0] == 404, f"{job} to be gone")
 
     def do_there(self, job: str) -> None:
-        self.until(lambda: self.ask("GET", f"/jobs/{job}")[0] == 200, f"{job} to be there")
+        self.wait_until(lambda: self.request("GET", f"/jobs/{job}")[0] == 200, f"{job} to be there")
 
     def do_ended(self, wanted: list[str]) -> None:
         job, outcome = wanted
 
-        def over() -> bool:
-            status, body = self.ask("GET", f"/jobs/{job}")
+        def has_ended() -> bool:
+            status, body = self.request("GET", f"/jobs/{job}")
             last = body.get("last_run") if status == 200 else None
             return last is not None and last["outcome"] == outcome
 
-        self.until(over, f"{job} to end with {outcome}")
+        self.wait_until(has_ended, f"{job} to end with {outcome}")
 
     def do_living(self, count: int) -> None:
-        self.until(lambda: len(self.living()) >= count, f"{count} processes")
+        self.wait_until(lambda: len(self.find_job_pids()) >= count, f"{count} processes")
 
     def do_file(self, file: list[str]) -> None:
         (self.directory / file[0]).write_text(file[1])
@@ -157,11 +156,11 @@ class Stage:
         (self.directory / "link").rename(self.directory / link[0])
 
     def do_mark(self, text: str) -> None:
-        self.until(lambda: text in self.text(), text)
+        self.wait_until(lambda: text in self.text(), text)
         self._mark = text
 
     def log(self, text: str, times: int) -> None:
-        self.until(lambda: (self.after_mark() if self._mark else self.text()).count(text) >= times, text)
+        self.wait_until(lambda: (self.read_log_after_mark() if self._mark else self.text()).count(text) >= times, text)
 
     def step(self, step: Mapping[str, Any]) -> None:
         if "log" in step:
@@ -172,38 +171,38 @@ class Stage:
 
 
 @pytest.fixture
-def stage(tmp_path: Path, waiting: Wait, request: pytest.FixtureRequest) -> Iterator[Stage]:
-    made = Stage(tmp_path, waiting, abs(hash(request.node.name)) % 10_000)
-    yield made
-    made.do_kill()
-    for pid in made.living():
+def runner(tmp_path: Path, waiting: Wait, request: pytest.FixtureRequest) -> Iterator[CaseRunner]:
+    runner = CaseRunner(tmp_path, waiting, abs(hash(request.node.name)) % 10_000)
+    yield runner
+    runner.do_kill()
+    for pid in runner.find_job_pids():
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("case", cases())
-def test_a_daemon_does_what_its_case_says(case: Mapping[str, Any], stage: Stage) -> None:
+@pytest.mark.parametrize("case", load_cases())
+def test_daemon_case(case: Mapping[str, Any], runner: CaseRunner) -> None:
     given, expected = case["input"], case["expected"]
     for name, text in given.get("files", {}).items():
-        (stage.directory / name).parent.mkdir(exist_ok=True)
-        (stage.directory / name).write_text(text)
+        (runner.directory / name).parent.mkdir(exist_ok=True)
+        (runner.directory / name).write_text(text)
     for name, target in given.get("links", {}).items():
-        (stage.directory / name).symlink_to(target)
-    stage.do_config(given["jobs"])
-    stage.do_restart()
+        (runner.directory / name).symlink_to(target)
+    runner.do_config(given["jobs"])
+    runner.do_restart()
     for step in given["steps"]:
-        stage.step(step)
+        runner.step(step)
     if "exit_code" in expected:
-        assert stage.process is not None
-        assert stage.process.wait(PATIENCE) == expected["exit_code"]
+        assert runner.process is not None
+        assert runner.process.wait(STEP_TIMEOUT) == expected["exit_code"]
     if "processes_left" in expected:
-        stage.until(lambda: len(stage.living()) == expected["processes_left"], "the end of the processes")
+        runner.wait_until(lambda: len(runner.find_job_pids()) == expected["processes_left"], "the end of the processes")
     for text in expected.get("log_has", ()):
-        stage.until(partial(stage.says, text), f"the log to say {text!r}")
+        runner.wait_until(partial(runner.has_logged, text), f"the log to say {text!r}")
     for text in expected.get("log_lacks", ()):
-        assert text not in stage.text()
+        assert text not in runner.text()
     for text in expected.get("log_lacks_after_mark", ()):
-        assert text not in stage.after_mark()
+        assert text not in runner.read_log_after_mark()
     for text, count in expected.get("log_count", {}).items():
-        assert stage.text().count(text) == count
-    assert "Traceback" not in stage.text()
+        assert runner.text().count(text) == count
+    assert "Traceback" not in runner.text()

@@ -1,7 +1,4 @@
-"""A real daemon whose election and state are in a real etcd: no run waits for it, and history comes back from it.
-
-Failover over etcd is in test_failover, ladders that move over it in test_retries_move.
-"""
+"""Tests a real daemon that keeps its election and state in a real etcd."""
 
 from __future__ import annotations
 
@@ -27,8 +24,8 @@ Fleet = Any
 Wait = Callable[[Callable[[], object], float, str], None]
 
 
-def finished(port: int) -> list[str]:
-    """Ids of the runs that the node knows."""
+def fetch_run_ids(port: int) -> list[str]:
+    """Return the run ids in the node's history."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     try:
         connection.request("GET", "/jobs/everywhere/runs?limit=1000")
@@ -37,29 +34,29 @@ def finished(port: int) -> list[str]:
         connection.close()
 
 
-def kept(etcd: Etcd) -> list[bytes]:
-    below = b"cronstable/state/records/runs%2Feverywhere/"
-    return list(etcd.values(below, below[:-1] + b"0"))
+def read_run_records(etcd: Etcd) -> list[bytes]:
+    prefix = b"cronstable/state/records/runs%2Feverywhere/"
+    return list(etcd.values(prefix, prefix[:-1] + b"0"))
 
 
-def test_runs_start_while_etcd_is_away_and_history_comes_back_from_it_after_kill_9(
+def test_runs_continue_during_an_etcd_outage_and_history_survives_sigkill(
     make_fleet: Callable[..., Fleet], etcd: Etcd, waiting: Wait
 ) -> None:
     state = f"state:\n  backend: etcd\n  etcd:\n    endpoints:\n      - {etcd.url}\n"
     fleet = make_fleet(1, backend_of=lambda i: etcd.section(i) + state, jobs=JOBS)
     (node,) = fleet.nodes
     fleet.start()
-    waiting(lambda: len(kept(etcd)) >= 3, 60, "the records of three runs")
-    etcd.take_away()
+    waiting(lambda: len(read_run_records(etcd)) >= 3, 60, "the records of three runs")
+    etcd.take_down()
     count = len(fleet.occurrences())
     waiting(lambda: len(fleet.occurrences()) >= count + 6, 30, "runs without etcd")
-    etcd.give_back()
-    waiting(lambda: len(kept(etcd)) >= count + 6, 60, "what was kept back to be written")
-    known, written = set(finished(node.port)), len(kept(etcd))
+    etcd.bring_up()
+    waiting(lambda: len(read_run_records(etcd)) >= count + 6, 60, "the queued records to be written")
+    known, written = set(fetch_run_ids(node.port)), len(read_run_records(etcd))
     # Records are written in order, a moment after their run.
-    waiting(lambda: len(kept(etcd)) >= written + 3, 30, "the records of these runs")
+    waiting(lambda: len(read_run_records(etcd)) >= written + 3, 30, "the records of these runs")
     node.send(signal.SIGKILL)
     node.wait(10)
     node.start()
-    waiting(lambda: node.cluster() is not None and known <= set(finished(node.port)), 60, "the history")
+    waiting(lambda: node.cluster() is not None and known <= set(fetch_run_ids(node.port)), 60, "the history")
     assert len(known) >= 9

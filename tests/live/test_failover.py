@@ -1,6 +1,6 @@
-"""Three real daemons, one store, one occurrence a second: kill, stop and freeze the leader, take the store away.
+"""Tests failover with three real daemons and a job that is due every second, on a directory and on etcd.
 
-Each story is about who leads and about what becomes of the occurrences, on every backend that keeps claims.
+The tests kill, stop or freeze the leader, or take the store down. Then they check leadership and every occurrence.
 """
 
 from __future__ import annotations
@@ -20,45 +20,45 @@ pytestmark = pytest.mark.integration
 
 TTL = 5.0
 SLACK = 10.0
-"""For a busy two-core machine; what is measured belongs in benchmarks, these tests only must not hang."""
+"""Extra seconds for a busy machine. These timeouts only prevent hangs and do not measure speed."""
 
 UNRELEASED = "was not released and runs out by itself"
 
 Fleet = Any
 Store = Any
 Wait = Callable[[Callable[[], object], float, str], None]
-WrittenOff = Callable[[Store], set[str]]
+FindAbandoned = Callable[[Store], set[str]]
 
 
-def runs(fleet: Fleet) -> list[tuple[str, int, bool, float]]:
-    """Node, fence, whether late, and when it ran."""
-    rows = [(who.split("/"), at) for who, _, at in fleet.occurrences() if at >= fleet.since]
+def list_runs(fleet: Fleet) -> list[tuple[str, int, bool, float]]:
+    """Return (node, fence, is late, start time) for each run since the test began."""
+    rows = [(stamp.split("/"), at) for stamp, _, at in fleet.occurrences() if at >= fleet.since]
     return [(node, int(fence), late == "1", at) for (node, fence, late), at in rows]
 
 
-def logged_since(node: Any, size: int) -> str:
-    """What the log of a node gained since it had so many bytes."""
+def read_log_since(node: Any, size: int) -> str:
+    """Return a node's log after its first ``size`` bytes."""
     return str(node.log.read_bytes()[size:].decode())
 
 
-def grown(fleet: Fleet, by: int) -> Callable[[], object]:
-    """Whether so many more occurrences were started since."""
+def expect_more_starts(fleet: Fleet, by: int) -> Callable[[], object]:
+    """Return a condition that holds once ``by`` more occurrences have started."""
     count = len(fleet.occurrences())
     return lambda: len(fleet.occurrences()) >= count + by
 
 
 def assert_each_second_once(fleet: Fleet, unstarted: AbstractSet[str] = frozenset()) -> None:
-    """Nothing doubled, nothing lost but what the log itself writes off; fences never fall; never two leaders."""
-    due, starts = fleet.account()
+    """Assert one start per second except for ``unstarted``, fences that never decrease, and one leader at a time."""
+    due, starts = fleet.count_starts()
     assert [at for at, count in starts.items() if count > 1] == []
     assert due - set(starts) <= unstarted
-    fences = [fence for _, fence, _, _ in runs(fleet)]
+    fences = [fence for _, fence, _, _ in list_runs(fleet)]
     assert fences == sorted(fences)
     assert fleet.two_leaders_at() == []
 
 
 def test_a_killed_leader_is_replaced_and_its_occurrences_are_caught_up(
-    fleet: Fleet, store: Store, waiting: Wait, rounds: int, written_off: WrittenOff
+    fleet: Fleet, store: Store, waiting: Wait, rounds: int, find_abandoned: FindAbandoned
 ) -> None:
     for _ in range(rounds):
         old = fleet.wait_for_leader(30)
@@ -66,15 +66,15 @@ def test_a_killed_leader_is_replaced_and_its_occurrences_are_caught_up(
         old.wait(10)
         new = fleet.wait_for_leader(store.bound + SLACK, other_than=old)
         assert new is not old
-        waiting(grown(fleet, 8), 30, "the new leader to catch up")
+        waiting(expect_more_starts(fleet, 8), 30, "the new leader to catch up")
         old.start()
         fleet.wait_until_whole()
-    assert_each_second_once(fleet, written_off(store))
-    assert any(late for _, _, late, _ in runs(fleet)), "an outage of leaders that nobody had to catch up"
-    assert len({fence for _, fence, _, _ in runs(fleet)}) >= rounds
+    assert_each_second_once(fleet, find_abandoned(store))
+    assert any(late for _, _, late, _ in list_runs(fleet)), "no occurrence was caught up"
+    assert len({fence for _, fence, _, _ in list_runs(fleet)}) >= rounds
 
 
-def test_a_leader_that_is_told_to_stop_hands_over_at_once_and_loses_nothing(
+def test_a_stopping_leader_hands_over_at_once_and_loses_nothing(
     fleet: Fleet, store: Store, waiting: Wait, rounds: int
 ) -> None:
     for _ in range(rounds):
@@ -83,47 +83,47 @@ def test_a_leader_that_is_told_to_stop_hands_over_at_once_and_loses_nothing(
         old.send(signal.SIGTERM)
         fleet.wait_for_leader(store.bound + SLACK, other_than=old)
         assert old.wait(20) == 0
-        # At once: the survivors saw the release, they did not have to wait for the lease to run out.
-        assert UNRELEASED not in logged_since(old, before)
-        waiting(grown(fleet, 3), 30, "the new leader to go on")
+        # The lease was released, so the successor did not wait for it to expire.
+        assert UNRELEASED not in read_log_since(old, before)
+        waiting(expect_more_starts(fleet, 3), 30, "the new leader to go on")
         old.start()
         fleet.wait_until_whole()
     assert_each_second_once(fleet)
 
 
 def test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes(
-    fleet: Fleet, store: Store, waiting: Wait, written_off: WrittenOff
+    fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     old = fleet.wait_for_leader(30)
     old.send(signal.SIGSTOP)
     new = fleet.wait_for_leader(store.bound + SLACK, other_than=old)
-    waiting(grown(fleet, 8), 30, "the new leader to catch up")
+    waiting(expect_more_starts(fleet, 8), 30, "the new leader to catch up")
     woken = datetime.now(UTC).timestamp()
     old.send(signal.SIGCONT)
-    waiting(grown(fleet, 3), 30, "the new leader to go on")
-    assert [at for node, _, _, at in runs(fleet) if node == old.name and at > woken] == []
+    waiting(expect_more_starts(fleet, 3), 30, "the new leader to go on")
+    assert [at for node, _, _, at in list_runs(fleet) if node == old.name and at > woken] == []
     assert fleet.leaders() == [new]
-    assert_each_second_once(fleet, written_off(store))
+    assert_each_second_once(fleet, find_abandoned(store))
 
 
 def test_a_leader_frozen_for_less_than_its_ttl_catches_up_by_itself(
-    fleet: Fleet, store: Store, waiting: Wait, written_off: WrittenOff
+    fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     old = fleet.wait_for_leader(30)
-    waiting(lambda: runs(fleet), 30, "an occurrence")
+    waiting(lambda: list_runs(fleet), 30, "an occurrence")
     old.send(signal.SIGSTOP)
-    waiting(lambda: datetime.now(UTC).timestamp() - runs(fleet)[-1][3] > 2.5, 10, "two seconds without a start")
+    waiting(lambda: datetime.now(UTC).timestamp() - list_runs(fleet)[-1][3] > 2.5, 10, "two seconds without a start")
     old.send(signal.SIGCONT)
-    waiting(grown(fleet, 6), 30, "the occurrences of the freeze and some more")
-    # A machine so busy that the lease was lost all the same shows another story, which must end as well.
-    assert_each_second_once(fleet, set() if fleet.leaders() == [old] else written_off(store))
+    waiting(expect_more_starts(fleet, 6), 30, "the occurrences of the freeze and some more")
+    # On a very busy machine the lease can expire anyway. Abandoned claims are then allowed.
+    assert_each_second_once(fleet, set() if fleet.leaders() == [old] else find_abandoned(store))
 
 
 def test_a_store_that_is_away_for_ten_seconds_closes_the_gate_and_its_return_makes_everything_up(
-    fleet: Fleet, store: Store, waiting: Wait, written_off: WrittenOff
+    fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     fleet.wait_for_leader(30)
-    store.take_away()
+    store.take_down()
     gone = datetime.now(UTC).timestamp()
     waiting(lambda: not fleet.leaders(), TTL + SLACK, "the leader to step down")
     waiting(
@@ -131,56 +131,56 @@ def test_a_store_that_is_away_for_ten_seconds_closes_the_gate_and_its_return_mak
     )
     waiting(lambda: datetime.now(UTC).timestamp() > gone + 10, 15, "ten seconds")
     count = len(fleet.occurrences())
-    store.give_back()
+    store.bring_up()
     fleet.wait_until_whole(store.bound + 2 * SLACK)
-    waiting(lambda: len(fleet.occurrences()) >= count + 12, 30, "what was due meanwhile, and some more")
-    assert_each_second_once(fleet, written_off(store))
+    waiting(lambda: len(fleet.occurrences()) >= count + 12, 30, "the missed occurrences and a few more")
+    assert_each_second_once(fleet, find_abandoned(store))
 
 
-# -- etcd alone -----------------------------------------------------------------------------------------------------
+# -- etcd only ------------------------------------------------------------------------------------------------------
 
 
 only_etcd = pytest.mark.parametrize("store", ["etcd"], indirect=True)
 
 
 @only_etcd
-def test_an_etcd_that_is_back_before_the_deadline_changes_no_leader_and_costs_no_occurrence(
-    fleet: Fleet, store: Store, waiting: Wait, written_off: WrittenOff
+def test_a_quick_etcd_restart_keeps_the_leader_and_loses_nothing(
+    fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     (old,) = fleet.leaders()
     before = old.log.stat().st_size
-    store.take_away()
-    store.give_back()
+    store.take_down()
+    store.bring_up()
     waiting(lambda: store.leader is not None, 30, "etcd to answer")
-    waiting(grown(fleet, int(TTL) + 1), 30, "a ttl's worth of occurrences")
-    if "leadership lost" in logged_since(old, before):
-        # Etcd was not back before the deadline, on so busy a machine: another story, which must end as well.
-        assert_each_second_once(fleet, written_off(store))
+    waiting(expect_more_starts(fleet, int(TTL) + 1), 30, "a ttl's worth of occurrences")
+    if "leadership lost" in read_log_since(old, before):
+        # On a very busy machine etcd can miss the deadline. Abandoned claims are then allowed.
+        assert_each_second_once(fleet, find_abandoned(store))
         return
     assert fleet.leaders() == [old]
-    # The key is what an operator looks at, and names the only one who runs anything.
+    # All nodes name the same leader, and only that node ran jobs.
     assert all(node.cluster()["leader"] == old.name for node in fleet.nodes)
     assert old.cluster()["lease"]["leaseId"]
-    assert {node for node, _, _, _ in runs(fleet)} == {old.name}
-    assert len({fence for _, fence, _, _ in runs(fleet)}) == 1
+    assert {node for node, _, _, _ in list_runs(fleet)} == {old.name}
+    assert len({fence for _, fence, _, _ in list_runs(fleet)}) == 1
     assert_each_second_once(fleet)
 
 
 @only_etcd
-def test_a_leader_key_that_is_deleted_by_hand_begins_a_new_term_with_a_higher_fence(
-    fleet: Fleet, store: Store, waiting: Wait, written_off: WrittenOff
+def test_deleting_the_leader_key_starts_a_term_with_a_higher_fence(
+    fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
-    waiting(lambda: runs(fleet), 30, "an occurrence")
-    before = runs(fleet)[-1][1]
+    waiting(lambda: list_runs(fleet), 30, "an occurrence")
+    before = list_runs(fleet)[-1][1]
     key = base64.b64encode(store.election.encode()).decode()
     assert store.call("/v3/kv/deleterange", {"key": key})
-    waiting(lambda: runs(fleet)[-1][1] > before, 30, "an occurrence of the new term")
-    # What is on time goes before what is late: the second of the deletion comes a little after its successor.
-    waiting(grown(fleet, 4), 30, "the new term to catch up")
-    assert_each_second_once(fleet, written_off(store))
+    waiting(lambda: list_runs(fleet)[-1][1] > before, 30, "an occurrence of the new term")
+    # On-time starts come first, so the occurrence missed during the deletion may start after later ones.
+    waiting(expect_more_starts(fleet, 4), 30, "the new term to catch up")
+    assert_each_second_once(fleet, find_abandoned(store))
 
 
-# -- what does not depend on the store -------------------------------------------------------------------------------
+# -- independent of the store ----------------------------------------------------------------------------------------
 
 
 RETRYING = """\
@@ -194,10 +194,10 @@ RETRYING = """\
 
 
 def post(port: int, path: str) -> int:
-    return ask(port, "POST", path)[0]
+    return send_request(port, "POST", path)[0]
 
 
-def ask(port: int, method: str, path: str) -> tuple[int, bytes]:
+def send_request(port: int, method: str, path: str) -> tuple[int, bytes]:
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     try:
         connection.request(method, path)
@@ -222,7 +222,7 @@ def test_a_retry_is_abandoned_by_a_node_that_lost_the_job_while_it_waited_and_th
     waiting(lambda: "retry 1 is abandoned" in old.log.read_text(), 30, "the attempt to be abandoned")
     fleet.wait_until_whole()
     assert [(node, attempt) for node, attempt, _ in fleet.occurrences()] == [(old.name, "0")]
-    rows = json.loads(ask(old.port, "GET", "/jobs/bad/runs")[1])["runs"]
+    rows = json.loads(send_request(old.port, "GET", "/jobs/bad/runs")[1])["runs"]
     assert [row["outcome"] for row in rows] == ["cancelled", "failure"]
     others = [node for node in fleet.nodes if node is not old]
     for node in others:

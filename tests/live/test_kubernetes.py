@@ -1,7 +1,7 @@
-"""Three real daemons and an apiserver: the leader killed, told to stop, and the apiserver silent for a while.
+"""Tests failover of three real daemons on Kubernetes: a killed leader, a stopped leader and a frozen apiserver.
 
-The apiserver is the stand-in of the plugin's tests, as a process of its own with TLS and a token; ``make
-test-kubernetes`` adds a real one.
+The apiserver is the plugin's test double, run as a process with TLS and a token. ``make test-kubernetes`` adds a real
+one.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ TESTS = Path(__file__).parents[2] / "plugins" / "cronstable-k8s" / "tests"
 REAL = os.environ.get("CRONSTABLE_KUBE_APISERVER")
 DURATION, RETRY = 5, 1
 SLACK = 10.0
-"""For a busy two-core machine; what is measured belongs in benchmarks, these tests only must not hang."""
+"""Extra seconds for a busy machine. These timeouts only prevent hangs and do not measure speed."""
 
 Fleet = Any
 Wait = Callable[[Callable[[], object], float, str], None]
 
 
 class Apiserver:
-    """What daemons elect over, and its back door. ``token_file``: may be replaced under them."""
+    """An apiserver process, with the daemons' kubeconfig and direct read access to the Lease."""
 
     bound = DURATION + 1.2 * RETRY
 
@@ -63,50 +63,50 @@ class Apiserver:
             "users: [{name: u, user: {tokenFile: token}}]\n"
         )
 
-    def take_away(self) -> None:
+    def take_down(self) -> None:
         assert self.process is not None
         self.process.send_signal(signal.SIGSTOP)
 
-    def give_back(self) -> None:
+    def bring_up(self) -> None:
         assert self.process is not None
         self.process.send_signal(signal.SIGCONT)
 
     def lease(self) -> Any:
-        """As ``kubectl get lease live -o json``."""
+        """Return the Lease, like ``kubectl get lease live -o json``."""
         url = f"https://127.0.0.1:{self.port}/apis/coordination.k8s.io/v1/namespaces/default/leases/live"
         headers = {"authorization": f"Bearer {self.token_file.read_text()}"}
-        with httpx.Client(verify=_trusting(self.directory / "ca.pem"), trust_env=False) as client:
+        with httpx.Client(verify=_make_tls_context(self.directory / "ca.pem"), trust_env=False) as client:
             return client.get(url, headers=headers).json()
 
     def records(self) -> list[bytes]:
-        """The claim log as it stands."""
+        """Return the current claim records."""
         found, damage = claim_log.decode(self.lease()["metadata"]["annotations"].get("cronstable.io/claims"))
         assert damage == ""
         return list(found.records)
 
 
-def _trusting(ca: Path) -> Any:
+def _make_tls_context(ca: Path) -> Any:
     return ssl.create_default_context(cafile=str(ca))
 
 
-def stand_in(directory: Path, port: int) -> Apiserver:
-    made = Apiserver(directory, port)
+def start_stand_in(directory: Path, port: int) -> Apiserver:
+    server = Apiserver(directory, port)
     ca = trustme.CA()
     cert = ca.issue_cert("127.0.0.1")
     ca.cert_pem.write_to_path(str(directory / "ca.pem"))
     cert.cert_chain_pems[0].write_to_path(str(directory / "tls.pem"))
     cert.private_key_pem.write_to_path(str(directory / "tls.key"))
-    made.write_kubeconfig("token-1")
+    server.write_kubeconfig("token-1")
     command = [sys.executable, str(TESTS / "apiserver.py"), "--port", str(port), "--token", "token-1"]
     command += ["--token", "token-2", "--cert", str(directory / "tls.pem"), "--key", str(directory / "tls.key")]
     command += ["--verbs", "get,update,create,watch"]
-    made.process = subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True)
-    assert made.process.stdout is not None
-    assert made.process.stdout.readline() == b"ready\n"
-    return made
+    server.process = subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True)
+    assert server.process.stdout is not None
+    assert server.process.stdout.readline() == b"ready\n"
+    return server
 
 
-def real(directory: Path, ports: list[int]) -> tuple[Apiserver, Any]:
+def start_real(directory: Path, ports: list[int]) -> tuple[Apiserver, Any]:
     spec = importlib.util.spec_from_file_location("cronstable_k8s_cluster", TESTS / "servers" / "cluster.py")
     assert spec is not None
     assert spec.loader is not None
@@ -116,49 +116,49 @@ def real(directory: Path, ports: list[int]) -> tuple[Apiserver, Any]:
     cluster.start_etcd()
     cluster.start_apiserver()
     cluster.wait_ready()
-    made = Apiserver(directory, cluster.port)
-    made.write_kubeconfig("admin-token")
-    made.process = cluster.processes["apiserver"]
-    return made, cluster
+    server = Apiserver(directory, cluster.port)
+    server.write_kubeconfig("admin-token")
+    server.process = cluster.processes["apiserver"]
+    return server, cluster
 
 
 @pytest.fixture(scope="module", params=["stand-in", "real"] if REAL else ["stand-in"])
 def store(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]
 ) -> Iterator[Apiserver]:
-    """The standing fleet of the live tests elects over this."""
+    """Start the apiserver for this module's fleet."""
     directory = tmp_path_factory.mktemp("apiserver")
     if request.param == "real":
-        made, cluster = real(directory, free_ports(3))
+        server, cluster = start_real(directory, free_ports(3))
         try:
-            yield made
+            yield server
         finally:
             cluster.stop()
         return
-    made = stand_in(directory, *free_ports(1))
-    assert made.process is not None
+    server = start_stand_in(directory, *free_ports(1))
+    assert server.process is not None
     try:
-        yield made
+        yield server
     finally:
-        made.give_back()
-        made.process.kill()
-        made.process.wait(10)
-        assert made.process.stdout is not None
-        made.process.stdout.close()
+        server.bring_up()
+        server.process.kill()
+        server.process.wait(10)
+        assert server.process.stdout is not None
+        server.process.stdout.close()
 
 
-def grown(fleet: Fleet, by: int) -> Callable[[], object]:
+def expect_more_starts(fleet: Fleet, by: int) -> Callable[[], object]:
     count = len(fleet.occurrences())
     return lambda: len(fleet.occurrences()) >= count + by
 
 
-def past(seconds: float) -> Callable[[], object]:
+def expect_elapsed(seconds: float) -> Callable[[], object]:
     at = time.monotonic() + seconds
     return lambda: time.monotonic() > at
 
 
-def test_leaders_come_and_go_the_apiserver_falls_silent_and_each_second_is_started_once(
-    fleet: Fleet, store: Apiserver, waiting: Wait, rounds: int, written_off: Callable[[Any], set[str]]
+def test_each_occurrence_starts_once_across_failovers_and_an_apiserver_outage(
+    fleet: Fleet, store: Apiserver, waiting: Wait, rounds: int, find_abandoned: Callable[[Any], set[str]]
 ) -> None:
     for _ in range(max(1, rounds // 2)):
         old = fleet.wait_for_leader(30)
@@ -167,7 +167,7 @@ def test_leaders_come_and_go_the_apiserver_falls_silent_and_each_second_is_start
         old.send(signal.SIGKILL)
         old.wait(10)
         fleet.wait_for_leader(store.bound + SLACK, other_than=old)
-        waiting(grown(fleet, 7), 30, "the new leader to catch up")
+        waiting(expect_more_starts(fleet, 7), 30, "the new leader to catch up")
         old.start()
         fleet.wait_until_whole()
 
@@ -176,26 +176,28 @@ def test_leaders_come_and_go_the_apiserver_falls_silent_and_each_second_is_start
         old.send(signal.SIGTERM)
         fleet.wait_for_leader(store.bound + SLACK, other_than=old)
         assert old.wait(20) == 0
-        # At once: the others saw the release, they did not have to wait for the Lease to stand still.
+        # The Lease was released, so the successor did not wait for it to expire.
         assert "was not released and runs out by itself" not in old.log.read_bytes()[before:].decode()
-        waiting(grown(fleet, 3), 30, "the new leader to go on")
+        waiting(expect_more_starts(fleet, 3), 30, "the new leader to go on")
         old.start()
         fleet.wait_until_whole()
 
-        store.take_away()
+        store.take_down()
         waiting(lambda: not fleet.leaders(), DURATION + SLACK, "the leader to step down")
-        waiting(past(3), 10, "three seconds more")
-        store.give_back()
+        waiting(expect_elapsed(3), 10, "three seconds more")
+        store.bring_up()
         fleet.wait_until_whole(store.bound + 3 * SLACK)
-        waiting(grown(fleet, 10), 30, "what was due meanwhile, and some more")
+        waiting(expect_more_starts(fleet, 10), 30, "the missed occurrences and a few more")
 
-    due, starts = fleet.account()
+    due, starts = fleet.count_starts()
     assert [at for at, count in starts.items() if count > 1] == []
-    assert due - set(starts) <= written_off(store)
-    rows = [(int(who.split("/")[1]), who.split("/")[2]) for who, _, at in fleet.occurrences() if at >= fleet.since]
+    assert due - set(starts) <= find_abandoned(store)
+    rows = [
+        (int(stamp.split("/")[1]), stamp.split("/")[2]) for stamp, _, at in fleet.occurrences() if at >= fleet.since
+    ]
     assert [fence for fence, _ in rows] == sorted(fence for fence, _ in rows)
-    # A leader whose term outlives the silence goes on with it: the fence names the term.
+    # A term that survives the outage keeps its fence, so the outage need not add one.
     assert len({fence for fence, _ in rows}) >= 2
-    assert any(late == "1" for _, late in rows), "an outage that nobody had to catch up"
+    assert any(late == "1" for _, late in rows), "no occurrence was caught up"
     assert fleet.two_leaders_at() == []
     assert json.loads(store.records()[-1])["v"] == 1
