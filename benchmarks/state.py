@@ -14,16 +14,16 @@ import os
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import UTC
 from pathlib import Path
-from typing import Protocol
 
 import anyio
 import cronstable_etcd.settings
 import cronstable_etcd.state
 import cronstable_fs.state
 import cronstable_fs.state_settings
+from anyio.abc import TaskGroup
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
 from cronstable_etcd.gateway import Gateway
@@ -39,9 +39,6 @@ from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Refused
-from cronstable.plugin.contract.host import Host, HostSnapshot
-from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.contract.system import Http
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
@@ -76,42 +73,13 @@ class UnsyncedFiles(SystemFiles):
 def build_host(files: SystemFiles, http: Http) -> DaemonHost:
     """Build a host with the real clock and threads, but without a daemon."""
     seams = Seams(SystemClock(), SystemRng(), SystemIds(), files, http, ThreadLanes(), NoProcesses())
-    host = DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=RecentOutput())
-
-    def no_snapshot() -> HostSnapshot:
-        raise LookupError("there is no daemon")
-
-    host.connect(no_snapshot, _refuse, DecisionRing(1), _no_runs)
-    return host
-
-
-async def _refuse(command: Command, by: Actor) -> CommandOutcome:
-    return Refused("there is no daemon")
-
-
-async def _no_runs(job: str, limit: int) -> Sequence[RunRecord]:
-    return ()
-
-
-class StoreUnderTest(Protocol):
-    """A store that can be filled."""
-
-    name: str
-    make: Callable[[object, Host], StateStore]
-    settings: object
-    section: Mapping[str, Json]
-
-    def create_http(self) -> Http: ...
-    def is_empty(self) -> bool: ...
-    async def fill(self, names: Sequence[str], rows: int) -> None:
-        """Write ``rows`` finished runs for each job."""
-        ...
+    return DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=RecentOutput())
 
 
 class Node:
     """The parts of a daemon that use the state store."""
 
-    def __init__(self, target: StoreUnderTest, jobs: dict[str, Job]) -> None:
+    def __init__(self, target: Directory | Etcd, jobs: dict[str, Job], tasks: TaskGroup) -> None:
         self.host = build_host(SystemFiles(), target.create_http())
         self.client = StateClient(
             make=lambda policy, host: target.make(policy.settings, host),
@@ -123,19 +91,22 @@ class Node:
         backend = StateStoreBackend(name=target.name, factory="x:y")
         self.client.configure(StateConfig(backend, target.settings, target.section))
         self.launcher = Launcher(
+            tasks=tasks,
             execute=self._execute,
             clock=self.host.clock,
             ids=self.host.ids,
             bus=EventBus(LOG),
             hub=RecentOutput(),
             log=LOG,
-            node="node",
+            node=lambda: "node",
+            observers=lambda: (self.inflight,),
             decisions=DecisionRing(),
         )
         clock = self.host.clock
-        self.history = RunHistory(keeper=self.client, launcher=self.launcher, clock=clock, jobs=lambda: jobs, log=LOG)
+        self.history = RunHistory(state=self.client, launcher=self.launcher, clock=clock, jobs=lambda: jobs, log=LOG)
         self.inflight = InFlight(
-            keeper=self.client,
+            tasks=tasks,
+            state=self.client,
             launcher=self.launcher,
             history=self.history,
             table=ProcTable(),
@@ -146,7 +117,6 @@ class Node:
             pid=os.getpid(),
             log=LOG,
         )
-        self.launcher.listeners = (self.inflight,)
 
     async def _execute(self, request: RunRequest, on_started: object, permit: object) -> RunRecord:
         assert callable(permit)
@@ -262,16 +232,16 @@ class Etcd:
         self._process.wait()
 
 
-async def measure_startup(target: StoreUnderTest, jobs: dict[str, Job], rows: int) -> None:
+async def measure_startup(target: Directory | Etcd, jobs: dict[str, Job], rows: int) -> None:
     """Print the time until the first decision is possible and until the history is loaded."""
-    node, worst, size = Node(target, jobs), 0.0, read_rss_mib(os.getpid())
-    begun, cpu = time.monotonic(), time.process_time()
     async with anyio.create_task_group() as tasks:
+        node, worst, size = Node(target, jobs, tasks), 0.0, read_rss_mib(os.getpid())
+        begun, cpu = time.monotonic(), time.process_time()
         tasks.start_soon(node.client.run)
         await node.client.settled(30)
         opened = time.monotonic()
-        node.inflight.bind(tasks)
-        await node.inflight.settled(30)
+        tasks.start_soon(node.inflight.run)
+        await node.inflight.wait_restored()
         ready = time.monotonic()
         tasks.start_soon(node.history.run)
         while len(node.launcher.history()) < len(jobs):
@@ -303,11 +273,10 @@ async def time_call(call: Callable[[], Awaitable[object]]) -> float:
     return min(found)
 
 
-async def measure_runs(target: StoreUnderTest, jobs: dict[str, Job]) -> None:
+async def measure_runs(target: Directory | Etcd, jobs: dict[str, Job]) -> None:
     """Print the cost of recording runs durably, for each job's first run and for later runs."""
-    node = Node(target, jobs)
     async with anyio.create_task_group() as tasks:
-        node.launcher.bind(tasks)
+        node = Node(target, jobs, tasks)
         tasks.start_soon(node.client.run)
         await node.client.settled(30)
         names = list(jobs)[:RUNS]
@@ -336,7 +305,7 @@ def _count_appends(node: Node) -> int:
 
 
 @contextlib.contextmanager
-def open_target(argument: str | None) -> Iterator[StoreUnderTest]:
+def open_target(argument: str | None) -> Iterator[Directory | Etcd]:
     """Yield the store that the WHERE argument selects."""
     if argument not in (None, "etcd"):
         yield Directory(argument)
