@@ -53,7 +53,7 @@ def test_a_daemon_that_is_told_twice_to_stop_ends_its_runs_and_waits_for_no_stor
     assert done == ["end", "hurry"]
 
 
-@pytest.mark.parametrize(("began", "patience"), [(7.0, 8.0), (12.0, 3.0), (20.0, 0.0)])
+@pytest.mark.parametrize(("began", "remaining"), [(7.0, 8.0), (12.0, 3.0), (20.0, 0.0)])
 def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: float, remaining: float) -> None:
     ended: list[float] = []
 
