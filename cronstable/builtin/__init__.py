@@ -1,1 +1,1 @@
-"""The host's own plugins; they use cronstable.api and cronstable.leadership like any other."""
+"""The built-in plugins. Like other plugins, they import only ``cronstable.api`` and ``cronstable.leadership``."""

@@ -1,8 +1,9 @@
-"""The keys of a job, and the top-level keys that go with them: ``include`` and ``logging`` (reference 1 and 2)."""
+"""The schema of the job keys and of the top-level keys ``include`` and ``logging``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Final
 
 from cronstable.api import ClusterPolicy, ConcurrencyPolicy, ConfigFragment, JsonSchema, hookimpl
@@ -11,46 +12,37 @@ from cronstable.builtin.sections import secret
 _ID: Final = "https://cronstable.dev/schema/jobs"
 
 
-def _text(about: str, example: str) -> JsonSchema:
-    return {"type": "string", "description": about, "examples": [example]}
+def _define(kind: str | list[str], description: str, example: object, **rules: object) -> JsonSchema:
+    return {"type": kind, "description": description, "examples": [example], **rules}
 
 
-def _flag(about: str, default: bool) -> JsonSchema:
-    return {"type": "boolean", "description": about, "default": default}
+def _flag(description: str, default: bool) -> JsonSchema:
+    return {"type": "boolean", "description": description, "default": default}
 
 
-def _number(about: str, example: float, **rules: object) -> JsonSchema:
-    return {"type": "number", "description": about, "examples": [example], **rules}
+def _choice(description: str, *values: str) -> JsonSchema:
+    """Return the schema of an enumeration whose first value is the default."""
+    return {"type": "string", "enum": list(values), "default": values[0], "description": description}
 
 
-def _integer(about: str, example: int, **rules: object) -> JsonSchema:
-    return {"type": "integer", "description": about, "examples": [example], **rules}
+def _mapping(description: str, example: object, required: Iterable[str] = (), **keys: JsonSchema) -> JsonSchema:
+    rules = {"required": list(required)} if required else {}
+    return _define("object", description, example, properties=keys, additionalProperties=False, **rules)
 
 
-def _choice(about: str, *values: str) -> JsonSchema:
-    return {"type": "string", "enum": list(values), "default": values[0], "description": about}
-
-
-def _mapping(about: str, example: object, required: Iterable[str] = (), **keys: JsonSchema) -> JsonSchema:
-    schema: dict[str, object] = {
-        "type": "object",
-        "description": about,
-        "properties": keys,
-        "additionalProperties": False,
-        "examples": [example],
-    }
-    if required:
-        schema["required"] = list(required)
-    return schema
+_text = partial(_define, "string")
+_optional_text = partial(_define, ["string", "null"])
+_number = partial(_define, "number")
+_integer = partial(_define, "integer")
 
 
 _IDENTITY: Final[JsonSchema] = {
-    "name": _text("Unique in the whole configuration.", "nightly-backup"),
+    "name": _text("The name of the job, unique in the whole configuration.", "nightly-backup"),
     "command": {
         "type": ["string", "array"],
         "items": {"type": "string"},
         "minItems": 1,
-        "description": "Text is given to the shell, a list is executed as it stands.",
+        "description": "The command to run. A string runs in the shell. A list runs without a shell.",
         "examples": ["backup --all", ["/usr/bin/backup", "--all"]],
     },
     "schedule": {
@@ -65,7 +57,7 @@ _IDENTITY: Final[JsonSchema] = {
                 "type": "string",
                 "enum": ["any", "all"],
                 "default": "any",
-                "description": "Must both day columns match, or is one enough, when both are restricted?",
+                "description": "If both day columns are restricted, `any` needs one to match and `all` needs both.",
             }
         },
         "additionalProperties": False,
@@ -74,21 +66,17 @@ _IDENTITY: Final[JsonSchema] = {
 }
 
 _BASICS: Final[JsonSchema] = {
-    "enabled": _flag("False: checked, but never started.", True),
-    "shell": _text("Runs a command given as text; empty: the system's shell.", "/bin/bash"),
-    "utc": _flag("The frame of a schedule without a timezone; false: the local time of the host.", True),
-    "timezone": {
-        "type": ["string", "null"],
-        "description": "An IANA time zone; beats `utc`.",
-        "examples": ["Europe/Berlin"],
-    },
+    "enabled": _flag("If false, the job is validated but never started.", True),
+    "shell": _text("The shell that runs a string command. Empty means the system's shell.", "/bin/bash"),
+    "utc": _flag("Use UTC for a schedule without `timezone`. If false, use the host's local time.", True),
+    "timezone": _optional_text("The IANA time zone of the schedule. Overrides `utc`.", "Europe/Berlin"),
     "environment": {
         "type": "array",
-        "description": "Variables of the process, on top of the daemon's own and of env_file.",
+        "description": "Environment variables. They override those of the daemon and of `env_file`.",
         "items": {
             "type": "object",
             "properties": {
-                "key": {"type": "string", "pattern": "^[^=\\u0000]+$", "description": "Not empty, and without `=`."},
+                "key": {"type": "string", "pattern": "^[^=\\u0000]+$", "description": "A non-empty name without `=`."},
                 "value": {"type": "string"},
             },
             "required": ["key", "value"],
@@ -96,113 +84,95 @@ _BASICS: Final[JsonSchema] = {
         },
         "examples": [[{"key": "LANG", "value": "C.UTF-8"}]],
     },
-    "env_file": {
-        "type": ["string", "null"],
-        "description": "A file of KEY=VALUE lines, beside this one; read again at each start.",
-        "examples": ["backup.env"],
-    },
-    "workingDirectory": {
-        "type": ["string", "null"],
-        "description": "Where the process starts; not looked at before.",
-        "examples": ["/srv/app"],
-    },
-    "user": {"type": ["string", "integer"], "description": "POSIX; needs root.", "examples": ["www-data"]},
-    "group": {"type": ["string", "integer"], "description": "POSIX; needs root.", "examples": ["www-data"]},
+    "env_file": _optional_text("A file of KEY=VALUE lines, relative to this file. Read at each start.", "backup.env"),
+    "workingDirectory": _optional_text("The directory to run in. Not checked until a run starts.", "/srv/app"),
+    "user": _define(["string", "integer"], "The user name or ID to run as. POSIX only; needs root.", "www-data"),
+    "group": _define(["string", "integer"], "The group name or ID to run as. POSIX only; needs root.", "www-data"),
     "priority": {
         "type": "string",
         "enum": ["idle", "below-normal", "normal", "above-normal", "high"],
         "default": "normal",
-        "description": "Of the process, as the system's scheduler sees it.",
+        "description": "The CPU scheduling priority of the process.",
     },
 }
 
 _OUTPUT: Final[JsonSchema] = {
     "captureStdout": _flag("Keep standard output for reports and the run's record.", False),
     "captureStderr": _flag("Keep standard error for reports and the run's record.", True),
-    "saveLimit": _integer("Lines kept per stream: the first and the last half.", 4096, minimum=0),
-    "maxLineLength": _integer("Bytes; a longer line is left out.", 16777216, exclusiveMinimum=0),
-    "streamPrefix": _text("Before each line that is passed on; empty: none.", "[{job_name} {stream_name}] "),
+    "saveLimit": _integer("Lines to keep per stream, half from the start and half from the end.", 4096, minimum=0),
+    "maxLineLength": _integer("Maximum bytes per output line. Longer lines are dropped.", 16777216, exclusiveMinimum=0),
+    "streamPrefix": _text("The prefix of each forwarded output line. May be empty.", "[{job_name} {stream_name}] "),
     "archiveOutput": _flag("Keep the output in the state store.", False),
-    "redactArchivedSecrets": _flag("Black out known secrets in what is archived.", True),
+    "redactArchivedSecrets": _flag("Redact known secrets in archived output.", True),
 }
 
 _RUNS: Final[JsonSchema] = {
-    "concurrencyPolicy": _choice("When a run is due while one still lives.", *map(str, ConcurrencyPolicy)),
-    "concurrencyScope": _choice("Whose runs count for concurrencyPolicy.", "node", "cluster"),
-    "clusterPolicy": _choice("Who runs the job once nodes elect.", *map(str, ClusterPolicy)),
-    "executionTimeout": {
-        "type": ["number", "null"],
-        "exclusiveMinimum": 0,
-        "description": "Seconds a run may take.",
-        "examples": [3600],
-    },
+    "concurrencyPolicy": _choice("What to do if the job is due while it still runs.", *map(str, ConcurrencyPolicy)),
+    "concurrencyScope": _choice("Apply `concurrencyPolicy` per node or across the cluster.", "node", "cluster"),
+    "clusterPolicy": _choice("Which nodes run the job when leader election is on.", *map(str, ClusterPolicy)),
+    "executionTimeout": _define(["number", "null"], "Maximum duration of a run in seconds.", 3600, exclusiveMinimum=0),
     "killTimeout": _number("Seconds between SIGTERM and SIGKILL.", 30, minimum=0),
     "failsWhen": _mapping(
-        "What makes a run a failure.",
+        "The conditions under which a run counts as failed.",
         {"producesStdout": False, "producesStderr": False},
         required=["producesStdout"],
-        producesStdout=_flag("Captured output on stdout.", False),
-        producesStderr=_flag("Captured output on stderr.", True),
-        nonzeroReturn=_flag("An exit status other than 0.", True),
-        always=_flag("Every end of it.", False),
+        producesStdout=_flag("Fail if output was captured on stdout.", False),
+        producesStderr=_flag("Fail if output was captured on stderr.", True),
+        nonzeroReturn=_flag("Fail if the exit status is not 0.", True),
+        always=_flag("Fail whenever the command exits.", False),
     ),
     "onFailure.retry": _mapping(
-        "Try again, with growing pauses.",
+        "Retry a failed run with exponential backoff.",
         {"maximumRetries": 3, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2},
         required=["maximumRetries", "initialDelay", "maximumDelay", "backoffMultiplier"],
-        maximumRetries=_integer("-1: for ever.", 3, minimum=-1),
-        initialDelay=_number("Seconds.", 1, minimum=0),
-        maximumDelay=_number("Seconds.", 300, exclusiveMinimum=0),
-        backoffMultiplier=_number("Each pause is this many times the last.", 2, exclusiveMinimum=0),
-        jitter=_number("By which part of itself a pause may be shorter; 0: exact.", 0.2, minimum=0, maximum=1),
+        maximumRetries=_integer("Maximum number of retries. -1 means no limit.", 3, minimum=-1),
+        initialDelay=_number("Seconds before the first retry.", 1, minimum=0),
+        maximumDelay=_number("Maximum seconds between two attempts.", 300, exclusiveMinimum=0),
+        backoffMultiplier=_number("The factor by which the delay grows with each retry.", 2, exclusiveMinimum=0),
+        jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
     ),
-    "onMissed": _choice("Occurrences that came while no daemon ran.", "skip", "run-once", "run-all"),
-    "startingDeadlineSeconds": {
-        "type": ["integer", "null"],
-        "exclusiveMinimum": 0,
-        "description": "How late a run may start.",
-        "examples": [600],
-    },
-    "catchupJitterSeconds": _integer("Spreads late starts over so many seconds.", 30, minimum=0),
-    "onlyIfLastSucceeded": _flag("Skip while the last run is a failure.", False),
-    "onLeaseLost": _choice("A run whose node may lead no more.", "continue", "term", "kill"),
-    "onUnfinishedClaim": _choice("An occurrence whose node died before it is known to have run.", "skip", "rerun"),
+    "onMissed": _choice("What to do with occurrences missed while no daemon ran.", "skip", "run-once", "run-all"),
+    "startingDeadlineSeconds": _define(["integer", "null"], "How late a run may start.", 600, exclusiveMinimum=0),
+    "catchupJitterSeconds": _integer("Spread late starts over this many seconds.", 30, minimum=0),
+    "onlyIfLastSucceeded": _flag("Skip the job if its last run failed.", False),
+    "onLeaseLost": _choice("What to do with a run if its node may have lost leadership.", "continue", "term", "kill"),
+    "onUnfinishedClaim": _choice("What to do if a node dies and a run that it claimed has no result.", "skip", "rerun"),
 }
 
-_WATCHING: Final[JsonSchema] = {
+_MONITORING: Final[JsonSchema] = {
     "sla": _mapping(
-        "When a job counts as late.",
+        "Thresholds at which a job counts as late.",
         {"lateAfterSeconds": 900},
-        maxTimeSinceSuccessSeconds=_number("Since the last success.", 86400, exclusiveMinimum=0),
-        lateAfterSeconds=_number("Since the scheduled time.", 900, exclusiveMinimum=0),
-        maxRuntimeSeconds=_number("Since the start of a run.", 3600, exclusiveMinimum=0),
-        minRuntimeSeconds=_number("A success that took less is suspicious.", 60, exclusiveMinimum=0),
+        maxTimeSinceSuccessSeconds=_number("Maximum time since the last success.", 86400, exclusiveMinimum=0),
+        lateAfterSeconds=_number("Maximum delay after the scheduled time.", 900, exclusiveMinimum=0),
+        maxRuntimeSeconds=_number("Maximum time that a run should take.", 3600, exclusiveMinimum=0),
+        minRuntimeSeconds=_number("Minimum time that a successful run should take.", 60, exclusiveMinimum=0),
     ),
     "statsd": _mapping(
-        "Where to send figures of each run, over UDP.",
+        "Send the metrics of each run to a statsd server over UDP.",
         {"prefix": "cron.backup", "host": "127.0.0.1", "port": 8125},
         required=["prefix", "host", "port"],
-        prefix={"type": "string", "pattern": "^[^\\r\\n:|]*$", "description": "Without `:` and `|`."},
+        prefix={"type": "string", "pattern": "^[^\\r\\n:|]*$", "description": "The metric prefix, without `:` or `|`."},
         host={"type": "string"},
-        port=_integer("Of the statsd server.", 8125, minimum=1, maximum=65535),
+        port=_integer("The port of the statsd server.", 8125, minimum=1, maximum=65535),
     ),
     "monitor": _mapping(
-        "Where each run checks in: a dead man's switch such as healthchecks. From the node that ran, and no other.",
+        "Check in with a monitoring service such as healthchecks. Only the node that runs the job checks in.",
         {"url": {"fromEnvVar": "BACKUP_CHECK_URL"}},
         required=["url"],
-        url=secret("Called as it is after a success, with /start, /fail and /log below it"),
-        start=_flag("Say when a run begins.", True),
-        success=_flag("Say when it succeeds.", True),
-        fail=_flag("Say when it fails, with the reason and the end of the output.", True),
+        url=secret("The URL to call after a success. Other check-ins append /start, /fail or /log"),
+        start=_flag("Check in when a run starts.", True),
+        success=_flag("Check in when a run succeeds.", True),
+        fail=_flag("Check in when a run fails, with the reason and the end of the output.", True),
         log=_flag("Send the end of the output of every run.", False),
     ),
     "monitorResources": {
         "type": ["boolean", "object"],
         "description": "Sample the processor and memory use of runs.",
         "properties": {
-            "enabled": _flag("Off and on.", True),
+            "enabled": _flag("Turn sampling on or off.", True),
             "interval": _number("Seconds between samples.", 5, minimum=0.1, default=1),
-            "history": _integer("Samples kept.", 600, minimum=0, maximum=2000, default=120),
+            "history": _integer("Number of samples to keep.", 600, minimum=0, maximum=2000, default=120),
         },
         "additionalProperties": False,
         "default": False,
@@ -214,7 +184,7 @@ _JOB: Final = ConfigFragment(
     id=_ID,
     schemas={
         f"jobs[].{key}": schema
-        for part in (_IDENTITY, _BASICS, _OUTPUT, _RUNS, _WATCHING)
+        for part in (_IDENTITY, _BASICS, _OUTPUT, _RUNS, _MONITORING)
         for key, schema in part.items()
     },
     not_in_defaults=frozenset(f"jobs[].{key}" for key in _IDENTITY),
@@ -231,7 +201,7 @@ _FILES: Final = ConfigFragment(
         },
         "logging": {
             "type": "object",
-            "description": "Taken as it stands by Python's logging.config.dictConfig.",
+            "description": "Passed unchanged to Python's logging.config.dictConfig.",
             "properties": {"version": {"type": "integer", "const": 1}},
             "required": ["version"],
             "additionalProperties": {"description": "See the logging.config module."},
@@ -243,6 +213,6 @@ _FILES: Final = ConfigFragment(
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Job keys, ``include`` and ``logging``."""
+    """Provide the job keys, ``include`` and ``logging``."""
     yield _JOB
     yield _FILES

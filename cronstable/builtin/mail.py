@@ -1,4 +1,4 @@
-"""The reporter ``mail``: SMTP with STARTTLS, TLS and login (reference 2.4)."""
+"""The ``mail`` reporter, which sends reports over SMTP with optional TLS and login."""
 
 from __future__ import annotations
 
@@ -33,31 +33,31 @@ if TYPE_CHECKING:
 
     from cronstable.builtin.templating import Templates
 
-TIMEOUT: Final[Seconds] = 30.0
-"""For each step of the exchange with the server: connect, greeting, login, each command."""
-LONGEST: Final[Seconds] = 90.0
-_LONGEST_SUBJECT: Final = 200
+SMTP_TIMEOUT: Final[Seconds] = 30.0
+"""Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
+SEND_TIMEOUT: Final[Seconds] = 90.0
+_MAX_SUBJECT_LENGTH: Final = 200
 
 SCHEMA = reporter(
     "mail",
-    "By mail, when `from` and `to` are set.",
+    "Report by mail. Needs `from` and `to`.",
     [{"from": "cron@example.org", "to": "ops@example.org", "smtpHost": "localhost"}],
-    smtpHost=text("The mail server; `localhost` when it is not set."),
-    smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "Of the mail server."},
-    tls={"type": "boolean", "default": False, "description": "TLS from the first byte (port 465)."},
-    starttls={"type": "boolean", "default": False, "description": "TLS after STARTTLS (port 587)."},
+    smtpHost=text("The mail server. Defaults to `localhost`."),
+    smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "The SMTP port."},
+    tls={"type": "boolean", "default": False, "description": "Connect with TLS (port 465)."},
+    starttls={"type": "boolean", "default": False, "description": "Upgrade to TLS with STARTTLS (port 587)."},
     validate_certs={"type": "boolean", "default": True, "description": "Check the server's certificate."},
-    html={"type": "boolean", "default": False, "description": "`body` is HTML; values in it are escaped."},
-    username=text("Log in as, after TLS."),
-    password=secret("Of the mail server"),
+    html={"type": "boolean", "default": False, "description": "Treat `body` as HTML and escape the values in it."},
+    username=text("The user name for the mail server. The login follows the TLS handshake."),
+    password=secret("The password for the mail server"),
     subject=template("The subject"),
-    body=template("The text"),
-    **{"from": text("The sender."), "to": text("The receivers, with commas between them.")},
+    body=template("The body of the mail"),
+    **{"from": text("The sender."), "to": text("The recipients, separated by commas.")},
 )
 
 
 class MailSettings(Struct, frozen=True):
-    """A section that names a sender and receivers."""
+    """The parsed ``mail`` section."""
 
     sender: str
     receivers: tuple[str, ...]
@@ -74,22 +74,22 @@ class MailSettings(Struct, frozen=True):
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """The key ``mail`` of a ``report`` block."""
+    """Provide the ``mail`` reporter."""
     yield NotifierBackend(name="mail", factory="cronstable.builtin.mail:make", schema=SCHEMA, parse=parse)
 
 
 def parse(section: Section) -> MailSettings | None:
-    """Settings; None without a sender or receivers. Raises ``InvalidSettings``."""
+    """Parse the section, or return None if it has no sender or no recipients. Raises ``InvalidSettings``."""
     problems: list[Problem] = []
-    sender = _addresses("from", section, problems)
-    receivers = _addresses("to", section, problems)
+    sender = _parse_addresses("from", section, problems)
+    receivers = _parse_addresses("to", section, problems)
     texts = tuple((key, str(section[key])) for key in ("subject", "body") if key in section)
     if texts:
-        from cronstable.builtin.templating import syntax_problems
+        from cronstable.builtin.templating import check_syntax
 
-        problems += syntax_problems(section, ("subject", "body"))
+        problems += check_syntax(section, ("subject", "body"))
     if section.get("tls") and section.get("starttls"):
-        hint = "take `tls` for port 465, `starttls` for port 587"
+        hint = "use `tls` for port 465, `starttls` for port 587"
         problems.append(Problem(("starttls",), "`tls` and `starttls` exclude each other", hint=hint))
     if problems:
         raise InvalidSettings(problems)
@@ -111,19 +111,19 @@ def parse(section: Section) -> MailSettings | None:
     )
 
 
-def _addresses(key: str, section: Section, problems: list[Problem]) -> tuple[str, ...]:
+def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tuple[str, ...]:
     value = section.get(key)
     if not isinstance(value, str) or not value.strip():
         return ()
-    found = tuple(address for _, address in getaddresses([value]) if address)
+    addresses = tuple(address for _, address in getaddresses([value]) if address)
     # A line break would end the header and begin another one.
-    if not found or re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", value):
+    if not addresses or re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", value):
         problems.append(Problem((key,), "is not a mail address", hint="write name@host, or Name <name@host>"))
-    return found
+    return addresses
 
 
 def make(settings: object, host: Host) -> Notifier:
-    """The factory. It imports what sending needs, so that the loop does not have to."""
+    """Create the notifier. Import its libraries now, so that the first mail does not block the event loop."""
     import email.policy  # noqa: F401
     import html  # noqa: F401
 
@@ -137,65 +137,62 @@ def make(settings: object, host: Host) -> Notifier:
 
 
 class Mail:
-    """A ``Notifier``, and ``Bounded``."""
+    """Sends reports by mail. Implements ``Notifier`` and ``HasSendTimeout``."""
 
-    longest_send = LONGEST
+    longest_send = SEND_TIMEOUT
 
     def __init__(self, settings: MailSettings, host: Host, plain: Templates, html: Templates | None) -> None:
         self._settings = settings
         self._host = host
         self._plain = plain
         self._html = html
-        self._given = frozenset(key for key, _ in settings.templates)
 
     async def send(self, message: Message) -> None:
-        """Send one mail; none for a success that has nothing to say."""
+        """Send the message as one mail, unless it reports a success with an empty body."""
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
         if mail is not None:
             await self._send(mail)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
-        """The mail; None when it is about a success and its text would be empty (reference 2.3)."""
+        """Build the mail. Return None for a success with an empty body."""
         from email.message import EmailMessage
         from email.policy import SMTP
 
-        body = self._body(variables)
+        body = self._render_body(variables)
         if variables["success"] and not body.strip():
             return None
         mail = EmailMessage(policy=SMTP)
         mail["From"] = self._settings.sender
         mail["To"] = ", ".join(self._settings.receivers)
-        mail["Subject"] = self._subject(variables)
+        mail["Subject"] = self._render_subject(variables)
         mail["Date"] = format_datetime(datetime.fromtimestamp(self._host.clock.now().wall, UTC))
-        mail["Message-ID"] = f"<{self._host.ids.token(16)}@{_domain(self._settings.sender)}>"
+        mail["Message-ID"] = f"<{self._host.ids.token(16)}@{_get_domain(self._settings.sender)}>"
         mail["Auto-Submitted"] = "auto-generated"
         if self._html is None:
-            mail.set_content(_encodable(body))
+            mail.set_content(_replace_surrogates(body))
         else:
-            mail.set_content(_encodable(str(variables["message"] or variables["subject"])))
-            mail.add_alternative(_encodable(body), subtype="html")
+            mail.set_content(_replace_surrogates(str(variables["message"] or variables["subject"])))
+            mail.add_alternative(_replace_surrogates(body), subtype="html")
         return mail
 
-    def _subject(self, variables: Mapping[str, Json]) -> str:
-        subject = str(variables["subject"])
-        if "subject" in self._given:
-            subject = self._plain.render("subject", variables, self._host, lambda: str(variables["subject"]))
-        elif not variables["schedule"]:
+    def _render_subject(self, variables: Mapping[str, Json]) -> str:
+        subject = self._plain.render("subject", variables, self._host, str(variables["subject"]))
+        if "subject" not in dict(self._settings.templates) and not variables["schedule"]:
             subject = f"cronstable {variables['event']}: {subject}"
-        # A line break would end the header and begin another one, and so would one in an encoded word: the email
-        # package decodes those, and writes out what was in them.
+        # A line break would inject a header. That includes one inside an encoded word ("=?"), because the email package
+        # decodes such words.
         plain = re.sub(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+", " ", subject).replace("=?", "= ?")
-        return plain.strip()[:_LONGEST_SUBJECT]
+        return plain.strip()[:_MAX_SUBJECT_LENGTH]
 
-    def _body(self, variables: Mapping[str, Json]) -> str:
+    def _render_body(self, variables: Mapping[str, Json]) -> str:
         from html import escape
 
         text = str(variables["message"])
         if self._html is None:
-            return self._plain.render("body", variables, self._host, lambda: text) if "body" in self._given else text
+            return self._plain.render("body", variables, self._host, text)
         plain = f"<pre>{escape(text)}</pre>\n" if text else ""
-        return self._html.render("body", variables, self._host, lambda: plain) if "body" in self._given else plain
+        return self._html.render("body", variables, self._host, plain)
 
     async def _send(self, mail: EmailMessage) -> None:
         import aiosmtplib
@@ -214,26 +211,26 @@ class Mail:
                 use_tls=settings.tls,
                 start_tls=settings.starttls,
                 validate_certs=settings.validate_certs,
-                timeout=TIMEOUT,
-                # What it would ask the resolver for otherwise, on the loop.
-                local_hostname=_domain(settings.sender),
+                timeout=SMTP_TIMEOUT,
+                # Without this, the library does a blocking DNS lookup on the event loop.
+                local_hostname=_get_domain(settings.sender),
             )
         except aiosmtplib.SMTPRecipientsRefused as error:
             codes = sorted({refusal.code for refusal in error.recipients})
             raise NotDelivered(f"the server refuses the receivers ({codes})", retry=codes[0] < 500) from None
         except aiosmtplib.SMTPResponseException as error:
-            # The server's words may repeat what it was told; its code says enough.
-            what = type(error).__name__.removeprefix("SMTP")
-            raise NotDelivered(f"the server answers {error.code} ({what})", retry=400 <= error.code < 500) from None
+            # Report only the code. The server's text may echo credentials or content.
+            kind = type(error).__name__.removeprefix("SMTP")
+            raise NotDelivered(f"the server answers {error.code} ({kind})", retry=400 <= error.code < 500) from None
         except (aiosmtplib.SMTPException, OSError) as error:
             raise NotDelivered(f"{settings.server}:{settings.port}: {type(error).__name__}", retry=True) from None
 
 
-def _encodable(text: str) -> str:
-    """Bytes of the daemon's environment that are no UTF-8 are lone surrogates here."""
+def _replace_surrogates(text: str) -> str:
+    """Replace lone surrogates, which come from environment variables that are not valid UTF-8."""
     return text.encode("utf-8", "replace").decode()
 
 
-def _domain(sender: str) -> str:
+def _get_domain(sender: str) -> str:
     domain = getaddresses([sender])[0][1].rpartition("@")[2]
     return domain if re.fullmatch(r"[A-Za-z0-9.-]+", domain) else "localhost"

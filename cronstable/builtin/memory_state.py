@@ -1,4 +1,4 @@
-"""The state store ``memory``: everything is gone with the process. For trying things out, and for tests."""
+"""The ``memory`` state store, for experiments and tests. Its data is lost when the process exits."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ from cronstable.api import (
     Vacant,
 )
 
-_DIGITS: Final = 16
+_ID_DIGITS: Final = 16
 
 
 class Lease(Struct):
-    """What stands in one lease. ``fence`` is the last one given, also when nobody holds it."""
+    """The state of one lease. ``fence`` is the last fence issued and is kept while the lease is vacant."""
 
     record: LeaseRecord | None = None
     returned: tuple[str, ...] = ()
     fence: int = 0
 
     def look(self) -> Seen | Vacant | Unreadable:
-        """As an observer sees it."""
+        """Return the lease as an observation."""
         return Seen(self.record) if self.record is not None else Vacant(self.fence or None, self.returned)
 
 
 class Contents(Struct):
-    """What is kept; several handles can share it. ``aside``: records that were taken out, by stream and name."""
+    """The stored data, which several store objects can share. ``aside`` holds quarantined records."""
 
     streams: dict[str, dict[str, bytes]] = field(default_factory=dict)
     documents: dict[str, Document] = field(default_factory=dict)
@@ -52,88 +52,77 @@ class Contents(Struct):
     written: int = 0
 
     def number(self) -> str:
-        """A text that comes after every earlier one."""
+        """Return a new identifier that sorts after all earlier ones."""
         self.written += 1
-        return f"{self.written:0{_DIGITS}d}"
+        return f"{self.written:0{_ID_DIGITS}d}"
 
 
 def make(settings: object, host: Host) -> MemoryStateStore:
-    """The factory of the descriptor; there is nothing to set."""
+    """Create the store. It has no settings."""
     return MemoryStateStore(host.clock)
 
 
 class MemoryStateStore:
-    """Implements ``StateStore``. It never fails, and nothing happens between a check and its write."""
+    """A ``StateStore`` in memory. Its operations are atomic and never fail."""
 
     def __init__(self, clock: Clock, contents: Contents | None = None) -> None:
         self._clock = clock
         self.contents = contents if contents is not None else Contents()
 
     async def open(self) -> StoreInfo:
-        """See ``StateStore.open``."""
         return StoreInfo("memory", Topology.PROCESS, "this process")
 
     async def aclose(self) -> None:
-        """See ``StateStore.aclose``."""
+        """Do nothing, because the store holds no resources."""
 
     async def append(self, stream: str, data: bytes) -> str:
-        """See ``StateStore.append``."""
         name = self.contents.number()
         self.contents.streams.setdefault(stream, {})[name] = data
         return name
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
-        """See ``StateStore.read``."""
         records = [StoredRecord(n, data) for n, data in self.contents.streams.get(stream, {}).items() if n > after]
         return records if limit is None else records[max(0, len(records) - limit) :]
 
     async def trim(self, stream: str, keep: int) -> None:
-        """See ``StateStore.trim``."""
         records = self.contents.streams.get(stream, {})
         for name in list(records)[: max(0, len(records) - keep)]:
-            self._take(stream, name)
+            self._remove(stream, name)
 
     async def put_aside(self, stream: str, name: str) -> None:
-        """See ``StateStore.put_aside``."""
-        data = self._take(stream, name)
+        data = self._remove(stream, name)
         if data is not None:
             self.contents.aside[stream, name] = data
 
     async def get(self, document: str) -> Document | None:
-        """See ``StateStore.get``."""
         return self.contents.documents.get(document)
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        """See ``StateStore.put``."""
-        if not self._is(document, expect):
+        if not self._has_version(document, expect):
             return None
-        stands = self.contents.documents[document] = Document(data, self.contents.number())
-        return stands
+        current = self.contents.documents[document] = Document(data, self.contents.number())
+        return current
 
     async def delete(self, document: str, expect: str) -> bool:
-        """See ``StateStore.delete``."""
-        if not self._is(document, expect):
+        if not self._has_version(document, expect):
             return False
         del self.contents.documents[document]
         return True
 
     async def streams(self, prefix: str = "") -> Sequence[str]:
-        """See ``StateStore.streams``."""
         return sorted(name for name in self.contents.streams if name.startswith(prefix))
 
     async def documents(self, prefix: str = "") -> Sequence[str]:
-        """See ``StateStore.documents``."""
         return sorted(name for name in self.contents.documents if name.startswith(prefix))
 
     def lease(self, name: str) -> LeaseStore:
-        """See ``StateStore.lease``."""
         return _MemoryLease(name, self.contents, self._clock)
 
-    def _is(self, document: str, expect: str | None) -> bool:
-        stands = self.contents.documents.get(document)
-        return (stands.version if stands is not None else None) == expect
+    def _has_version(self, document: str, expect: str | None) -> bool:
+        current = self.contents.documents.get(document)
+        return (current.version if current is not None else None) == expect
 
-    def _take(self, stream: str, name: str) -> bytes | None:
+    def _remove(self, stream: str, name: str) -> bytes | None:
         records = self.contents.streams.get(stream, {})
         data = records.pop(name, None)
         if not records:
@@ -142,7 +131,7 @@ class MemoryStateStore:
 
 
 class _MemoryLease:
-    """Implements ``LeaseStore`` over a lease that all handles share."""
+    """A ``LeaseStore`` for one named lease in the shared ``Contents``."""
 
     def __init__(self, name: str, contents: Contents, clock: Clock) -> None:
         self._name = name
@@ -150,44 +139,40 @@ class _MemoryLease:
         self._clock = clock
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
-        """See ``LeaseStore.acquire``."""
-        stands = self._lease().look()
-        match stands:
+        current = self._get_lease().look()
+        match current:
             case Unreadable():
-                return stands
+                return current
             case Seen(record):
                 if over is None or over.record.mark != record.mark:
-                    return stands
+                    return current
             case Vacant():
                 if over is not None:
-                    return stands
-        self._lease().fence += 1
-        return self._hold(Grant(me, self._lease().fence, nonce, ttl))
+                    return current
+        self._get_lease().fence += 1
+        return self._hold(Grant(me, self._get_lease().fence, nonce, ttl))
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """See ``LeaseStore.renew``."""
-        stands = self._lease().look()
-        if not isinstance(stands, Seen) or not grant.owns(stands.record):
-            return stands
+        current = self._get_lease().look()
+        if not isinstance(current, Seen) or not grant.owns(current.record):
+            return current
         return self._hold(replace(grant, nonce=nonce))
 
     async def observe(self) -> Observation:
-        """See ``LeaseStore.observe``."""
-        return self._lease().look()
+        return self._get_lease().look()
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """See ``LeaseStore.release``."""
-        stands = self._lease().look()
-        if isinstance(stands, Seen) and grant.owns(stands.record):
-            self._lease().record, self._lease().returned = None, tuple(returned)
+        current = self._get_lease().look()
+        if isinstance(current, Seen) and grant.owns(current.record):
+            self._get_lease().record, self._get_lease().returned = None, tuple(returned)
 
-    def _lease(self) -> Lease:
+    def _get_lease(self) -> Lease:
         return self._contents.leases.setdefault(self._name, Lease())
 
     def _hold(self, grant: Grant) -> Held:
         expires = self._clock.now().wall + grant.ttl
         mark = self._contents.number()
-        lease = self._lease()
+        lease = self._get_lease()
         lease.record = LeaseRecord(grant.holder, grant.fence, grant.nonce, grant.ttl, expires, mark)
         lease.returned = ()
         return Held(replace(grant, tried=(), expires_at=expires))

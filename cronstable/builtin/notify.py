@@ -1,4 +1,4 @@
-"""The section ``notify``: which events of the cluster are told (reference 9). Reporters bring their own keys."""
+"""The schema of ``notify.events``, which selects the cluster events to report."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cronstable.api import ConfigFragment, hookimpl
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """The key that is nobody's reporter."""
+    """Provide ``notify.events``. Each reporter adds its own key under ``notify.report``."""
     yield ConfigFragment(
         id="https://cronstable.dev/schema/notify",
         schemas={
@@ -17,7 +17,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "type": "array",
                 "items": {"type": "string", "enum": ["leader_change", "quorum_loss"]},
                 "default": ["leader_change", "quorum_loss"],
-                "description": "What is told.",
+                "description": "The cluster events to report.",
                 "examples": [["leader_change", "quorum_loss"]],
             },
         },

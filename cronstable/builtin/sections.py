@@ -7,37 +7,37 @@ from collections.abc import Iterable
 from cronstable.api import JsonSchema
 
 
-def text(about: str) -> JsonSchema:
-    """Text, or nothing."""
-    return {"type": ["string", "null"], "description": about}
+def text(description: str) -> JsonSchema:
+    """Return the schema of an optional string."""
+    return {"type": ["string", "null"], "description": description}
 
 
-def template(about: str) -> JsonSchema:
-    """A Jinja2 template."""
-    return {"type": "string", "description": f"{about}; a Jinja2 template."}
+def template(description: str) -> JsonSchema:
+    """Return the schema of a Jinja2 template."""
+    return {"type": "string", "description": f"{description}, as a Jinja2 template."}
 
 
-def secret(about: str) -> JsonSchema:
-    """A secret: where it stands, never the secret in a message or a log."""
+def secret(description: str) -> JsonSchema:
+    """Return the schema of a secret that comes from a value, a file or an environment variable."""
     return {
         "type": "object",
-        "description": f"{about}. The first source that is given counts.",
+        "description": f"{description}. The first source that is set is used.",
         "properties": {
             "value": {"type": ["string", "null"], "writeOnly": True, "description": "The secret itself."},
-            "fromFile": {"type": ["string", "null"], "description": "A file that holds it."},
-            "fromEnvVar": {"type": ["string", "null"], "description": "A variable of the daemon that holds it."},
+            "fromFile": {"type": ["string", "null"], "description": "A file that holds the secret."},
+            "fromEnvVar": {"type": ["string", "null"], "description": "The daemon's environment variable to read."},
         },
         "additionalProperties": False,
         "examples": [{"fromFile": "/run/secrets/name"}],
     }
 
 
-def reporter(name: str, about: str, examples: Iterable[object], **keys: JsonSchema) -> JsonSchema:
-    """The section of a reporter. Nothing is required: ``defaults`` may give a part of it."""
+def reporter(name: str, description: str, examples: Iterable[object], **keys: JsonSchema) -> JsonSchema:
+    """Return the schema of a reporter's section. No key is required, because ``defaults`` may supply some."""
     return {
         "$id": f"https://cronstable.dev/schema/report-{name}",
         "type": "object",
-        "description": about,
+        "description": description,
         "properties": keys,
         "additionalProperties": False,
         "examples": list(examples),

@@ -1,4 +1,4 @@
-"""The reporter ``sentry``: through its SDK, which the extra ``cronstable[sentry]`` installs (reference 2.4)."""
+"""The ``sentry`` reporter. It uses Sentry's SDK, which the extra ``cronstable[sentry]`` installs."""
 
 from __future__ import annotations
 
@@ -34,30 +34,30 @@ if TYPE_CHECKING:
 
     from cronstable.builtin.templating import Templates
 
-TIMEOUT: Final[Seconds] = 20.0
-"""For handing an event to the server."""
+SEND_TIMEOUT: Final[Seconds] = 20.0
+"""Timeout for delivering one event, in seconds."""
 
 SCHEMA = reporter(
     "sentry",
-    "To Sentry, when `dsn` is set. Needs `cronstable[sentry]`.",
+    "Report to Sentry. Needs `dsn` and `cronstable[sentry]`.",
     [{"dsn": {"fromEnvVar": "SENTRY_DSN"}}],
-    dsn=secret("The address of the project"),
+    dsn=secret("The DSN of the Sentry project"),
     fingerprint={
         "type": "array",
         "items": {"type": "string"},
-        "description": "What makes events one issue; templates. Host and job when it is not set.",
+        "description": "Templates whose values group events into one issue. Defaults to the host and job name.",
         "examples": [["cronstable", "{{ name }}"]],
     },
     level={
         "type": "string",
         "enum": ["fatal", "error", "warning", "info", "debug"],
         "default": "error",
-        "description": "Of the event.",
+        "description": "The level of the event.",
     },
     extra={
         "type": "object",
         "additionalProperties": {"type": "string"},
-        "description": "More facts for the event; templates.",
+        "description": "Extra data for the event. The values are templates.",
         "examples": [{"team": "billing"}],
     },
     body=template("The text of the event"),
@@ -66,63 +66,63 @@ SCHEMA = reporter(
         "type": "integer",
         "exclusiveMinimum": 0,
         "default": 8192,
-        "description": "Characters of a text before Sentry's SDK cuts it.",
+        "description": "Sentry's SDK truncates strings to this many characters.",
     },
 )
 
 
 class SentrySettings(Struct, frozen=True):
-    """A section with a DSN. ``templates``: by key, ``fingerprint.0`` and ``extra.team`` among them."""
+    """The parsed ``sentry`` section. ``templates`` has keys such as ``body``, ``fingerprint.0`` and ``extra.team``."""
 
     dsn: SecretSource
     level: str
     environment: str | None
-    longest: int
-    parts: int | None
+    max_length: int
+    fingerprint_length: int | None
     extra: tuple[str, ...]
     templates: tuple[tuple[str, str], ...]
 
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """The key ``sentry`` of a ``report`` block."""
+    """Provide the ``sentry`` reporter."""
     yield NotifierBackend(name="sentry", factory="cronstable.builtin.sentry:make", schema=SCHEMA, parse=parse)
 
 
 def parse(section: Section) -> SentrySettings | None:
-    """Settings; None without a DSN. Raises ``InvalidSettings``."""
+    """Parse the section, or return None if it has no DSN. Raises ``InvalidSettings``."""
     dsn = SecretSource.of(section.get("dsn"))
     if dsn is None:
         return None
-    texts = _templates(section)
+    texts = _collect_templates(section)
     problems: list[Problem] = []
     if find_spec("sentry_sdk") is None:
         problems.append(
             Problem((), "Sentry's SDK is not installed", hint="install it with: pip install 'cronstable[sentry]'")
         )
     if texts:
-        from cronstable.builtin.templating import syntax_problems
+        from cronstable.builtin.templating import check_syntax
 
-        for problem in syntax_problems(texts, texts):
+        for problem in check_syntax(texts, texts):
             path = str(problem.path[0]).split(".", 1)
             where = (path[0], int(path[1])) if path[0] == "fingerprint" else tuple(path)
             problems.append(Problem(where, problem.message))
     if problems:
         raise InvalidSettings(problems)
-    fingerprint, extra, longest = section.get("fingerprint"), section.get("extra"), section.get("maxStringLength")
+    fingerprint, extra, max_length = section.get("fingerprint"), section.get("extra"), section.get("maxStringLength")
     environment = section.get("environment")
     return SentrySettings(
         dsn=dsn,
         level=str(section.get("level") or "error"),
         environment=environment if isinstance(environment, str) and environment else None,
-        longest=longest if isinstance(longest, int) else 8192,
-        parts=len(fingerprint) if isinstance(fingerprint, list) else None,
+        max_length=max_length if isinstance(max_length, int) else 8192,
+        fingerprint_length=len(fingerprint) if isinstance(fingerprint, list) else None,
         extra=tuple(extra) if isinstance(extra, dict) else (),
         templates=tuple((key, str(value)) for key, value in texts.items()),
     )
 
 
-def _templates(section: Section) -> dict[str, Json]:
+def _collect_templates(section: Section) -> dict[str, Json]:
     texts: dict[str, Json] = {"body": section["body"]} if "body" in section else {}
     fingerprint, extra = section.get("fingerprint"), section.get("extra")
     if isinstance(fingerprint, list):
@@ -133,21 +133,21 @@ def _templates(section: Section) -> dict[str, Json]:
 
 
 def make(settings: object, host: Host) -> Notifier:
-    """The factory. It imports the SDK, so that the loop does not have to."""
+    """Create the notifier. Import the SDK now, so that the first event does not block the event loop."""
     import sentry_sdk  # noqa: F401
 
     from cronstable.builtin.templating import Templates
 
     assert isinstance(settings, SentrySettings)
-    # It logs each request with its address, which is a part of the DSN; what went wrong is said by the host.
+    # urllib3 logs request URLs, which reveal part of the DSN. The host already logs failed deliveries.
     logging.getLogger("urllib3").setLevel(logging.ERROR)
     return Sentry(settings, host, Templates(dict(settings.templates)))
 
 
 class Sentry:
-    """A ``Notifier``, and ``Bounded``. Each event has a client of its own: nothing is left to the SDK's globals."""
+    """Sends reports to Sentry. Implements ``Notifier`` and ``HasSendTimeout``."""
 
-    longest_send = TIMEOUT + 15.0
+    longest_send = SEND_TIMEOUT + 15.0
 
     def __init__(self, settings: SentrySettings, host: Host, templates: Templates) -> None:
         self._settings = settings
@@ -155,47 +155,46 @@ class Sentry:
         self._templates = templates
 
     async def send(self, message: Message) -> None:
-        """Hand one event over."""
-        event = self.event(template_variables(message, os.environ))
+        """Deliver the message as one Sentry event."""
+        event = self.build_event(template_variables(message, os.environ))
         dsn = await self._settings.dsn.reveal(self._host)
         try:
             refused = await self._host.threads.run(
-                lambda: self._capture(dsn, event), timeout=TIMEOUT + 5.0, lane="sentry"
+                lambda: self._capture(dsn, event), timeout=SEND_TIMEOUT + 5.0, lane="sentry"
             )
         except TimeoutError:
-            raise NotDelivered(f"no answer within {TIMEOUT:g} s", retry=True) from None
+            raise NotDelivered(f"no answer within {SEND_TIMEOUT:g} s", retry=True) from None
         if refused is not None:
             raise NotDelivered(refused, retry=True)
 
-    def event(self, variables: Mapping[str, Json]) -> Event:
-        """The event as Sentry takes it."""
+    def build_event(self, variables: Mapping[str, Json]) -> Event:
+        """Build the Sentry event from the template variables of a message."""
 
-        def rendered(key: str, otherwise: str) -> str:
-            return self._templates.render(key, variables, self._host, lambda: otherwise)
+        def render(key: str, fallback: str) -> str:
+            return self._templates.render(key, variables, self._host, fallback)
 
         settings = self._settings
-        given = dict(settings.templates)
         plain = f"{variables['subject']}\n\n{variables['message']}".rstrip()
         extra: dict[str, object] = {
             key: variables[key]
             for key in ("fail_reason", "exit_code", "command", "schedule", "run_id", "stdout", "stderr", "sla_check")
             if variables[key] is not None
         }
-        extra |= {key: rendered(f"extra.{key}", "") for key in settings.extra}
+        extra |= {key: render(f"extra.{key}", "") for key in settings.extra}
         return {
-            "message": rendered("body", plain) if "body" in given else plain,
+            "message": render("body", plain),
             "level": settings.level,  # type: ignore[typeddict-item]  # the schema has checked it
             "logger": "cronstable",
             "server_name": str(variables["host"]),
-            "fingerprint": self._fingerprint(variables, rendered),
+            "fingerprint": self._build_fingerprint(variables, render),
             "tags": {"event": str(variables["event"]), "name": str(variables["name"])},
             "extra": extra,
         }
 
-    def _fingerprint(self, variables: Mapping[str, Json], rendered: Callable[[str, str], str]) -> list[str]:
-        """Whoever knows better may say what belongs together; else it is the event of one job on one machine."""
-        if self._settings.parts is not None:
-            return [rendered(f"fingerprint.{i}", "") for i in range(self._settings.parts)]
+    def _build_fingerprint(self, variables: Mapping[str, Json], render: Callable[[str, str], str]) -> list[str]:
+        """Return the configured fingerprint. By default, group job events by host and job."""
+        if self._settings.fingerprint_length is not None:
+            return [render(f"fingerprint.{i}", "") for i in range(self._settings.fingerprint_length)]
         if not variables["schedule"]:
             return ["cronstable", str(variables["event"]), str(variables["name"])]
         environment = variables["environment"]
@@ -203,31 +202,34 @@ class Sentry:
         return ["cronstable", str(machine or ""), str(variables["name"])]
 
     def _capture(self, dsn: str, event: Event) -> str | None:
-        """Blocking: deliver one event; why the server did not take it, None when it did."""
+        """Deliver one event, and return the reason if the server did not accept it.
+
+        Blocks. Each event gets its own client, so the SDK's global state is not used.
+        """
         import sentry_sdk
         import urllib3
         from sentry_sdk.transport import HttpTransport
         from sentry_sdk.utils import BadDsn
 
-        lost: list[str] = []
+        dropped: list[str] = []
 
         class Transport(HttpTransport):
             TIMEOUT = 5
 
             def _get_pool_options(self) -> dict[str, object]:
-                # A redirect would hand the event and the key to somebody else; and the host tries again by itself.
-                once = urllib3.Retry(0, redirect=0, raise_on_redirect=False)
-                return {**super()._get_pool_options(), "retries": once}
+                # A redirect would leak the event and the key. Retries are the host's job.
+                no_retries = urllib3.Retry(0, redirect=0, raise_on_redirect=False)
+                return {**super()._get_pool_options(), "retries": no_retries}
 
             def on_dropped_event(self, _reason: str) -> None:
-                lost.append(_reason)
+                dropped.append(_reason)
 
         try:
             client = sentry_sdk.Client(
                 dsn=dsn,
                 transport=Transport,
                 environment=self._settings.environment,
-                max_value_length=self._settings.longest,
+                max_value_length=self._settings.max_length,
                 default_integrations=False,
                 auto_enabling_integrations=False,
                 auto_session_tracking=False,
@@ -237,5 +239,5 @@ class Sentry:
         try:
             client.capture_event(event)
         finally:
-            client.close(timeout=TIMEOUT)
-        return f"the event was not taken ({lost[0]})" if lost else None
+            client.close(timeout=SEND_TIMEOUT)
+        return f"the event was not taken ({dropped[0]})" if dropped else None

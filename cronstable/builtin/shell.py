@@ -1,4 +1,4 @@
-"""The reporter ``shell``: a command with the facts in its environment (reference 2.4)."""
+"""The ``shell`` reporter, which runs a command with the report in its environment variables."""
 
 from __future__ import annotations
 
@@ -23,32 +23,32 @@ from cronstable.api import (
 )
 from cronstable.builtin.sections import reporter
 
-_TO_END: Final[Seconds] = 10.0
-"""How long ending a command that had its time can take."""
-_SHOWN: Final = 300
-"""Characters of a failed command's output in the log."""
+_TERMINATION_TIME: Final[Seconds] = 10.0
+"""Seconds that it can take to terminate a command after its timeout."""
+_LOGGED_OUTPUT_LENGTH: Final = 300
+"""Number of characters of a failed command's output that are logged."""
 
 SCHEMA = reporter(
     "shell",
-    "By a command, with the facts in CRONSTABLE_ variables.",
+    "Report by running a command. It gets the details in `CRONSTABLE_*` variables.",
     [{"command": "logger failed"}],
     command={
         "type": ["string", "array", "null"],
         "items": {"type": "string"},
-        "description": "Text is given to the shell, a list is executed as it stands.",
+        "description": "The command to run. A string runs in the shell. A list runs without a shell.",
     },
-    shell={"type": "string", "description": "Runs a command given as text; /bin/sh when it is not set."},
+    shell={"type": "string", "description": "The shell that runs a string command. Defaults to /bin/sh."},
     timeout={
         "type": "number",
         "exclusiveMinimum": 0,
         "default": 60,
-        "description": "Seconds; then its group is ended.",
+        "description": "Seconds after which the command's process group is terminated.",
     },
 )
 
 
 class ShellSettings(Struct, frozen=True):
-    """A command. ``timeout`` in seconds."""
+    """The parsed ``shell`` section."""
 
     argv: tuple[str, ...]
     timeout: Seconds
@@ -56,12 +56,12 @@ class ShellSettings(Struct, frozen=True):
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """The key ``shell`` of a ``report`` block."""
+    """Provide the ``shell`` reporter."""
     yield NotifierBackend(name="shell", factory="cronstable.builtin.shell:make", schema=SCHEMA, parse=parse)
 
 
 def parse(section: Section) -> ShellSettings | None:
-    """Settings; None without a command. Raises ``InvalidSettings``."""
+    """Parse the section, or return None if it has no command. Raises ``InvalidSettings``."""
     command, timeout = section.get("command"), section.get("timeout")
     argv: tuple[str, ...] = ()
     if isinstance(command, str):
@@ -76,13 +76,13 @@ def parse(section: Section) -> ShellSettings | None:
 
 
 def make(settings: object, host: Host) -> Notifier:
-    """The factory."""
+    """Create the notifier."""
     assert isinstance(settings, ShellSettings)
     return Shell(settings, host)
 
 
 class Shell:
-    """A ``Notifier``, and ``Bounded``."""
+    """Runs a command for each report. Implements ``Notifier`` and ``HasSendTimeout``."""
 
     def __init__(self, settings: ShellSettings, host: Host) -> None:
         self._settings = settings
@@ -90,27 +90,27 @@ class Shell:
 
     @property
     def longest_send(self) -> Seconds:
-        """The command's time, and what it takes to end it."""
-        return self._settings.timeout + _TO_END
+        """The command's timeout plus the time needed to terminate it, in seconds."""
+        return self._settings.timeout + _TERMINATION_TIME
 
     async def send(self, message: Message) -> None:
-        """Run the command; anything but exit 0 within its time is a failure."""
+        """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
         env = environment(template_variables(message))
         try:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)
         except OSError as error:
             raise NotDelivered(str(error)) from None
-        said = " ".join(end.output.decode("utf-8", "replace").split())[-_SHOWN:]
-        more = f": {said}" if said else ""
+        output = " ".join(end.output.decode("utf-8", "replace").split())[-_LOGGED_OUTPUT_LENGTH:]
+        detail = f": {output}" if output else ""
         if end.timed_out:
-            raise NotDelivered(f"the command was ended after {self._settings.timeout:g} s{more}")
+            raise NotDelivered(f"the command was ended after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:
-            raise NotDelivered(f"the command ended with {end.exit_code}{more}")
+            raise NotDelivered(f"the command ended with {end.exit_code}{detail}")
 
 
 def environment(variables: Mapping[str, Json]) -> dict[str, str]:
-    """The ``CRONSTABLE_*`` variables of the command; what there is not is empty."""
-    plain = {
+    """Return the ``CRONSTABLE_*`` variables for the command. Missing values become empty strings."""
+    values = {
         "EVENT": variables["event"],
         "SUBJECT": variables["subject"],
         "FAILED": "0" if variables["success"] else "1",
@@ -132,11 +132,11 @@ def environment(variables: Mapping[str, Json]) -> dict[str, str]:
     }
     for stream in ("stdout", "stderr"):
         kept = str(variables[stream] or "")
-        plain[stream.upper()] = kept
-        plain[f"{stream.upper()}_TRUNCATED"] = "1" if variables[f"{stream}_truncated"] else "0"
+        values[stream.upper()] = kept
+        values[f"{stream.upper()}_TRUNCATED"] = "1" if variables[f"{stream}_truncated"] else "0"
     # No environment can hold a NUL.
-    return {f"CRONSTABLE_{key}": _text(value).replace("\0", "\ufffd") for key, value in plain.items()}
+    return {f"CRONSTABLE_{key}": _format_value(value).replace("\0", "\ufffd") for key, value in values.items()}
 
 
-def _text(value: Json) -> str:
+def _format_value(value: Json) -> str:
     return "" if value is None else str(value)

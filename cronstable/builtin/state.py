@@ -1,4 +1,4 @@
-"""The keys of ``state`` that every store shares (reference 4), and the store that forgets."""
+"""The schema of the ``state`` keys that all stores share, and the descriptor of the ``memory`` store."""
 
 from __future__ import annotations
 
@@ -9,46 +9,46 @@ from cronstable.api import ConfigFragment, Json, Problem, Severity, StateStoreBa
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """The shared part of the section; each store brings its own keys."""
+    """Provide the shared keys. Each store adds its own."""
     yield ConfigFragment(
         id="https://cronstable.dev/schema/state",
         schemas={
             "state.backend": {
                 "type": "string",
                 "default": "filesystem",
-                "description": "Where state is kept; each value is a plugin.",
+                "description": "The state store. Plugins provide the stores.",
                 "examples": ["filesystem", "etcd"],
             },
             "state.maxRunsPerJob": {
                 "type": "integer",
                 "default": 1000,
-                "description": "Finished runs kept of each job; 0 or less: no bound.",
+                "description": "Number of finished runs to keep per job. 0 or less means no limit.",
                 "examples": [1000],
             },
             "state.onStoreUnavailable": {
                 "type": "string",
                 "enum": ["degrade", "fail-closed"],
                 "default": "degrade",
-                "description": "What happens while the store does not answer.",
+                "description": "What to do while the store is unavailable.",
             },
             "state.gcGraceSeconds": {
                 "type": "integer",
                 "default": 604800,
-                "description": "How long records of a removed job are kept; 0 or less: for ever.",
+                "description": "How long to keep the records of a removed job. 0 or less means forever.",
                 "examples": [604800],
             },
             "state.maxOpsPerSecond": {
                 "type": "number",
                 "minimum": 0,
                 "default": 0,
-                "description": "Store operations; 0: no bound. Leases do not count.",
+                "description": "Rate limit for store operations, not counting leases. 0 means no limit.",
                 "examples": [0],
             },
             "state.slotTtlSeconds": {
                 "type": "number",
                 "minimum": 5,
                 "default": 30,
-                "description": "How long a slot of `concurrencyScope: cluster` outlives its holder.",
+                "description": "How long a `concurrencyScope: cluster` slot stays taken after its holder dies.",
                 "examples": [30],
             },
         },
@@ -57,28 +57,27 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
 
 @hookimpl
 def cronstable_state_stores() -> Iterable[StateStoreBackend]:
-    """The store ``memory``: for trying things out, and for tests."""
+    """Provide the ``memory`` store."""
     yield StateStoreBackend(name="memory", factory="cronstable.builtin.memory_state:make")
 
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """Values that JSON Schema would have to call right."""
+    """Report ``state`` values that pass the schema but could lose records."""
     state = config.get("state")
     if not isinstance(state, Mapping):
         return
     grace = state.get("gcGraceSeconds")
     if isinstance(grace, int) and 0 < grace < 86400:
-        # It would delete records of a job that is only away for a deployment.
+        # A short grace period would delete the records of a job that is absent only during a deployment.
         yield Problem(
             ("state", "gcGraceSeconds"),
             f"{grace} seconds is less than a day",
             allowed=("0 or less (never collect)", "86400 or more"),
         )
     if state.get("maxRunsPerJob") == 1:
-        # Two runs can be recorded in the other order than they ended: keeping one may keep the older.
         yield Problem(
             ("state", "maxRunsPerJob"),
-            "1 is raised to 2: the last run is told by its end, and the newest record may be another's",
+            "1 is raised to 2: runs can be recorded out of order, so keeping only one could lose the latest",
             severity=Severity.ADVISORY,
         )

@@ -1,8 +1,8 @@
-"""Templates of reports: Jinja2 in its sandbox. Imported when a section has one, or when the first report is made."""
+"""Sandboxed Jinja2 templates for reports. Imported only to check a template or to create a reporter."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError
@@ -10,22 +10,24 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Host, Json, Problem, Section
 
-_LONGEST_CAUSE: Final = 200
+_MAX_CAUSE_LENGTH: Final = 200
 
 
 class Templates:
-    """The compiled templates of one section, with a plain text for each that stands in when it fails.
+    """The compiled templates of one reporter section.
 
-    A variable that there is not becomes nothing, like one that is None. ``html``: values are escaped. Raises jinja2's
-    ``TemplateSyntaxError``, which ``syntax_problems`` has ruled out for a configuration that was loaded.
+    Undefined variables and None render as empty text. With ``html``, values are escaped. The constructor raises
+    ``TemplateSyntaxError``, so check the templates with ``check_syntax`` first.
     """
 
     def __init__(self, texts: Mapping[str, str], *, html: bool = False) -> None:
-        environment = _environment(html=html)
+        environment = _create_environment(html=html)
         self._templates: dict[str, Template] = {key: environment.from_string(text) for key, text in texts.items()}
 
-    def render(self, key: str, variables: Mapping[str, Json], host: Host, otherwise: Callable[[], str]) -> str:
-        """The text of ``key``. A template that fails is logged by job and key, and ``otherwise()`` taken instead."""
+    def render(self, key: str, variables: Mapping[str, Json], host: Host, fallback: str) -> str:
+        """Render the template ``key``. Return ``fallback`` if it is missing or fails, and log a failure."""
+        if key not in self._templates:
+            return fallback
         try:
             return self._templates[key].render(variables)
         except Exception as error:  # noqa: BLE001 - a template can raise whatever its expressions raise
@@ -35,14 +37,14 @@ class Templates:
                 "job" if variables.get("schedule") else "node",
                 variables.get("name"),
                 key,
-                cause[:_LONGEST_CAUSE],
+                cause[:_MAX_CAUSE_LENGTH],
             )
-            return otherwise()
+            return fallback
 
 
-def syntax_problems(section: Section, keys: Iterable[str]) -> list[Problem]:
-    """What is wrong with the templates at ``keys``, as findings."""
-    environment = _environment(html=False)
+def check_syntax(section: Section, keys: Iterable[str]) -> list[Problem]:
+    """Return a problem for each template at ``keys`` that has a syntax error."""
+    environment = _create_environment(html=False)
     problems = []
     for key in keys:
         text = section.get(key)
@@ -55,11 +57,11 @@ def syntax_problems(section: Section, keys: Iterable[str]) -> list[Problem]:
     return problems
 
 
-def _environment(*, html: bool) -> ImmutableSandboxedEnvironment:
+def _create_environment(*, html: bool) -> ImmutableSandboxedEnvironment:
     return ImmutableSandboxedEnvironment(
-        autoescape=html, undefined=ChainableUndefined, finalize=_nothing_for_none, keep_trailing_newline=True
+        autoescape=html, undefined=ChainableUndefined, finalize=_replace_none, keep_trailing_newline=True
     )
 
 
-def _nothing_for_none(value: object) -> object:
+def _replace_none(value: object) -> object:
     return "" if value is None else value

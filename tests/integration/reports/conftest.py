@@ -1,4 +1,4 @@
-"""Real daemons, and servers for them to tell: mail with STARTTLS and login, HTTP that misbehaves."""
+"""Real daemons, and SMTP and HTTP servers that receive their reports."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 CASES = Path(__file__).parents[2] / "cases"
-PATIENCE = 20.0
-"""Seconds for anything to happen on a busy machine."""
+WAIT_TIMEOUT = 20.0
+"""Timeout of every wait in seconds, long enough for a busy machine."""
 
 
 def until(condition: Callable[[], object], what: Callable[[], object]) -> None:
-    """Wait for a condition with a deadline; ``what`` tells what there was instead."""
-    deadline = time.monotonic() + PATIENCE
+    """Wait for a condition. On timeout, fail with the description from ``what``."""
+    deadline = time.monotonic() + WAIT_TIMEOUT
     pause = threading.Event()
     while not condition():
         assert time.monotonic() < deadline, what()
@@ -70,16 +70,16 @@ class Daemon:
         until(lambda: text in self.text, lambda: self.text)
 
     def reload(self, config: str) -> None:
-        """Another configuration from now on."""
+        """Replace the daemon's configuration."""
         self.path.write_text(config, encoding="utf-8")
         self.process.send_signal(signal.SIGHUP)
 
     def stop(self) -> int:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
-        code = self.process.wait(PATIENCE)
+        code = self.process.wait(WAIT_TIMEOUT)
         if self.reading is not None:
-            self.reading.join(PATIENCE)
+            self.reading.join(WAIT_TIMEOUT)
         return code
 
 
@@ -99,34 +99,34 @@ def daemon(tmp_path: Path) -> Iterator[Callable[..., Daemon]]:
             stderr=subprocess.PIPE,
             text=True,
         )
-        made = Daemon(process, path)
+        instance = Daemon(process, path)
 
         def read() -> None:
             assert process.stderr is not None
             with process.stderr:
-                made.log.extend(process.stderr)
+                instance.log.extend(process.stderr)
 
         thread = threading.Thread(target=read, daemon=True)
         thread.start()
-        made.reading = thread
-        started.append((made, thread))
-        return made
+        instance.reading = thread
+        started.append((instance, thread))
+        return instance
 
     yield start
-    for made, thread in started:
-        if made.process.poll() is None:
-            made.process.kill()
-        made.process.wait(PATIENCE)
-        thread.join(PATIENCE)
+    for instance, thread in started:
+        if instance.process.poll() is None:
+            instance.process.kill()
+        instance.process.wait(WAIT_TIMEOUT)
+        thread.join(WAIT_TIMEOUT)
         # Shown by pytest when the test failed.
-        print(made.text)
+        print(instance.text)
 
 
 # -- mail -------------------------------------------------------------------------------------------------------------
 
 
 class MailServer:
-    """Takes mails. ``commands``: what clients said, in order; ``logins``: the credentials they gave."""
+    """An SMTP handler that records mails, commands and login credentials."""
 
     def __init__(self) -> None:
         self.mails: list[EmailMessage] = []
@@ -165,15 +165,15 @@ class MailServer:
 
 
 class ClosingController(Controller):
-    """Closes what clients left behind: after a handshake that fails, the server's side of it stays open."""
+    """Closes the server-side connections that stay open after a failed TLS handshake."""
 
     def factory(self) -> SMTP:
-        made = cast("SMTP", super().factory())  # type: ignore[no-untyped-call]
-        self.made = [*getattr(self, "made", []), made]
-        return made
+        instance = cast("SMTP", super().factory())  # type: ignore[no-untyped-call]
+        self.instance = [*getattr(self, "made", []), instance]
+        return instance
 
     def stop(self, no_assert: bool = False) -> None:
-        asyncio.run_coroutine_threadsafe(self._close(), self.loop).result(PATIENCE)
+        asyncio.run_coroutine_threadsafe(self._close(), self.loop).result(WAIT_TIMEOUT)
         super().stop(no_assert)
 
     async def _close(self) -> None:
@@ -210,7 +210,7 @@ def mail_server(
         if starttls:
             options |= {"tls_context": context, "require_starttls": True}
         if login:
-            # What it calls TLS is STARTTLS only, and without that it warns.
+            # aiosmtpd recognizes only STARTTLS as TLS, and warns without it.
             options |= {"authenticator": server.authenticate, "auth_required": not tls, "auth_require_tls": not tls}
         (server.port,) = free_ports(1)
         controller = ClosingController(
@@ -230,7 +230,7 @@ def mail_server(
 
 @dataclass(frozen=True)
 class Request:
-    """What an endpoint was sent."""
+    """A request that the endpoint received."""
 
     method: str
     path: str
@@ -269,7 +269,7 @@ class Handler(BaseHTTPRequestHandler):
         self.server.requests.append(request)
         word = self.path.split("/")[1]
         if word == "hang":
-            self.server.released.wait(PATIENCE * 2)
+            self.server.released.wait(WAIT_TIMEOUT * 2)
             return
         status = {"away": 302, "no": 403}.get(word, 200)
         if word == "busy" and before == 0:
@@ -283,7 +283,7 @@ class Handler(BaseHTTPRequestHandler):
     do_PUT = do_GET = do_POST
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nothing on the terminal."""
+        """Suppress the request log."""
 
 
 @pytest.fixture
@@ -295,5 +295,5 @@ def endpoint() -> Iterator[Endpoint]:
     yield server
     server.released.set()
     server.shutdown()
-    thread.join(PATIENCE)
+    thread.join(WAIT_TIMEOUT)
     server.server_close()

@@ -1,4 +1,4 @@
-"""Mails that a real server has taken."""
+"""The mail reporter against a real SMTP server."""
 
 from __future__ import annotations
 
@@ -107,13 +107,13 @@ def test_a_server_with_an_unknown_certificate_gets_neither_mail_nor_password(
     assert "sesame" not in running.text
 
 
-def test_a_certificate_need_not_be_checked(daemon: StartDaemon, mail_server: StartServer) -> None:
+def test_certificate_validation_can_be_disabled(daemon: StartDaemon, mail_server: StartServer) -> None:
     server = mail_server(starttls=True)
     daemon(config(server.port, starttls=True, validate_certs=False))
     assert len(server.arrived()) == 1
 
 
-def test_a_wrong_password_is_an_error_that_is_not_repeated_and_not_logged(
+def test_a_wrong_password_is_neither_retried_nor_logged(
     daemon: StartDaemon, mail_server: StartServer, authority: tuple[trustme.CA, str]
 ) -> None:
     server = mail_server(login=True, starttls=True)
@@ -126,7 +126,7 @@ def test_a_wrong_password_is_an_error_that_is_not_repeated_and_not_logged(
     assert set(server.logins) == {(b"cron", b"open sesame")}
 
 
-def test_html_has_plain_text_beside_it(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
+def test_html_mail_has_a_plain_text_part(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
     wanted = case("extra/report-mail-html-has-plain-text")
     server = mail_server()
     body = "<p>{{ name }}</p><pre>{{ stderr }}</pre>"
@@ -161,6 +161,6 @@ def test_output_cannot_write_headers(daemon: StartDaemon, mail_server: StartServ
     assert "Bcc: eve@example.net" in mail["Subject"]
 
 
-def test_a_server_that_is_not_there_is_an_error_with_its_address(daemon: StartDaemon) -> None:
+def test_an_unreachable_server_is_logged_with_its_address(daemon: StartDaemon) -> None:
     running = daemon(config(1))
     running.wait_for("job loud: onFailure: mail: localhost:1: SMTPConnect")

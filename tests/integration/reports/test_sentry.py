@@ -1,4 +1,4 @@
-"""Events that Sentry's own SDK has handed to a real server."""
+"""The Sentry reporter with the real SDK against a local HTTP server."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def config(**sentry: Any) -> str:
     return json.dumps({"jobs": [job]})
 
 
-def event_of(request: Request) -> dict[str, Any]:
+def parse_event(request: Request) -> dict[str, Any]:
     body = gzip.decompress(request.body) if request.headers.get("Content-Encoding") == "gzip" else request.body
     lines = [json.loads(line) for line in body.splitlines()]
     return next(line for line in lines if "event_id" in line and "logger" in line)
 
 
-def test_an_event_has_the_reason_the_output_and_what_the_section_adds(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_an_event_has_the_reason_output_and_configured_extras(daemon: StartDaemon, endpoint: Endpoint) -> None:
     text = config(
         level="warning",
         environment="production",
@@ -63,7 +63,7 @@ def test_an_event_has_the_reason_the_output_and_what_the_section_adds(daemon: St
     running = daemon(text, level="DEBUG", DSN=dsn)
     (request,) = endpoint.arrived(1, "/api/1/envelope")
     assert running.stop() == 0
-    event = event_of(request)
+    event = parse_event(request)
     assert (event["level"], event["environment"], event["fingerprint"]) == ("warning", "production", ["cron", "loud"])
     message = event.get("message") or event["logentry"]["message"]
     for words in ("Cron job 'loud' failed", "failsWhen=nonzeroReturn and retcode=3", "12 files", "disk full"):
@@ -84,11 +84,11 @@ def test_a_redirect_is_not_followed_and_no_part_of_the_dsn_is_logged(daemon: Sta
     assert "hush" not in running.text
 
 
-def test_the_usual_fingerprint_is_machine_and_job(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_the_default_fingerprint_is_host_and_job(daemon: StartDaemon, endpoint: Endpoint) -> None:
     dsn = endpoint.url.replace("http://", "http://sesame@") + "/1"
     daemon(config(), DSN=dsn, HOSTNAME="host-1")
     (request,) = endpoint.arrived(1, "/api/1/envelope")
-    assert event_of(request)["fingerprint"] == ["cronstable", "host-1", "loud"]
+    assert parse_event(request)["fingerprint"] == ["cronstable", "host-1", "loud"]
 
 
 @pytest.mark.parametrize(
@@ -98,13 +98,13 @@ def test_the_usual_fingerprint_is_machine_and_job(daemon: StartDaemon, endpoint:
         ("http://sesame@127.0.0.1:1/1", "the event was not taken (network)"),
     ],
 )
-def test_what_sentry_does_not_take_is_an_error_without_the_dsn(daemon: StartDaemon, dsn: str, words: str) -> None:
+def test_a_failed_delivery_is_logged_without_the_dsn(daemon: StartDaemon, dsn: str, words: str) -> None:
     running = daemon(config(), DSN=dsn)
     running.wait_for(words)
     assert "sesame" not in running.text
 
 
 def test_a_refusal_is_an_error(daemon: StartDaemon, endpoint: Endpoint) -> None:
-    # The path of a DSN is the prefix of the server's own.
+    # The path of the DSN becomes the prefix of the request path.
     running = daemon(config(), DSN=endpoint.url.replace("http://", "http://sesame@") + "/no/1")
     running.wait_for("the event was not taken (status_403)")

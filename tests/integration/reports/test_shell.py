@@ -1,4 +1,4 @@
-"""Commands that are told by a real daemon, and ended when they do not end."""
+"""The shell reporter in a real daemon."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ def alive(pids: list[int]) -> list[int]:
 
 
 @pytest.mark.parametrize("name", ["report-reporter-hang-bounded", "extra/report-reporter-leaves-a-child"])
-def test_a_command_that_hangs_is_ended_with_its_children_and_delays_nobody(
+def test_a_hanging_command_is_killed_with_its_children_and_delays_nothing(
     daemon: StartDaemon, case: Case, tmp_path: Path, wait_until: Wait, name: str
 ) -> None:
     wanted = case(name)
-    # On a busy machine its children need a while to be there before they are ended.
+    # On a busy machine, the children need time to start before the timeout.
     shell = {**wanted["input"]["report"]["shell"], "timeout": 5}
     pids, ticks = tmp_path / "pids", tmp_path / "ticks"
     # The group of the command, whatever it starts.
@@ -81,7 +81,7 @@ def _group(pid: int) -> int | None:
         return None
 
 
-def test_a_command_finds_the_facts_in_its_environment(daemon: StartDaemon, tmp_path: Path, wait_until: Wait) -> None:
+def test_a_command_gets_the_report_in_its_environment(daemon: StartDaemon, tmp_path: Path, wait_until: Wait) -> None:
     facts = tmp_path / "facts"
     tell = f"env -0 > {facts}.new; mv {facts}.new {facts}"
     job = {
@@ -101,7 +101,7 @@ def test_a_command_finds_the_facts_in_its_environment(daemon: StartDaemon, tmp_p
     assert running.stop() == 0
 
 
-def test_a_command_that_fails_is_an_error_with_the_end_of_what_it_said(daemon: StartDaemon) -> None:
+def test_a_failed_command_is_logged_with_the_end_of_its_output(daemon: StartDaemon) -> None:
     job = {
         "name": "bad",
         "command": "exit 1",
@@ -112,7 +112,7 @@ def test_a_command_that_fails_is_an_error_with_the_end_of_what_it_said(daemon: S
     running.wait_for("job bad: onFailure: shell could not be told: the command ended with 4: no route to pager")
 
 
-def test_a_report_that_waits_is_delivered_before_the_daemon_is_gone(daemon: StartDaemon, tmp_path: Path) -> None:
+def test_queued_reports_are_delivered_before_shutdown(daemon: StartDaemon, tmp_path: Path) -> None:
     told = tmp_path / "told"
     job = {
         "name": "bad",

@@ -1,4 +1,4 @@
-"""Requests that a real server has answered, or not."""
+"""The webhook reporter against a real HTTP server."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def config(*jobs: Mapping[str, object], **sections: object) -> str:
         ("extra/report-webhook-on-success-only", "onSuccess", "good"),
     ],
 )
-def test_a_hook_is_for_its_event_only(
+def test_a_hook_fires_only_for_its_event(
     daemon: StartDaemon, endpoint: Endpoint, case: Case, name: str, hook: str, told: str
 ) -> None:
     wanted = case(name)["expected"]
@@ -74,7 +74,9 @@ def test_a_hook_is_for_its_event_only(
     assert told in json.loads(endpoint.requests[0].body)["text"]
 
 
-def test_every_attempt_is_told_and_its_permanence_once(daemon: StartDaemon, endpoint: Endpoint, case: Case) -> None:
+def test_each_attempt_is_reported_and_permanent_failure_once(
+    daemon: StartDaemon, endpoint: Endpoint, case: Case
+) -> None:
     wanted = case("extra/report-webhook-on-each-attempt")["expected"]
     retry = {"maximumRetries": 1, "initialDelay": 0.1, "maximumDelay": 1, "backoffMultiplier": 1}
     hooks = {
@@ -105,7 +107,7 @@ def test_output_does_not_break_the_document(daemon: StartDaemon, endpoint: Endpo
         assert 'a"b\\c\x01' in document["text"]
 
 
-def test_a_template_that_gives_no_json_costs_the_template_not_the_alert(
+def test_a_template_with_invalid_json_still_sends_the_alert(
     daemon: StartDaemon, endpoint: Endpoint, case: Case
 ) -> None:
     wanted = case("extra/report-webhook-json-broken-template")
@@ -130,7 +132,7 @@ def test_a_redirect_is_not_followed_and_no_address_is_logged(
     assert "sesame" not in running.text
 
 
-def test_a_busy_server_is_asked_again(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_a_busy_server_is_retried(daemon: StartDaemon, endpoint: Endpoint) -> None:
     running = daemon(config(job("bad", "exit 1", onFailure=webhook(endpoint, "/busy/sesame"))), level="DEBUG")
     first, second = endpoint.arrived(2)
     running.wait_for("127.0.0.1 answers 503; tried again in")
@@ -147,14 +149,14 @@ def test_a_refusal_is_an_error_at_once(daemon: StartDaemon, endpoint: Endpoint) 
     assert len(endpoint.requests) == 1
 
 
-def test_an_endpoint_that_is_not_there_is_tried_again_and_never_named(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_an_unreachable_endpoint_is_retried_and_its_url_not_logged(daemon: StartDaemon, endpoint: Endpoint) -> None:
     hook = {"report": {"webhook": {"url": {"fromEnvVar": "HOOK"}}}}
     running = daemon(config(job("bad", "exit 1", onFailure=hook)), level="DEBUG", HOOK="http://127.0.0.1:1/sesame")
     running.wait_for("127.0.0.1 cannot be reached (ConnectError); tried again in")
     assert "sesame" not in running.text
 
 
-def test_a_hanging_endpoint_delays_neither_jobs_nor_others_nor_for_long_the_stop(
+def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(
     daemon: StartDaemon, endpoint: Endpoint, case: Case
 ) -> None:
     wanted = case("extra/report-reporter-hang-webhook")
@@ -182,7 +184,7 @@ def subjects(endpoint: Endpoint) -> list[str]:
     return [json.loads(request.body)["text"].split("\n")[0] for request in endpoint.requests]
 
 
-def test_each_transition_is_told_once(daemon: StartDaemon, endpoint: Endpoint, case: Case, tmp_path: Path) -> None:
+def test_each_transition_is_reported_once(daemon: StartDaemon, endpoint: Endpoint, case: Case, tmp_path: Path) -> None:
     wanted = case("extra/report-notify-once-per-transition")["expected"]
     running = daemon(config(cluster=cluster(tmp_path), notify=webhook(endpoint)))
     endpoint.arrived()
@@ -190,7 +192,7 @@ def test_each_transition_is_told_once(daemon: StartDaemon, endpoint: Endpoint, c
     assert subjects(endpoint) == [f"node node-a {words}" for words in wanted["subjects"]]
 
 
-def test_a_reload_that_ends_the_election_is_told(daemon: StartDaemon, endpoint: Endpoint, tmp_path: Path) -> None:
+def test_a_reload_that_ends_the_election_is_reported(daemon: StartDaemon, endpoint: Endpoint, tmp_path: Path) -> None:
     running = daemon(config(cluster=cluster(tmp_path), notify=webhook(endpoint)))
     endpoint.arrived()
     running.reload(config(notify=webhook(endpoint)))

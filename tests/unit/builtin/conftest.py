@@ -1,4 +1,4 @@
-"""Messages as notifiers get them."""
+"""Report messages and a fake host for notifier tests."""
 
 from __future__ import annotations
 

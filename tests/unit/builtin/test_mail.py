@@ -1,4 +1,4 @@
-"""Mails: what is in their headers and text, and what cannot get in there."""
+"""Mail headers, bodies and settings, including protection against header injection."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_mail_has_every_header_that_servers_ask_for(fake_host: FakeHost, make_
     assert "disk full" in text_of(mail)
 
 
-def test_output_that_looks_encoded_is_no_header_either(fake_host: FakeHost, make_report: MakeReport) -> None:
+def test_encoded_words_in_output_cannot_inject_headers(fake_host: FakeHost, make_report: MakeReport) -> None:
     # Within an encoded word: a line break and Bcc. The email package decodes it when it is given as text.
     evil = make_report(stdout="=?utf-8?b?DQpCY2M6IGV2ZUBleGFtcGxlLm5ldA==?= =?utf-8?q?=0D=0ABcc:_eve?=")
     mail = composed(fake_host, evil, subject="{{ stdout }}")
@@ -62,8 +62,8 @@ def test_output_that_looks_encoded_is_no_header_either(fake_host: FakeHost, make
 
 
 @pytest.mark.parametrize("html", [False, True])
-def test_what_no_mail_can_hold_is_replaced(fake_host: FakeHost, make_report: MakeReport, *, html: bool) -> None:
-    # Bytes of the environment that are no UTF-8 are half of a surrogate pair each in Python.
+def test_lone_surrogates_are_replaced(fake_host: FakeHost, make_report: MakeReport, *, html: bool) -> None:
+    # Python decodes environment bytes that are not UTF-8 to lone surrogates.
     mail = composed(fake_host, make_report(stdout="a\udcffb"), body="{{ stdout }}", html=html)
     assert b"Subject: " in bytes(mail)
 
@@ -90,7 +90,7 @@ def test_an_address_with_a_line_break_is_refused(key: str, line_break: str) -> N
         parse({**SECTION, key: f"a@example.org{line_break}Bcc: eve@example.net"})
 
 
-def test_a_success_that_has_nothing_to_say_sends_no_mail(fake_host: FakeHost, make_report: MakeReport) -> None:
+def test_a_success_with_an_empty_body_sends_no_mail(fake_host: FakeHost, make_report: MakeReport) -> None:
     assert compose(fake_host, make_report("onSuccess")) is None
     assert compose(fake_host, make_report("onSuccess"), body=" {{ stdout }}\n") is None
     assert compose(fake_host, make_report("onSuccess", stdout="12 files")) is not None
@@ -98,7 +98,7 @@ def test_a_success_that_has_nothing_to_say_sends_no_mail(fake_host: FakeHost, ma
     assert compose(fake_host, make_report("onFailure"), body="{{ stdout }}") is not None
 
 
-def test_html_comes_with_plain_text_beside_it_and_is_escaped(fake_host: FakeHost, make_report: MakeReport) -> None:
+def test_html_is_escaped_and_has_a_plain_text_part(fake_host: FakeHost, make_report: MakeReport) -> None:
     failed = make_report(stderr="<script>alert(1)</script>")
     for body in ({}, {"body": "<p>{{ stderr }}</p>"}):
         mail = composed(fake_host, failed, html=True, **body)
@@ -123,12 +123,12 @@ def test_an_event_of_the_cluster_is_named_in_the_subject(fake_host: FakeHost) ->
 
 
 @pytest.mark.parametrize("missing", ["from", "to"])
-def test_without_a_sender_or_receivers_nobody_is_told(missing: str) -> None:
+def test_mail_is_off_without_a_sender_or_recipients(missing: str) -> None:
     assert parse({**SECTION, missing: None}) is None
     assert parse({**SECTION, missing: "  "}) is None
 
 
-def test_the_defaults_are_those_of_the_reference() -> None:
+def test_the_default_settings() -> None:
     settings = parse(SECTION)
     assert isinstance(settings, MailSettings)
     found = (settings.server, settings.port, settings.tls, settings.starttls, settings.validate_certs, settings.html)
@@ -152,10 +152,10 @@ def test_settings_do_not_show_the_password() -> None:
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("greeting", [b"", b"220 mail.example.org\r\n"])
-async def test_a_server_that_accepts_and_then_hangs_is_given_up(
+async def test_a_hanging_server_times_out(
     monkeypatch: pytest.MonkeyPatch, fake_host: FakeHost, make_report: MakeReport, greeting: bytes
 ) -> None:
-    monkeypatch.setattr(mail_reporter, "TIMEOUT", 0.2)
+    monkeypatch.setattr(mail_reporter, "SMTP_TIMEOUT", 0.2)
     over = asyncio.Event()
 
     async def hang(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -1,4 +1,4 @@
-"""What goes to Sentry, and what is a mistake in its section."""
+"""Sentry events and the validation of the ``sentry`` section."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DSN: Json = {"value": "https://sesame@sentry.example.org/1"}
 def event(host: FakeHost, message: Report | LeaderChange, **section: Json) -> dict[str, object]:
     notifier = sentry.make(sentry.parse({"dsn": DSN, **section}), host)
     assert isinstance(notifier, sentry.Sentry)
-    return dict(notifier.event(template_variables(message, {"HOSTNAME": "box"})))
+    return dict(notifier.build_event(template_variables(message, {"HOSTNAME": "box"})))
 
 
 def test_an_event_of_the_cluster_is_one_issue_per_node(fake_host: FakeHost) -> None:
@@ -29,9 +29,7 @@ def test_an_event_of_the_cluster_is_one_issue_per_node(fake_host: FakeHost) -> N
     assert found["server_name"] == "host-1"
 
 
-def test_templates_make_the_text_and_one_that_fails_costs_itself(
-    fake_host: FakeHost, make_report: Callable[..., Report]
-) -> None:
+def test_a_failing_template_does_not_affect_the_others(fake_host: FakeHost, make_report: Callable[..., Report]) -> None:
     found = event(
         fake_host,
         make_report(stderr="disk full"),
@@ -46,7 +44,7 @@ def test_templates_make_the_text_and_one_that_fails_costs_itself(
 
 
 @pytest.mark.parametrize("dsn", [None, {}, {"value": None}])
-def test_without_a_dsn_nobody_is_told(dsn: Json) -> None:
+def test_sentry_is_off_without_a_dsn(dsn: Json) -> None:
     assert sentry.parse({"dsn": dsn}) is None
 
 

@@ -1,4 +1,4 @@
-"""The shell reporter: which variables a command gets, and what counts as told."""
+"""The shell reporter's variables, settings and failure handling."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ REFERENCE = frozenset(
 )
 
 
-class OneProgram:
-    """A machine on which every program ends like this."""
+class FakeProcesses:
+    """A process runner that returns a fixed result."""
 
     def __init__(self, end: ProcessEnd) -> None:
         self.end = end
@@ -50,8 +50,8 @@ class OneProgram:
         return self.end
 
 
-def send(report: Report, end: ProcessEnd, **section: Json) -> OneProgram:
-    programs = OneProgram(end)
+def send(report: Report, end: ProcessEnd, **section: Json) -> FakeProcesses:
+    programs = FakeProcesses(end)
 
     async def run() -> None:
         host = FakeHost(VirtualClock.of_loop(), processes=programs)
@@ -61,7 +61,7 @@ def send(report: Report, end: ProcessEnd, **section: Json) -> OneProgram:
     return programs
 
 
-def test_a_command_gets_every_variable_of_the_reference(make_report: MakeReport) -> None:
+def test_a_command_gets_every_documented_variable(make_report: MakeReport) -> None:
     ((argv, env, timeout),) = send(make_report(stdout="out", stderr="a\0b"), ProcessEnd(0)).calls
     assert argv == ("/bin/sh", "-c", "tell")
     assert timeout == 60
@@ -75,7 +75,7 @@ def test_a_command_gets_every_variable_of_the_reference(make_report: MakeReport)
     assert env["CRONSTABLE_CPU_SECONDS"] == ""
 
 
-def test_a_success_has_not_failed_and_a_long_output_is_cut(make_report: MakeReport) -> None:
+def test_a_success_sets_failed_to_0_and_long_output_is_truncated(make_report: MakeReport) -> None:
     ((_, env, _),) = send(make_report("onSuccess", stdout="x" * (OUTPUT_TAIL + 1)), ProcessEnd(0)).calls
     assert (env["CRONSTABLE_FAILED"], env["CRONSTABLE_RETCODE"], env["CRONSTABLE_FAIL_REASON"]) == ("0", "0", "")
     assert (env["CRONSTABLE_STDOUT_TRUNCATED"], env["CRONSTABLE_STDERR_TRUNCATED"]) == ("1", "0")
@@ -98,9 +98,7 @@ def test_an_event_of_the_cluster_reads_like_a_failure_of_the_node() -> None:
         (ProcessEnd(None), "the command ended with None"),
     ],
 )
-def test_anything_but_exit_0_in_time_is_a_failure_that_is_not_tried_again(
-    end: ProcessEnd, why: str, make_report: MakeReport
-) -> None:
+def test_a_nonzero_exit_or_timeout_fails_without_retry(end: ProcessEnd, why: str, make_report: MakeReport) -> None:
     with pytest.raises(NotDelivered) as raised:
         send(make_report(), end, timeout=2)
     assert str(raised.value) == why
@@ -114,7 +112,7 @@ def test_a_command_that_cannot_be_started_is_a_failure(make_report: MakeReport, 
         run_virtual(send_it)
 
 
-def test_a_list_is_executed_as_it_stands_and_a_shell_can_be_chosen() -> None:
+def test_a_list_runs_directly_and_the_shell_is_configurable() -> None:
     listed, shelled = parse({"command": ["logger", "a b"]}), parse({"command": "x", "shell": "/bin/bash"})
     assert listed is not None
     assert shelled is not None
@@ -124,7 +122,7 @@ def test_a_list_is_executed_as_it_stands_and_a_shell_can_be_chosen() -> None:
 
 
 @pytest.mark.parametrize("command", [None, "", "  ", []])
-def test_without_a_command_nobody_is_told(command: Json) -> None:
+def test_the_reporter_is_off_without_a_command(command: Json) -> None:
     assert parse({"command": command}) is None
 
 
