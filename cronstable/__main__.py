@@ -1,4 +1,4 @@
-"""``python -m cronstable``."""
+"""The entry point of ``python -m cronstable``."""
 
 import sys
 

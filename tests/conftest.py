@@ -1,4 +1,4 @@
-"""What every test has: the asyncio backend, time limits on properties, and files of the suite by name."""
+"""Fixtures and Hypothesis settings for all tests."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-# A slow machine is not a failing property: no deadline per example, and the same examples on every run, so that a red
-# suite is red again for whoever looks at it.
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
 settings.register_profile(
     "cronstable", deadline=None, derandomize=True, database=None, suppress_health_check=[HealthCheck.too_slow]
 )
@@ -17,7 +16,7 @@ settings.load_profile("cronstable")
 
 
 def pytest_configure() -> None:
-    """Put SIGINT back: a shell that starts the suite with "&" has it ignored, and so would every process of a test."""
+    """Restore SIGINT. A suite started with "&" ignores it, and the tests' processes would inherit that."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -30,5 +29,5 @@ def anyio_backend() -> str:
 
 @pytest.fixture(scope="session")
 def repo() -> Path:
-    """The checkout."""
+    """The root of the checkout."""
     return Path(__file__).resolve().parent.parent

@@ -1,4 +1,4 @@
-"""The command line; each command imports what it needs when it runs."""
+"""The command line. Each command imports its dependencies only when it runs, to keep startup fast."""
 
 from __future__ import annotations
 
@@ -6,10 +6,7 @@ import sys
 
 
 def main() -> int:
-    """Run the command in ``sys.argv``; the exit code.
-
-    ``--version`` is answered here, before anything else is imported: scripts ask for it often.
-    """
+    """Run the command in ``sys.argv`` and return its exit code. ``--version`` skips all further imports."""
     arguments = sys.argv[1:]
     if arguments == ["--version"]:
         from cronstable import __version__

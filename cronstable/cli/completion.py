@@ -1,11 +1,10 @@
-"""``cronstable completion``: what a shell needs to complete commands, options and the names of jobs."""
+"""Shell completion of commands, options and job names."""
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
-from importlib import import_module
+from pkgutil import resolve_name
 from typing import Final
 
 import click
@@ -18,11 +17,11 @@ from click.shell_completion import (
     split_arg_string,
 )
 
-from cronstable.cli.main import COMMANDS, COMPLETE
+from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE
 
 SHELLS: Final = ("bash", "zsh", "fish")
 
-_BASH: Final = """\
+_BASH_SCRIPT: Final = """\
 %(complete_func)s() {
     local kind value
     COMPREPLY=()
@@ -41,46 +40,46 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
 """
 
 _SPECIAL: Final = re.compile(r'[\\"$`]')
-"""What means something between double quotes."""
+"""The characters that bash interprets inside double quotes."""
 
-_HERE: Final = "\x01"
-"""Stands for the cursor: what is before it on the last word is what shall be completed."""
+_CURSOR: Final = "\x01"
+"""A marker for the cursor position. It keeps an empty last word from being lost when the line is split."""
 
 
 class _Bash(BashComplete):
-    """Bash, with names of jobs that hold blanks, quotes and colons.
+    """Bash completion that supports job names with spaces, quotes and colons.
 
-    Bash replaces what is behind the last of its own word breaks, of which a colon is one, or behind a quote that is
-    open; and it inserts what it is given without quoting it.
+    Bash replaces only the text after the last word break (such as a colon) or open quote. It inserts the completion
+    without quoting it.
     """
 
-    source_template = _BASH
+    source_template = _BASH_SCRIPT
 
     def get_completion_args(self) -> tuple[list[str], str]:
-        """The words before the one at the cursor, and that one as far as it is typed."""
-        *words, last = split_arg_string(os.environ["COMP_LINE"] + _HERE)
-        return words[1:], last.removesuffix(_HERE)
+        """Return the complete arguments before the cursor, and the partly typed word."""
+        *words, last = split_arg_string(os.environ["COMP_LINE"] + _CURSOR)
+        return words[1:], last.removesuffix(_CURSOR)
 
     def complete(self) -> str:
-        """What is to be inserted in place of what bash replaces: between quotes as it is, else for bash to quote."""
-        quote, kept = _open_quote(os.environ["COMP_LINE"], os.environ["COMP_WORDBREAKS"])
+        """Return the completions, one per line, cut down to the part that bash replaces."""
+        quote, kept = _find_open_quote(os.environ["COMP_LINE"], os.environ["COMP_WORDBREAKS"])
         items = self.get_completions(*self.get_completion_args())
-        return "\n".join(self.format_completion(_rest_of(item, quote, kept)) for item in items)
+        return "\n".join(self.format_completion(_trim_and_quote(item, quote, kept)) for item in items)
 
 
-def _rest_of(item: CompletionItem[str], quote: str, kept: int) -> CompletionItem[str]:
+def _trim_and_quote(item: CompletionItem[str], quote: str, kept: int) -> CompletionItem[str]:
     if item.type != "plain":
         return item
     rest = item.value[kept:]
     if not quote:
         return CompletionItem(rest)
     inside = _SPECIAL.sub(r"\\\g<0>", rest) if quote == '"' else rest.replace("'", "'\\''")
-    # Bash closes the quote, unless it takes the last character for the end of it.
+    # Bash adds the closing quote, unless the completion already ends with a quote character.
     return CompletionItem(inside + quote * inside.endswith(quote), "quoted")
 
 
-def _open_quote(line: str, breaks: str) -> tuple[str, int]:
-    """The quote that is open at the end of ``line``, and how much of its last word, unquoted, bash leaves alone."""
+def _find_open_quote(line: str, breaks: str) -> tuple[str, int]:
+    """Return the quote open at the end of ``line``, and how many characters of the last word bash keeps."""
     quote, typed, kept, escaped = "", 0, 0, False
     for char in line:
         if escaped:
@@ -104,64 +103,60 @@ def _open_quote(line: str, breaks: str) -> tuple[str, int]:
 
 add_completion_class(_Bash)
 
-_HELP: Final = """Print what SHELL needs to complete commands, options and the names of jobs.
-
-    Names come from the node that the command line or CRONSTABLE_URL names, or else from the configuration.
-
-    \b
-    bash   cronstable completion bash > ~/.local/share/bash-completion/completions/cronstable
-    zsh    cronstable completion zsh > "${fpath[1]}/_cronstable"
-    fish   cronstable completion fish > ~/.config/fish/completions/cronstable.fish
-
-    Ends with 0, and with 2 for wrong usage.
-    """
-
 
 class _Commands(click.Group):
-    """All commands, of which only the one that is asked for is imported."""
+    """A group of all subcommands that imports each one on demand."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted(_targets())
+        return sorted(_list_targets())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        target = _targets().get(cmd_name)
-        if target is None:
-            return None
-        module, _, attribute = target[1].partition(":")
-        command = getattr(import_module(module), attribute)
+        target = _list_targets().get(cmd_name)
+        command = resolve_name(target) if target is not None else None
         return command if isinstance(command, click.Command) else None
 
 
-def _targets() -> Mapping[str, tuple[str, str]]:
-    """Every command, those of plugins among them: its help line and where it is."""
+def _list_targets() -> dict[str, str]:
+    """Return the ``module:attribute`` of every subcommand, including those of plugins."""
     from cronstable.cli.loading import plugins_with_warnings
 
-    found = plugins_with_warnings(lambda _: None).cli_commands
-    return {**{name: (one.descriptor.help, one.descriptor.target) for name, one in found.items()}, **COMMANDS}
+    provided = plugins_with_warnings(lambda _: None).cli_commands
+    builtin = {name: f"cronstable.cli.{target}" for name, (_, target) in COMMANDS.items()}
+    return {name: command.descriptor.target for name, command in provided.items()} | builtin
 
 
-def _root() -> click.Group:
+def _build_root() -> click.Group:
     options = [
         click.Option(["-c", "--config"], type=click.Path(), help="file or directory"),
-        click.Option(["-l", "--log-level"], help="how much is logged"),
-        click.Option(["-v", "--validate-config"], is_flag=True, help="report every finding and exit"),
+        click.Option(["-l", "--log-level"], help="the log level"),
+        click.Option(["-v", "--validate-config"], is_flag=True, help="validate the configuration and exit"),
         click.Option(["--job-set-id"], is_flag=True, help="print the job-set ID and exit"),
         click.Option(["--version"], is_flag=True, help="print the version and exit"),
     ]
     return _Commands("cronstable", params=options)
 
 
-@click.command("completion", help=_HELP)
+@click.command("completion")
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion_command(shell: str) -> int:
-    """Print the script for a shell."""
-    found = get_completion_class(shell)
-    if found is None:
+    """Print the script that lets SHELL complete commands, options and job names.
+
+    Job names come from the node given on the command line or in CRONSTABLE_URL, or else from the configuration.
+
+    \b
+    bash   cronstable completion bash > ~/.local/share/bash-completion/completions/cronstable
+    zsh    cronstable completion zsh > "${fpath[1]}/_cronstable"
+    fish   cronstable completion fish > ~/.config/fish/completions/cronstable.fish
+
+    Exit code: 0 on success, 2 for wrong usage.
+    """
+    completer = get_completion_class(shell)
+    if completer is None:
         raise click.ClickException(f"this version of click does not know {shell}")
-    click.echo(found(_root(), {}, "cronstable", COMPLETE).source())
+    click.echo(completer(_build_root(), {}, "cronstable", COMPLETE_VARIABLE).source())
     return 0
 
 
 def complete() -> int:
-    """Answer the shell that set ``COMPLETE`` in the environment: its script asks so at every TAB."""
-    return shell_complete(_root(), {}, "cronstable", COMPLETE, os.environ[COMPLETE])
+    """Print completions for the shell script, which calls cronstable with ``COMPLETE_VARIABLE`` set at each TAB."""
+    return shell_complete(_build_root(), {}, "cronstable", COMPLETE_VARIABLE, os.environ[COMPLETE_VARIABLE])

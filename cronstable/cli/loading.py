@@ -1,4 +1,4 @@
-"""Loading plugins and a configuration for a command, and saying what is wrong with either."""
+"""Loads plugins and the configuration for commands, and prints their problems."""
 
 from __future__ import annotations
 
@@ -11,26 +11,31 @@ from cronstable.config import LoadResult, format_findings, load
 from cronstable.plugin.manager import Plugins, load_plugins
 
 
-def plugins_with_warnings(say: Callable[[str], None]) -> Plugins:
-    """The installed plugins; each broken one is said once and then left out."""
+def plugins_with_warnings(on_warning: Callable[[str], None]) -> Plugins:
+    """Load the installed plugins. Skip each broken one and pass a warning about it to ``on_warning``."""
     plugins = load_plugins(os.environ)
     for warning in plugins.warnings():
-        say(warning)
+        on_warning(warning)
     return plugins
 
 
 def loader(path: str, plugins: Plugins) -> Callable[[], LoadResult]:
-    """A call that reads the configuration at ``path`` afresh."""
+    """Return a function that loads the configuration at ``path`` each time it is called."""
     return lambda: load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname())
 
 
+def load_once(path: str) -> LoadResult:
+    """Load the configuration at ``path`` with the installed plugins. Warn on stderr about broken plugins."""
+    return loader(path, plugins_with_warnings(warn))()
+
+
 def warn(message: str) -> None:
-    """A line on stderr."""
+    """Print a warning on stderr."""
     print(f"cronstable: warning: {message}", file=sys.stderr)
 
 
 def print_findings(result: LoadResult, form: str) -> None:
-    """Findings as text on stderr, or as JSON on stdout."""
+    """Print the findings as text on stderr, or as JSON on stdout."""
     if form == "json":
         print(format_findings(result.findings, "json"))
     elif result.findings:

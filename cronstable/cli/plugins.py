@@ -1,4 +1,4 @@
-"""``cronstable plugins``: what is installed, from which distribution, with which hooks, and how it fares."""
+"""``cronstable plugins``, which lists the installed plugins and their health."""
 
 from __future__ import annotations
 
@@ -12,26 +12,25 @@ from cronstable.system.clock import SystemClock
 
 
 @click.command("plugins")
-@click.option("--json", "as_json", is_flag=True, help="A list of objects instead of a table.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def plugins_command(as_json: bool) -> None:
-    """List the plugins of this installation.
+    """List the installed plugins. The exit code is 0 even if a plugin is broken.
 
-    Ends with status 0 also when a plugin is broken: the list is what was asked for, and the broken one is in it.
-    CRONSTABLE_DISABLED_PLUGINS (names, separated by commas) leaves plugins out, CRONSTABLE_TRACE_PLUGINS=1 shows on
-    stderr how each was loaded.
+    CRONSTABLE_DISABLED_PLUGINS disables plugins (names separated by commas). CRONSTABLE_TRACE_PLUGINS=1 shows on stderr
+    how each plugin was loaded.
     """
     clock = SystemClock()
-    found = load_plugins(os.environ, timer=lambda: clock.now().boot)
+    plugins = load_plugins(os.environ, timer=lambda: clock.now().boot)
     if as_json:
-        click.echo(json.dumps([as_data(health) for health in found.health], indent=2))
+        click.echo(json.dumps([_to_json(health) for health in plugins.health], indent=2))
     else:
-        _print_table(found.health)
-    for name in found.unknown_disabled:
-        click.echo(f"CRONSTABLE_DISABLED_PLUGINS names {name!r}, which no installed plugin is called", err=True)
+        _print_table(plugins.health)
+    for name in plugins.unknown_disabled:
+        click.echo(f"CRONSTABLE_DISABLED_PLUGINS names {name!r}, but no such plugin is installed", err=True)
 
 
-def as_data(health: PluginHealth) -> dict[str, object]:
-    """One entry of ``--json``. Scripts read this: keys may be added, never renamed or removed."""
+def _to_json(health: PluginHealth) -> dict[str, object]:
+    """Return a plugin's entry for ``--json``. Scripts rely on these keys, so never rename or remove one."""
     return {
         "name": health.plugin.name,
         "distribution": health.plugin.distribution,
@@ -47,7 +46,7 @@ def as_data(health: PluginHealth) -> dict[str, object]:
 
 
 def _print_table(healths: tuple[PluginHealth, ...]) -> None:
-    # rich is imported for this table only; --json goes without.
+    # Imported here, because --json does not need rich.
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text

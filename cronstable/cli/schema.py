@@ -1,4 +1,4 @@
-"""``cronstable schema``."""
+"""``cronstable schema``, which prints the JSON Schema of the configuration."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cronstable.config import compose_schema
 
 
 @click.command("schema")
-@click.option("--indent", default=2, show_default=True, help="spaces per level; 0 for one line")
+@click.option("--indent", default=2, show_default=True, help="Spaces per level. 0 prints one line.")
 def schema_command(indent: int) -> int:
     """Print the JSON Schema of the configuration, as composed from the plugins that are installed here.
 

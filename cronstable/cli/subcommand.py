@@ -1,31 +1,28 @@
-"""Running a click command named by a string, the host's own or a plugin's."""
+"""Imports and runs a subcommand of the host or of a plugin."""
 
 from __future__ import annotations
 
 import difflib
-import importlib
 import os
+import pkgutil
 import sys
 from collections.abc import Sequence
 
 import click
 
+from cronstable.cli.registry import COMMANDS
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_factory, load_plugins
 
 
-def invoke(target: str, name: str, arguments: Sequence[str]) -> int:
-    """Run the click command at ``module:attribute``."""
-    module, _, attribute = target.partition(":")
-    return _run(getattr(importlib.import_module(module), attribute), name, arguments)
-
-
-def invoke_plugin(name: str, arguments: Sequence[str], known: Sequence[str]) -> int:
-    """Run a plugin's subcommand, or say that there is none of that name."""
+def invoke(name: str, arguments: Sequence[str]) -> int:
+    """Run the subcommand ``name`` and return its exit code. For an unknown name, suggest a similar one."""
+    if name in COMMANDS:
+        return _run(pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}"), name, arguments)
     plugins = load_plugins(os.environ)
     if name not in plugins.cli_commands:
         missing = plugins.why_missing("command", name)
-        near = difflib.get_close_matches(name, [*known, *plugins.cli_commands], n=1)
+        near = difflib.get_close_matches(name, [*COMMANDS, *plugins.cli_commands], n=1)
         hint = f"; did you mean {near[0]!r}?" if near else "; 'cronstable --help' lists the commands"
         print(f"cronstable: there is no command {name!r}{hint if missing is None else f'; {missing}'}", file=sys.stderr)
         return 2

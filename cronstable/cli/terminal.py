@@ -1,4 +1,4 @@
-"""What commands show: tables with colours on a terminal, plain columns elsewhere, spans of time in words."""
+"""Formats tables, times and untrusted text for output. Colours are used only on a terminal."""
 
 from __future__ import annotations
 
@@ -21,36 +21,36 @@ _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 GOOD: Final = "green"
 BAD: Final = "bold red"
 BUSY: Final = "cyan"
-CARE: Final = "yellow"
+WARNING: Final = "yellow"
 DIM: Final = "dim"
 
-OUTCOMES: Final = {"success": GOOD, "failure": BAD, "cancelled": CARE, "unknown": CARE, "skipped": DIM}
+OUTCOMES: Final = {"success": GOOD, "failure": BAD, "cancelled": WARNING, "unknown": WARNING, "skipped": DIM}
 """The colour of each outcome."""
 
 
 class Cell(Struct, frozen=True):
-    """Text of a column, and its colour on a terminal."""
+    """A table cell with its text and its colour on a terminal."""
 
     text: str
     style: str = ""
 
 
-def on_terminal() -> bool:
-    """Whether people look at the output."""
+def is_terminal() -> bool:
+    """Return True if stdout is a terminal."""
     return sys.stdout.isatty()
 
 
 def show_json(value: object) -> None:
-    """The value as JSON, readable by people too."""
+    """Print a value as indented JSON."""
     click.echo(json.dumps(value, indent=2))
 
 
 def show_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
-    """On a terminal a table that fits it; elsewhere columns two blanks apart, whose last one is as long as it is."""
-    if on_terminal():
+    """Print a table that fits the terminal. Without a terminal, print plain columns and truncate nothing."""
+    if is_terminal():
         from rich.console import Console
 
-        Console(highlight=False).print(rich_table(headings, rows))
+        Console(highlight=False).print(build_table(headings, rows))
         return
     lines = [list(headings), *([cell.text for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(headings))]
@@ -58,8 +58,8 @@ def show_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
         click.echo("  ".join(text.ljust(width) for text, width in zip(line, widths, strict=True)).rstrip())
 
 
-def rich_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> object:
-    """A table for rich. NO_COLOR is rich's own business."""
+def build_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> object:
+    """Build a table for rich, which handles NO_COLOR itself."""
     from rich.table import Table
     from rich.text import Text
 
@@ -71,21 +71,21 @@ def rich_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> objec
     return table
 
 
-def safe(text: object) -> str:
-    """One line without anything that a terminal would act on."""
+def sanitize(text: object) -> str:
+    """Return ``text`` as one line, with escape sequences removed and control characters escaped."""
     words = _ESCAPE.sub("", str(text))
     return words if words.isprintable() else json.dumps(words, ensure_ascii=False)[1:-1]
 
 
-def output_line(text: str) -> str:
-    """A line of a job's output: with its colours on a terminal, and never with what moves the cursor."""
-    colours = on_terminal()
-    kept = _ESCAPE.sub(lambda found: found[0] if colours and _COLOUR.fullmatch(found[0]) else "", text)
+def sanitize_output(text: str) -> str:
+    """Remove control sequences from a line of job output. Keep its colours if stdout is a terminal."""
+    colours = is_terminal()
+    kept = _ESCAPE.sub(lambda match: match[0] if colours and _COLOUR.fullmatch(match[0]) else "", text)
     return "".join(char for char in kept if char.isprintable() or char in "\t\x1b")
 
 
-def span(seconds: float) -> str:
-    """45 s, 3 min 20 s, 2 h 5 min, 3 d 4 h."""
+def format_span(seconds: float) -> str:
+    """Format seconds in their two largest units, such as "45 s", "3 min 20 s" or "3 d 4 h"."""
     whole = max(0, int(seconds))
     for index, (size, unit) in enumerate(_UNITS):
         if whole >= size:
@@ -98,33 +98,33 @@ def span(seconds: float) -> str:
     return "0 s"
 
 
-def took(seconds: Json) -> str:
-    """How long a run took: 57 ms, 3.2 s, 4 min 10 s."""
+def format_duration(seconds: Json) -> str:
+    """Format the duration of a run, such as "57 ms", "3.2 s" or "4 min 10 s"."""
     if not isinstance(seconds, int | float):
         return ""
     if seconds < 1:
         return f"{seconds * 1000:.0f} ms"
-    return f"{seconds:.1f} s" if seconds < 60 else span(seconds)
+    return f"{seconds:.1f} s" if seconds < 60 else format_span(seconds)
 
 
-def at(iso: Json) -> str:
-    """A time as the node sends it, in whole seconds and UTC: 2026-11-30T19:50:00Z; empty for none."""
-    moment = instant(iso)
+def format_time(iso: Json) -> str:
+    """Format an API timestamp like 2026-11-30T19:50:00Z. Return "" if it is missing or invalid."""
+    moment = parse_time(iso)
     return "" if moment is None else moment.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def instant(iso: Json) -> datetime | None:
-    """A time as the node sends it; None for anything else."""
+def parse_time(iso: Json) -> datetime | None:
+    """Parse an API timestamp into UTC. Return None if it is missing or invalid."""
     try:
         return datetime.fromisoformat(iso).astimezone(UTC) if isinstance(iso, str) else None
     except ValueError:
         return None
 
 
-def ago(iso: Json, now: float) -> str:
-    """How long ago a time was, on the clock ``now`` (wall seconds)."""
-    moment = instant(iso)
+def format_age(iso: Json, now: float) -> str:
+    """Format how long before the Unix time ``now`` an API timestamp lies, such as "3 min ago"."""
+    moment = parse_time(iso)
     if moment is None:
         return ""
     passed = now - moment.timestamp()
-    return "just now" if passed < 1 else f"{span(passed)} ago"
+    return "just now" if passed < 1 else f"{format_span(passed)} ago"

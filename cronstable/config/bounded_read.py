@@ -1,21 +1,21 @@
-"""Reading what a user named: never more than such a file may hold, so that a device that never ends is an error."""
+"""Reads files up to a size limit, so that an endless device such as /dev/zero gives an error."""
 
 from __future__ import annotations
 
 import errno
 from typing import Final
 
-LONGEST_CONFIG: Final = 64 << 20
-"""Bytes of one configuration file. Ten thousand realistic jobs take a few MiB."""
+MAX_CONFIG_BYTES: Final = 64 << 20
+"""Maximum bytes of one configuration file. Ten thousand realistic jobs take a few MiB."""
 
 LONGEST_ENV_FILE: Final = 1 << 20
-"""Bytes of one ``env_file``: more than a process can be given anyway."""
+"""Maximum bytes of one ``env_file``."""
 
 
-def read_up_to(path: str, longest: int) -> bytes:
-    """All of ``path``. Raises ``OSError`` (EFBIG) when that is more than ``longest`` bytes; pipes are fine."""
+def read_up_to(path: str, limit: int) -> bytes:
+    """Read a whole file or pipe. Raise ``OSError`` (EFBIG) if it has more than ``limit`` bytes."""
     with open(path, "rb") as file:
-        data = file.read(longest + 1)
-    if len(data) > longest:
-        raise OSError(errno.EFBIG, f"it has more than {longest} bytes", path)
+        data = file.read(limit + 1)
+    if len(data) > limit:
+        raise OSError(errno.EFBIG, f"it has more than {limit} bytes", path)
     return data

@@ -1,8 +1,8 @@
-"""Classic crontabs: lines of a schedule and a command, with variables between them.
+"""Parses classic crontabs, as described in crontab(5).
 
-A variable counts for the lines below it (crontab(5)); ``CRON_TZ`` is the zone of their schedules and ``SHELL`` runs
-their commands. Times are UTC otherwise, as everywhere. Only a line feed ends a line. The first ``%`` that has no
-backslash before it ends the command: what follows is its standard input, in which each further ``%`` ends a line.
+A variable applies to the lines below it. ``CRON_TZ`` sets their time zone (UTC by default) and ``SHELL`` their shell.
+Only a line feed ends a line. The first unescaped ``%`` ends the command. The rest is its standard input, in which each
+further ``%`` is a line break.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.job_options import OptionsMaker, account_exists, digest
+from cronstable.config.job_options import FileDefaults, OptionsBuilder, account_exists
 from cronstable.config.model import Findings
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Finding, Severity
@@ -28,13 +28,13 @@ _PERCENT: Final = re.compile(r"(?<!\\)%")
 
 
 def is_crontab(path: str) -> bool:
-    """By its name, a classic crontab."""
+    """Return True if the file's name marks it as a crontab."""
     name = basename(path)
     return name == "crontab" or name.endswith((".crontab", ".cron"))
 
 
 def looks_like_crontab(text: str) -> bool:
-    """By its first line that says anything, for a file whose name says nothing."""
+    """Return True if the first line that is not blank or a comment looks like a crontab line."""
     for line in text.split("\n"):
         if line.strip() and not line.lstrip().startswith("#"):
             return bool(_FIRST_COLUMN.match(line) or _VARIABLE.fullmatch(line))
@@ -42,11 +42,11 @@ def looks_like_crontab(text: str) -> bool:
 
 
 _SHELLS: Final = frozenset({"", "sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"})
-"""Shells that know here-documents; an empty SHELL is the system's."""
+"""The shells that support here-documents. The empty name means the system's shell."""
 
 
 class CronLine(Struct, frozen=True):
-    """One entry, with what the lines above it set. ``user``: of the format of the system's crontabs."""
+    """One crontab entry with the variables set above it. Only system crontabs have a ``user``."""
 
     number: int
     when: str
@@ -58,17 +58,18 @@ class CronLine(Struct, frozen=True):
     user: str | None = None
 
 
-Note = Callable[[int, str, str | None, Severity], None]
-"""Takes a remark: the line, what is wrong, a hint, and how bad it is."""
+ProblemCallback = Callable[[int, str, str | None, Severity], None]
+"""A callback that receives the line number, message, hint and severity of a problem."""
 
 
 class CrontabReader(Struct):
-    """Reads the lines of one crontab; what is wrong with a line does not hide what is wrong with the next.
+    """Parses one crontab. It reports each bad line and continues with the next.
 
-    ``system``: the format of /etc/crontab, whose sixth column is a user. ``path``: where programs are looked for.
+    ``system`` selects the format of /etc/crontab, whose sixth column is a user. ``path`` is the PATH used to tell a
+    program from a user name.
     """
 
-    note: Note
+    report: ProblemCallback
     system: bool = False
     path: str | None = None
     _variables: dict[str, str] = field(default_factory=dict)
@@ -76,23 +77,23 @@ class CrontabReader(Struct):
     _shell: str | None = None
     _mailto: str | None = None
 
-    def lines(self, data: bytes) -> Iterator[CronLine]:
-        """The entries in order."""
+    def parse(self, data: bytes) -> Iterator[CronLine]:
+        """Yield the valid entries in order."""
         for number, raw in enumerate(data.split(b"\n"), start=1):
             try:
                 line = raw.decode("utf-8-sig" if number == 1 else "utf-8").removesuffix("\r")
             except UnicodeDecodeError:
-                self._error(number, "not UTF-8")
+                self._report_error(number, "not UTF-8")
                 continue
             if not line.strip() or line.lstrip().startswith("#"):
                 continue
             variable = _VARIABLE.fullmatch(line)
             if variable is not None and not _FIRST_COLUMN.match(line):
-                self._set(number, variable[2], variable[3])
+                self._set_variable(number, variable[2], variable[3])
             else:
-                yield from self._entry(number, line)
+                yield from self._parse_entry(number, line)
 
-    def _set(self, number: int, name: str, value: str) -> None:
+    def _set_variable(self, number: int, name: str, value: str) -> None:
         if len(value) >= 2 and value[0] == value[-1] and value[0] in "'\"":
             value = value[1:-1]
         if name == "CRON_TZ":
@@ -102,97 +103,87 @@ class CrontabReader(Struct):
         elif name == "MAILTO":
             self._mailto = value
             message = "`MAILTO` has no effect; reports are configured in YAML"
-            self.note(number, message, None, Severity.ADVISORY)
+            self.report(number, message, None, Severity.ADVISORY)
         else:
             self._variables[name] = value
 
-    def _entry(self, number: int, line: str) -> Iterator[CronLine]:
+    def _parse_entry(self, number: int, line: str) -> Iterator[CronLine]:
         entry = _ENTRY.fullmatch(line)
         if entry is None:
-            self._error(number, "not a line of a crontab", "five columns and a command, a nickname, or NAME=value")
+            self._report_error(
+                number, "not a line of a crontab", "five columns and a command, a nickname, or NAME=value"
+            )
             return
         when, command = entry[1], (entry[2] or "").strip()
         user: str | None = None
         if self.system:
             user, command = [*command.split(None, 1), "", ""][:2]
         if not command:
-            self._error(number, f"there is no command after the {'user' if user else 'schedule'}")
+            self._report_error(number, f"there is no command after the {'user' if user else 'schedule'}")
             return
-        if not self.system and self._names_a_user(command):
+        if not self.system and self._starts_with_user(command):
             hint = (
-                "this is the format of users' crontabs, without a column for the user; take the column out, or let "
-                "`cronstable import crontab --system` make YAML of the file"
+                "a user crontab has no user column; remove the column, or convert the file to YAML with "
+                "`cronstable import crontab --system`"
             )
             message = f"the sixth column `{command.split()[0]}` looks like a user name, not a command"
-            self._error(number, message, hint)
+            self._report_error(number, message, hint)
             return
-        fed = self._with_input(number, command)
-        if fed is not None:
+        script = self._attach_input(number, command)
+        if script is not None:
             variables = dict(self._variables)
             nickname = "@daily" if when.lower() == "@midnight" else when
-            yield CronLine(number, nickname, fed, variables, self._zone, self._shell, self._mailto, user)
+            yield CronLine(number, nickname, script, variables, self._zone, self._shell, self._mailto, user)
 
-    def _with_input(self, number: int, command: str) -> str | None:
-        """The command as a shell takes it, its standard input as a here-document."""
-        own, *rest = _PERCENT.split(command)
-        own = own.replace("\\%", "%")
+    def _attach_input(self, number: int, command: str) -> str | None:
+        """Return the command with its ``%`` input as a here-document, or None if the shell cannot do that."""
+        program, *rest = _PERCENT.split(command)
+        program = program.replace("\\%", "%")
         if not rest:
-            return own
+            return program
         if basename(self._shell or "") not in _SHELLS:
             hint = "write \\% for the character, or let the command itself read its input"
-            self._error(number, f"what follows a `%` is standard input, which {self._shell} cannot be given", hint)
+            self._report_error(
+                number, f"what follows a `%` is standard input, which {self._shell} cannot be given", hint
+            )
             return None
         text = "\n".join(rest).replace("\\%", "%").removesuffix("\n")
         end = "INPUT"
         while end in text.split("\n"):
             end += "_"
-        # Braces on lines of their own, so that a comment at the end of the command ends there.
+        # The closing brace gets its own line, so that a trailing comment in the command cannot hide it.
         body = "" if rest == [""] else f"{text}\n"
-        return f"{{ {own.rstrip()}\n}} <<'{end}'\n{body}{end}\n"
+        return f"{{ {program.rstrip()}\n}} <<'{end}'\n{body}{end}\n"
 
-    def _names_a_user(self, command: str) -> bool:
+    def _starts_with_user(self, command: str) -> bool:
         first, *rest = command.split()
         if not rest or not account_exists("user", first):
             return False
         return shutil.which(first, path=self.path) is None
 
-    def _error(self, number: int, message: str, hint: str | None = None) -> None:
-        self.note(number, message, hint, Severity.ERROR)
+    def _report_error(self, number: int, message: str, hint: str | None = None) -> None:
+        self.report(number, message, hint, Severity.ERROR)
 
 
-class Crontab(Struct):
-    """Makes the jobs of one crontab in the format of users."""
+def read_crontab(file: str, data: bytes, options: OptionsBuilder, findings: Findings) -> Iterator[Job]:
+    """Yield the jobs of a user crontab, each named ``<file name>:<line>``."""
 
-    file: str
-    environ: Mapping[str, str]
-    options: OptionsMaker
-    findings: Findings
-    jobs: list[Job] = field(default_factory=list)
+    def report(number: int, message: str, hint: str | None, severity: Severity = Severity.ERROR) -> None:
+        findings.add(Finding(file, number, 1, (), message, severity, hint=hint))
 
-    def read(self, data: bytes) -> list[Job]:
-        """The jobs of the file, named ``<file name>:<line>``."""
-        for line in CrontabReader(self._note, path=self.environ.get("PATH")).lines(data):
-            self._add(line)
-        return self.jobs
-
-    def _add(self, line: CronLine) -> None:
-        environment: list[Json] = [{"key": key, "value": value} for key, value in line.variables.items()]
-        own: dict[str, Json] = {"environment": environment}
+    for line in CrontabReader(report, path=options.environ.get("PATH")).parse(data):
+        keys: dict[str, Json] = {"environment": [{"key": key, "value": value} for key, value in line.variables.items()]}
         if line.zone is not None:
-            own["timezone"] = line.zone
+            keys["timezone"] = line.zone
         if line.shell is not None:
-            own["shell"] = line.shell
-        key = digest(own)
-        prepared = self.options.known(key) or self.options.prepare(own, key)
+            keys["shell"] = line.shell
+        prepared = options.prepare(keys, FileDefaults())
         for problem in prepared.problems:
-            self._note(line.number, problem.message, problem.hint, Severity.ERROR)
-        name = f"{basename(self.file)}:{line.number}"
+            report(line.number, problem.message, problem.hint)
+        name = f"{basename(file)}:{line.number}"
         try:
             schedule = Schedule.parse(line.when, job_name=name, zone=prepared.zone)
         except ScheduleError as error:
-            self._note(line.number, str(error), error.hint, Severity.ERROR)
-            return
-        self.jobs.append(Job(name, line.command, schedule, prepared.options, f"{self.file}:{line.number}"))
-
-    def _note(self, number: int, message: str, hint: str | None, severity: Severity) -> None:
-        self.findings.add(Finding(self.file, number, 1, (), message, severity, hint=hint))
+            report(line.number, str(error), error.hint)
+        else:
+            yield Job(name, line.command, schedule, prepared.options, f"{file}:{line.number}")

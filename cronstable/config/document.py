@@ -1,13 +1,13 @@
-"""A YAML file as values and positions.
+"""Parses a YAML file into values and their positions.
 
-Scalars stay text: what ``on``, ``08:30``, ``010`` or ``1e3`` mean is for the schema to say (DESIGN 5). Positions are
-integers in one array per file, in the order of the keys, so that 10,000 jobs cost a few bytes per key and no objects.
+Scalars stay text, because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean. Positions are packed into
+one integer array per file, so that they cost only a few bytes per key.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 import yaml
@@ -20,7 +20,7 @@ from cronstable.model.job import Json
 
 MAX_DEPTH: Final = 64
 MAX_ALIAS_NODES: Final = 100_000
-"""How many nodes aliases may add to a file in all: a few lines can otherwise unfold to gigabytes."""
+"""Maximum number of nodes that aliases may add to a file. Without a limit, a few lines can expand to gigabytes."""
 
 _TAG: Final = "tag:yaml.org,2002:"
 _COLUMN_BITS: Final = 20
@@ -28,9 +28,9 @@ _MAX_COLUMN: Final = (1 << _COLUMN_BITS) - 1
 
 
 class Map(dict[str, Json]):
-    """A mapping of a file; ``at`` is where the positions of its entries begin in the file's array.
+    """A YAML mapping. ``at`` is the index of its first entry in ``Document.positions``.
 
-    Entries must never be removed or reordered: the n-th key has the n-th position.
+    Never remove or reorder entries, because the n-th key has the n-th position.
     """
 
     __slots__ = ("at",)
@@ -38,7 +38,7 @@ class Map(dict[str, Json]):
 
 
 class Seq(list[Json]):
-    """A sequence of a file; ``at`` as in ``Map``."""
+    """A YAML sequence. ``at`` is the index of its first item in ``Document.positions``."""
 
     __slots__ = ("at",)
     at: int
@@ -48,15 +48,15 @@ Node: TypeAlias = "str | Map | Seq"
 
 
 class Document(Struct):
-    """One parsed file. ``root`` is None when the file could not be read as YAML; then ``findings`` say why."""
+    """A parsed YAML file. If parsing failed, ``root`` is None and ``findings`` has the reason."""
 
     file: str
     root: Map | None = None
     positions: array[int] = field(default_factory=lambda: array("Q"))
     findings: list[Finding] = field(default_factory=list)
 
-    def place(self, path: KeyPath) -> tuple[int, int, int]:
-        """Line and column of the deepest part of ``path`` that exists, and how many steps of it do."""
+    def locate(self, path: KeyPath) -> tuple[int, int, int]:
+        """Follow ``path`` as far as it exists. Return the line, the column and the number of steps followed."""
         node: Json = self.root
         place = (1, 1)
         steps = 0
@@ -72,28 +72,24 @@ class Document(Struct):
             steps += 1
         return (*place, steps)
 
-    def line_of(self, seq: Seq, index: int) -> int:
-        """The line on which item ``index`` of ``seq`` begins."""
-        return unpack(self.positions[seq.at + index])[0]
-
     def add(self, line: int, column: int, message: str, *, path: KeyPath = (), hint: str | None = None) -> None:
-        """Note a problem of the file itself."""
+        """Record an error at a position in the file."""
         self.findings.append(Finding(self.file, line, column, path, message, hint=hint))
 
 
 def pack(line: int, column: int, quoted: bool) -> int:
-    """Line and column (from 0) and whether the value is text beyond doubt, as one integer."""
+    """Pack a zero-based line and column into one integer. Its lowest bit marks a quoted value."""
     return (line << _COLUMN_BITS | min(column, _MAX_COLUMN)) << 1 | quoted
 
 
 def unpack(position: int) -> tuple[int, int]:
-    """Line and column, from 1."""
+    """Return the one-based line and column of a packed position."""
     place = position >> 1
     return (place >> _COLUMN_BITS) + 1, (place & _MAX_COLUMN) + 1
 
 
 def parse(file: str, data: bytes) -> Document:
-    """Read the bytes of ``file``. Never raises: what is wrong is in ``findings``, all of it that YAML lets us see."""
+    """Parse the contents of ``file``. Errors are recorded in the document's ``findings`` and never raised."""
     document = Document(file)
     text = _decode(document, data)
     if text is None:
@@ -101,7 +97,7 @@ def parse(file: str, data: bytes) -> Document:
     parser = CParser(text)
     try:
         document.root = _Builder(document, parser).build()
-    except _Stop:
+    except _ParseAborted:
         document.root = None
     except ReaderError as error:
         before = text[: error.position]
@@ -110,7 +106,7 @@ def parse(file: str, data: bytes) -> Document:
         code = error.character if isinstance(error.character, int) else ord(str(error.character)[:1] or "\0")
         document.add(line + 1, column + 1, f"the control character U+{code:04X} is not allowed in YAML")
     except yaml.MarkedYAMLError as error:
-        _syntax_error(document, text, error)
+        _report_syntax_error(document, text, error)
     finally:
         parser.dispose()
     return document
@@ -132,15 +128,15 @@ def _decode(document: Document, data: bytes) -> str | None:
         return None
 
 
-def _syntax_error(document: Document, text: str, error: yaml.MarkedYAMLError) -> None:
+def _report_syntax_error(document: Document, text: str, error: yaml.MarkedYAMLError) -> None:
     mark = error.problem_mark or error.context_mark
     line, column = (mark.line, mark.column) if mark else (0, 0)
     lines = text.split("\n")
-    shown = lines[line] if line < len(lines) else ""
-    indent = shown[: len(shown) - len(shown.lstrip())]
-    if "\t" in indent or shown[column : column + 1] == "\t":
+    source_line = lines[line] if line < len(lines) else ""
+    indent = source_line[: len(source_line) - len(source_line.lstrip())]
+    if "\t" in indent or source_line[column : column + 1] == "\t":
         message, hint = "YAML: a tab is not allowed for indentation", "indent with spaces"
-        column = shown.index("\t")
+        column = source_line.index("\t")
     else:
         message, hint = f"YAML: {error.problem or 'syntax error'}", None
         if error.context and error.context_mark and error.context_mark.line != line:
@@ -148,17 +144,17 @@ def _syntax_error(document: Document, text: str, error: yaml.MarkedYAMLError) ->
     document.add(line + 1, column + 1, message, hint=hint)
 
 
-class _Stop(Exception):
-    """The rest of the file cannot be made sense of; the finding is noted."""
+class _ParseAborted(Exception):
+    """Aborts parsing after a fatal finding has been recorded."""
 
 
 class _Builder:
-    """From parser events to nodes, without recursion."""
+    """Builds nodes from libyaml's parser events, without recursion."""
 
     def __init__(self, document: Document, parser: CParser) -> None:
         self._document = document
         self._positions = document.positions
-        # Typed loosely: libyaml's events come one after the other as the grammar says.
+        # Typed as Any, because the YAML grammar determines which event comes next.
         self._next: Callable[[], Any] = parser.get_event
         self._anchors: dict[str, tuple[Node, int]] = {}
         self._open_anchors: set[str] = set()
@@ -166,7 +162,7 @@ class _Builder:
         self._keys: dict[str, str] = {}
 
     def build(self) -> Map:
-        """The root mapping; an empty file is an empty mapping."""
+        """Return the root mapping, which is empty for an empty file."""
         self._next()  # the start of the stream
         event = self._next()
         if isinstance(event, yaml.StreamEndEvent):
@@ -174,7 +170,7 @@ class _Builder:
             root.at = 0
             return root
         event = self._next()
-        node, position = self._node(event)
+        node, position = self._read_node(event)
         self._next()  # the end of the document
         event = self._next()
         if not isinstance(event, yaml.StreamEndEvent):
@@ -187,27 +183,27 @@ class _Builder:
             kind = "a list" if isinstance(node, Seq) else "text"
             line, column = unpack(position)
             self._document.add(line, column, f"the file holds {kind}, not a mapping of keys such as `jobs:`")
-            raise _Stop
+            raise _ParseAborted
         return node
 
     def _fail(self, mark: yaml.Mark, message: str, hint: str | None = None) -> None:
         self._document.add(mark.line + 1, mark.column + 1, message, hint=hint)
-        raise _Stop
+        raise _ParseAborted
 
-    def _node(self, event: Any) -> tuple[Node, int]:
-        """The node that ``event`` begins, read to its end."""
+    def _read_node(self, event: Any) -> tuple[Node, int]:
+        """Read the whole node that starts with ``event``. Return it with its position."""
         if type(event) is not yaml.MappingStartEvent and type(event) is not yaml.SequenceStartEvent:
-            return self._leaf(event)
+            return self._read_leaf(event)
         stack = [self._open(event)]
         scalar, map_end, seq_end = yaml.ScalarEvent, yaml.MappingEndEvent, yaml.SequenceEndEvent
-        following = self._next
+        next_event = self._next
         while True:
-            event = following()
+            event = next_event()
             kind = type(event)
             frame = stack[-1]
             if kind is scalar and not event.tag and not event.anchor:
                 if frame.key is not None:
-                    # The place of an entry is that of its key: a mark saved for half of all scalars.
+                    # A mapping entry has the position of its key, so the value's position is not needed.
                     frame.take(event.value, not event.implicit[0])
                     continue
                 mark = event.start_mark
@@ -228,7 +224,7 @@ class _Builder:
                     self._fail(event.start_mark, f"nested more than {MAX_DEPTH} levels deep")
                 stack.append(self._open(event))
             else:
-                frame.take(*self._leaf(event))
+                frame.take(*self._read_leaf(event))
 
     def _open(self, event: Any) -> _MapFrame | _SeqFrame:
         mark = event.start_mark
@@ -241,14 +237,14 @@ class _Builder:
             self._open_anchors.add(event.anchor)
         return frame
 
-    def _leaf(self, event: Any) -> tuple[Node, int]:
+    def _read_leaf(self, event: Any) -> tuple[Node, int]:
         mark = event.start_mark
         if isinstance(event, yaml.AliasEvent):
             name = str(event.anchor)
             if name in self._open_anchors:
-                self._fail(mark, f"`*{name}` is inside what it stands for")
+                self._fail(mark, f"`*{name}` refers to a value that contains it")
             if name not in self._anchors:
-                self._fail(mark, f"`*{name}` stands for nothing: no `&{name}` comes before it")
+                self._fail(mark, f"`*{name}` is undefined: no `&{name}` comes before it")
             node, position = self._anchors[name]
             quoted = bool(position & 1)
             return self._copy(node, mark), pack(mark.line, mark.column, quoted)
@@ -259,41 +255,30 @@ class _Builder:
         return event.value, position
 
     def _check_tag(self, event: Any, plain: str) -> bool:
-        """Refuse what we do not know; True when the tag is the one that says the plain thing."""
+        """Reject an unsupported tag. Return True if the tag explicitly selects the type ``plain``."""
         tag: str | None = event.tag
         if not tag or tag == "!":
             return tag == "!"
         known = ("str", "int", "float", "bool", "null") if plain == "str" else (plain,)
         if not tag.startswith(_TAG) or tag.removeprefix(_TAG) not in known:
-            self._fail(event.start_mark, f"the tag {tag.replace(_TAG, '!!')} means nothing here", "leave the tag out")
+            self._fail(event.start_mark, f"the tag {tag.replace(_TAG, '!!')} is not supported", "remove the tag")
         return tag == _TAG + plain
 
-    def _copy(self, node: Node, mark: yaml.Mark) -> Node:
-        """A copy of an anchored node: values are converted in place, so nothing may be shared."""
+    def _copy(self, node: Json, mark: yaml.Mark) -> Node:
+        """Copy an anchored node. Aliases cannot share nodes, because values are converted in place."""
         self._budget -= 1
         if self._budget < 0:
-            self._fail(mark, f"aliases unfold to more than {MAX_ALIAS_NODES} values")
+            self._fail(mark, f"aliases expand to more than {MAX_ALIAS_NODES} values")
         if isinstance(node, Map):
-            copy = Map((key, self._copy(value, mark)) for key, value in _items(node))
+            copy = Map((key, self._copy(value, mark)) for key, value in node.items())
             copy.at = node.at
             return copy
         if isinstance(node, Seq):
-            items = Seq(self._copy(value, mark) for value in _nodes(node))
+            items = Seq(self._copy(value, mark) for value in node)
             items.at = node.at
             return items
+        assert isinstance(node, str)
         return node
-
-
-def _items(node: Map) -> Iterator[tuple[str, Node]]:
-    for key, value in node.items():
-        assert isinstance(value, str | Map | Seq)
-        yield key, value
-
-
-def _nodes(node: Seq) -> Iterator[Node]:
-    for value in node:
-        assert isinstance(value, str | Map | Seq)
-        yield value
 
 
 class _SeqFrame:
@@ -310,19 +295,19 @@ class _SeqFrame:
         self.anchor: str | None = None
 
     def take(self, value: Node, position: int) -> None:
-        """The next item."""
+        """Append an item."""
         self.node.append(value)
         self.positions.append(position)
 
     def close(self, positions: array[int]) -> Seq:
-        """The end: hand over the positions."""
+        """Append the items' positions to ``positions`` and return the finished sequence."""
         self.node.at = len(positions)
         positions.extend(self.positions)
         return self.node
 
 
 class _MapFrame:
-    """A mapping being read: keys and values come in turns. An entry's place is that of its key."""
+    """A mapping being read. Keys and values arrive alternately."""
 
     __slots__ = ("_document", "_key_position", "_keys", "_merges", "anchor", "key", "node", "position", "positions")
 
@@ -338,21 +323,18 @@ class _MapFrame:
         self._merges: list[tuple[Node, int]] = []
 
     def take(self, value: Node, position: int) -> None:
-        """The next key, or the value of the last one (of whose ``position`` only the lowest bit counts)."""
+        """Accept the next key or value. For a value, only the quoted bit of ``position`` is used."""
         key = self.key
         if key is None:
             if type(value) is not str:
                 line, column = unpack(position)
                 self._document.add(line, column, "a key must be text, not a list or a mapping")
-                raise _Stop
+                raise _ParseAborted
             self.key = self._keys.setdefault(value, value)
             self._key_position = position
             return
         self.key = None
-        if key not in self.node and key != "<<":
-            self.node[key] = value
-            self.positions.append(self._key_position & ~1 | position & 1)
-        elif key == "<<" and not self._key_position & 1:
+        if key == "<<" and not self._key_position & 1:
             self._merges.append((value, self._key_position))
         elif key not in self.node:
             self.node[key] = value
@@ -364,7 +346,7 @@ class _MapFrame:
             self._document.add(line, column, message, hint="keep one of them")
 
     def close(self, positions: array[int]) -> Map:
-        """The end: fill in what merge keys (``<<: *base``) add, and hand over the positions."""
+        """Apply merge keys (``<<: *base``), append the entries' positions to ``positions`` and return the mapping."""
         for source, position in self._merges:
             for base in source if isinstance(source, Seq) else [source]:
                 if not isinstance(base, Map):

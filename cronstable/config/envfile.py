@@ -1,4 +1,4 @@
-"""``env_file``: lines of ``KEY=VALUE``. Read when the configuration is checked and again at each start of a run."""
+"""Parses an ``env_file`` of ``KEY=VALUE`` lines. The file is read during validation and before each run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 
 
 class EnvFileError(ValueError):
-    """A line that is not of the form. ``line`` counts from 1. The message never repeats a value."""
+    """A malformed line in an ``env_file``. ``line`` counts from 1. The message never contains a value."""
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(f"line {line}: {message}")
@@ -17,10 +17,10 @@ class EnvFileError(ValueError):
 
 
 def parse_env_file(text: str) -> dict[str, str]:
-    """The variables of the file; a later line wins.
+    """Return the variables in the file. The last assignment to a name wins.
 
     Blank lines and lines that begin with ``#`` are skipped, ``export`` before a name is allowed, and one pair of
-    quotes around a value is taken off. Nothing is expanded. Raises ``EnvFileError`` for any other line.
+    quotes around a value is removed. Nothing is expanded. Raises ``EnvFileError`` for any other line.
     """
     variables: dict[str, str] = {}
     for number, line in enumerate(text.removeprefix("\ufeff").split("\n"), start=1):
@@ -33,7 +33,7 @@ def parse_env_file(text: str) -> dict[str, str]:
         if not equals:
             raise EnvFileError(number, "not of the form KEY=VALUE")
         if not _NAME.fullmatch(name):
-            raise EnvFileError(number, "what is left of `=` is not the name of a variable")
+            raise EnvFileError(number, "the text before `=` is not the name of a variable")
         if "\0" in value:
             raise EnvFileError(number, f"the value of {name} has a NUL character in it")
         if len(value) >= 2 and value[0] == value[-1] and value[0] in "'\"":

@@ -1,4 +1,4 @@
-"""Which files make up a configuration: a file or a directory, and what they include, each parsed once."""
+"""Finds and reads the files of a configuration."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.bounded_read import LONGEST_CONFIG, read_up_to
+from cronstable.config.bounded_read import MAX_CONFIG_BYTES, read_up_to
 from cronstable.config.crontab import is_crontab, looks_like_crontab
 from cronstable.config.document import Document, Map, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
 
-_YAML: Final = (".yml", ".yaml")
-_KINDS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
+_YAML_SUFFIXES: Final = (".yml", ".yaml")
+_FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
 
 
 class Source(Struct):
-    """A file of the configuration: a document, or the bytes of a classic crontab."""
+    """One configuration file, either a YAML document or the bytes of a crontab."""
 
     path: str
     document: Document
@@ -28,14 +28,14 @@ class Source(Struct):
 
 
 class Reader(Struct):
-    """Reads files by real path, once each. ``watched`` collects all that was read or looked for."""
+    """Reads each file once, identified by its real path. ``watched`` collects all paths read or looked for."""
 
     findings: Findings
     watched: dict[str, None] = field(default_factory=dict)
-    _read: dict[str, Source] = field(default_factory=dict)
+    _sources: dict[str, Source] = field(default_factory=dict)
 
-    def entries(self, path: str) -> Iterator[str]:
-        """The files that ``path`` stands for: itself, or the configuration files of a directory in name order."""
+    def list_files(self, path: str) -> Iterator[str]:
+        """Yield ``path`` itself or, for a directory, its configuration files in name order."""
         self.watched[path] = None
         if not os.path.isdir(path):
             yield path
@@ -43,50 +43,52 @@ class Reader(Struct):
         try:
             names = sorted(os.listdir(path))
         except OSError as error:
-            self._unreadable(path, error)
+            self._report_unreadable(path, error)
             return
         entries = [os.path.join(path, name) for name in names if _is_configuration(name)]
         files = [entry for entry in entries if not os.path.isdir(entry)]
         if not files:
-            # Valid, yet more often a volume that is not mounted or a wrong path than a wish.
+            # This is valid, but it usually means an unmounted volume or a wrong path.
             message = "no configuration file is in this directory, so there are no jobs"
-            self.findings.add(Finding(path, 0, 0, (), message, Severity.ADVISORY, _KINDS))
+            self.findings.add(Finding(path, 0, 0, (), message, Severity.ADVISORY, _FILE_PATTERNS))
         yield from files
 
     def read(self, path: str) -> Source | None:
-        """Read and parse a file; None when it cannot be read. The second time it gives the same object."""
+        """Read and parse a file, or return None if it is unreadable. Repeated calls return the same object."""
         key = os.path.realpath(path)
-        if key in self._read:
-            return self._read[key]
+        if key in self._sources:
+            return self._sources[key]
         self.watched[path] = None
         try:
-            data = read_up_to(path, LONGEST_CONFIG)
+            data = read_up_to(path, MAX_CONFIG_BYTES)
         except (OSError, ValueError) as error:
-            self._unreadable(path, error)
+            self._report_unreadable(path, error)
             return None
-        if is_crontab(path) or (not path.endswith(_YAML) and looks_like_crontab(data.decode("utf-8", "replace"))):
-            self._read[key] = Source(path, Document(path), data)
-            return self._read[key]
-        source = self._read[key] = Source(path, parse(path, data))
+        if is_crontab(path) or (
+            not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(data.decode("utf-8", "replace"))
+        ):
+            self._sources[key] = Source(path, Document(path), data)
+            return self._sources[key]
+        source = self._sources[key] = Source(path, parse(path, data))
         for finding in source.document.findings:
             self.findings.add(finding)
         return source
 
-    def forget(self) -> None:
-        """Let go of the documents; what was read stays known by its path."""
-        self._read.clear()
+    def clear_cache(self) -> None:
+        """Drop the parsed documents to free memory. ``watched`` is kept."""
+        self._sources.clear()
 
-    def _unreadable(self, path: str, error: Exception) -> None:
+    def _report_unreadable(self, path: str, error: Exception) -> None:
         reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a usable path"
         self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {reason}"))
 
 
 def _is_configuration(name: str) -> bool:
-    return not name.startswith(("_", ".")) and (name.endswith(_YAML) or is_crontab(name))
+    return not name.startswith(("_", ".")) and (name.endswith(_YAML_SUFFIXES) or is_crontab(name))
 
 
-def includes(root: Map) -> Iterator[tuple[int, str]]:
-    """The paths under ``include`` with their numbers, as far as they are text."""
+def list_includes(root: Map) -> Iterator[tuple[int, str]]:
+    """Yield the index and path of each ``include`` entry that is a string."""
     listed = root.get("include")
     for i, path in enumerate(listed if isinstance(listed, list) else ()):
         if isinstance(path, str):

@@ -1,4 +1,4 @@
-"""Findings as text for people and as JSON for programs."""
+"""Formats findings as text or JSON."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from cronstable.model.finding import Finding, Severity, key_path
 
 
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
-    """One line for each finding, or a JSON list of objects with the same facts. Ends without a newline."""
+    """Format findings as one line each or as a JSON list, without a trailing newline."""
     if fmt == "json":
-        return json.dumps([_as_json(finding) for finding in findings], indent=2, ensure_ascii=False)
-    return "\n".join(_as_text(finding) for finding in findings)
+        return json.dumps([_to_json(finding) for finding in findings], indent=2, ensure_ascii=False)
+    return "\n".join(_format_line(finding) for finding in findings)
 
 
-def _as_text(finding: Finding) -> str:
+def _format_line(finding: Finding) -> str:
     place = f"{finding.file}:{finding.line}:{finding.column}" if finding.line else finding.file
     parts = [place]
     if finding.path:
@@ -31,7 +31,7 @@ def _as_text(finding: Finding) -> str:
     return "  ".join([*parts, message, f"[{finding.owner}]"])
 
 
-def _as_json(finding: Finding) -> dict[str, object]:
+def _to_json(finding: Finding) -> dict[str, object]:
     return {
         "file": finding.file,
         "line": finding.line,

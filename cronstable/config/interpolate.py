@@ -1,14 +1,14 @@
-"""``${VAR}``, ``${VAR:-default}`` and ``$$`` in text, and paths that stand beside the file they are written in.
+"""Expands ``${VAR}``, ``${VAR:-default}`` and ``$$``, and resolves relative file paths.
 
-After schema validation and before merging, so that each text is looked at once and a mistake has one place
-(reference 1). Commands and shells are left to the shell, and ``logging`` to Python.
+This happens after schema validation and before defaults are merged, so each value is expanded once and each error has
+one position. ``command``, ``shell`` and ``logging`` are not expanded.
 """
 
 from __future__ import annotations
 
 import os.path
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct, field
@@ -18,83 +18,79 @@ from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\})")
-_FOR_THE_SHELL: Final = frozenset({"command", "shell"})
+_SHELL_KEYS: Final = frozenset({"command", "shell"})
 _PATHS: Final = frozenset({"env_file", "fromFile"})
 
 
 class Interpolator(Struct):
-    """Works on the nodes of one file in place.
-
-    ``directory``: where the file is. ``problems`` collects what is unset.
-    """
+    """Expands the values of one file in place. ``directory`` is the file's directory."""
 
     environ: Mapping[str, str]
     directory: str
-    exists: Callable[[str], bool] = os.path.exists
     problems: list[Problem] = field(default_factory=list)
 
-    def text(self, text: str, path: KeyPath) -> str:
-        """``text`` with its references replaced; one to an unset variable is noted and stays."""
+    def expand(self, text: str, path: KeyPath) -> str:
+        """Expand the variables in ``text``. An unset variable is left unexpanded and added to ``problems``."""
         if "$" not in text:
             return text
 
-        def value(match: re.Match[str]) -> str:
+        def substitute(match: re.Match[str]) -> str:
             name, has_default, default = match.groups()
             if name is None:
                 return "$"
-            found = self.environ.get(name)
+            value = self.environ.get(name)
             if has_default:
-                return found or default
-            if found is None:
+                return value or default
+            if value is None:
                 self.problems.append(
                     Problem(path, f"the variable {name} is not set", hint=f"set it, or write ${{{name}:-default}}")
                 )
                 return match[0]
-            return found
+            return value
 
-        return _REFERENCE.sub(value, text)
+        return _REFERENCE.sub(substitute, text)
 
-    def job(self, job: Map, path: KeyPath) -> None:
-        """The values of a job, or of ``defaults``."""
-        self._mapping(job, path, for_the_shell=True)
+    def expand_job(self, job: Map, path: KeyPath) -> None:
+        """Expand the values of a job or of ``defaults``."""
+        self._expand_mapping(job, path, has_command=True)
 
-    def section(self, key: str, root: Map) -> None:
-        """One top-level key that is not a list of jobs."""
+    def expand_section(self, key: str, root: Map) -> None:
+        """Expand the values under a top-level key other than ``jobs``."""
         value = root[key]
         if isinstance(value, str):
-            root[key] = self.text(value, (key,))
+            root[key] = self.expand(value, (key,))
         elif key == "defaults" and isinstance(value, Map):
-            self.job(value, (key,))
+            self.expand_job(value, (key,))
         elif key != "logging":
-            self._inside(key, value, (key,))
+            self._expand_node(key, value, (key,))
 
-    def beside(self, path: str) -> str:
-        """A relative path as seen from the file's directory, or from the working directory if only there it exists."""
+    def _resolve_path(self, path: str) -> str:
+        """Resolve a path against the file's directory, unless it exists only in the working directory."""
         candidate = os.path.join(self.directory, path)
-        if os.path.isabs(path) or (not self.exists(candidate) and self.exists(path)):
+        if os.path.isabs(path) or (not os.path.exists(candidate) and os.path.exists(path)):
             return path
         return candidate
 
-    def _inside(self, key: str, value: Json, path: KeyPath) -> None:
+    def _expand_node(self, key: str, value: Json, path: KeyPath) -> None:
         if isinstance(value, Map):
-            # The key `shell` of a report is a reporter, whose own command and shell are for a shell.
-            self._mapping(value, path, for_the_shell=key == "shell")
+            # A mapping named `shell` is the shell reporter. Its `command` and `shell` are not expanded either.
+            self._expand_mapping(value, path, has_command=key == "shell")
         elif isinstance(value, Seq):
             for i, item in enumerate(value):
                 if isinstance(item, str):
-                    value[i] = self.text(item, (*path, i))
+                    value[i] = self.expand(item, (*path, i))
                 else:
-                    self._inside("", item, (*path, i))
+                    self._expand_node("", item, (*path, i))
 
-    def _mapping(self, node: Map, path: KeyPath, *, for_the_shell: bool) -> None:
+    def _expand_mapping(self, node: Map, path: KeyPath, *, has_command: bool) -> None:
         for key, value in node.items():
-            if for_the_shell and key in _FOR_THE_SHELL and not isinstance(value, Map):
+            if has_command and key in _SHELL_KEYS and not isinstance(value, Map):
                 continue
             if isinstance(value, str):
-                new = self.text(value, (*path, key))
+                new = self.expand(value, (*path, key))
                 if key in _PATHS and new:
-                    new = self.beside(new)
+                    new = self._resolve_path(new)
                 if new is not value:
                     node[key] = new
             else:
-                self._inside(key, value, (*path, key))
+                self._expand_node(key, value, (*path, key))

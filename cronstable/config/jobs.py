@@ -1,65 +1,56 @@
-"""The jobs of one file: defaults under their keys, schedules parsed, mistakes placed."""
+"""Builds the jobs of a file by applying defaults, parsing schedules and checking names and commands."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, Literal, overload
 
 from msgspec import Struct, field
 
 from cronstable.config.document import Document, Map
-from cronstable.config.job_options import OptionsMaker, Prepared, digest
+from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
 from cronstable.config.model import Findings
-from cronstable.config.schema import Composed
-from cronstable.config.validate import Checked
+from cronstable.config.schema import ComposedSchema
+from cronstable.config.validation.validate import Validation
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
 
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
-_FIVE: Final = ("minute", "hour", "dayOfMonth", "month", "dayOfWeek")
-
-
-class FileDefaults(Struct):
-    """What a file gives its jobs. ``layers``: where it comes from, the last word first. ``key``: its digest."""
-
-    merged: Mapping[str, Json] = field(default_factory=dict)
-    layers: tuple[Layer, ...] = ()
-    key: bytes = b""
+_STANDARD_COLUMNS: Final = ("minute", "hour", "dayOfMonth", "month", "dayOfWeek")
 
 
 class JobSet(Struct):
     """Collects the jobs of all files."""
 
-    options: OptionsMaker
-    composed: Composed
+    options: OptionsBuilder
+    composed: ComposedSchema
     findings: Findings
     jobs: list[Job] = field(default_factory=list)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
 
-    def add_file(self, document: Document, checked: Checked, defaults: FileDefaults) -> None:
-        """Make the jobs of a file; what is wrong with one does not hide what is wrong with the next."""
+    def add_file(self, document: Document, checked: Validation, defaults: FileDefaults) -> None:
+        """Add the valid jobs of a YAML file and report the problems of the others."""
         jobs = document.root.get("jobs") if document.root is not None else None
         for i, job in enumerate(jobs if isinstance(jobs, list) else ()):
             if not isinstance(job, Map):
                 continue
-            bad = checked.bad.get(i, ())
-            usable: Mapping[str, Json] = {k: v for k, v in job.items() if k not in bad} if bad else job
+            invalid_keys = checked.invalid_keys.get(i, ())
+            usable: Mapping[str, Json] = (
+                {k: v for k, v in job.items() if k not in invalid_keys} if invalid_keys else job
+            )
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
-            key = defaults.key + digest(own)
-            prepared = self.options.known(key)
-            if prepared is None:
-                merged = deep_merge(defaults.merged, own) if defaults.merged else own
-                prepared = self.options.prepare(merged, key)
+            prepared = self.options.prepare(own, defaults)
             if prepared.problems:
                 layers = (Layer(document, ("jobs", i)), *defaults.layers)
                 for problem in prepared.problems:
-                    self._note(layers, problem)
-            self._add(document, i, usable, prepared, complete=not bad)
+                    self._report(layers, problem)
+            self._add(document, i, usable, prepared, complete=not invalid_keys)
 
     def add_jobs(self, jobs: Iterable[Job]) -> None:
-        """Take over jobs that were made elsewhere; their names must be new like all others."""
+        """Add the jobs of a crontab and report duplicate names."""
         for job in jobs:
             file, _, line = job.source.rpartition(":")
             first = self._places.get(job.name)
@@ -70,25 +61,27 @@ class JobSet(Struct):
                 self.findings.add(Finding(file, int(line), 1, (), message, hint="rename one of the files"))
             self.jobs.append(job)
 
-    def _add(self, document: Document, i: int, job: Mapping[str, Json], prepared: Prepared, *, complete: bool) -> None:
+    def _add(
+        self, document: Document, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
+    ) -> None:
         name, command, schedule = job.get("name"), job.get("command"), job.get("schedule")
-        line = _line(document, i)
+        line = document.locate(("jobs", i))[0]
         if isinstance(name, str):
             self._check_name(document, i, name, line)
-        parsed = self._schedule(document, i, name if isinstance(name, str) else "", schedule, prepared)
+        parsed = self._parse_schedule(document, i, name if isinstance(name, str) else "", schedule, prepared)
         if not isinstance(command, str | list):
             return
         argv = command if isinstance(command, str) else tuple(str(word) for word in command)
-        wrong = _wrong_command(argv)
-        if wrong is not None:
-            self._job_problem(document, i, Problem(("command",), wrong))
+        message = _check_command(argv)
+        if message is not None:
+            self._report_job(document, i, Problem(("command",), message))
         elif complete and isinstance(name, str) and parsed is not None:
             self.jobs.append(Job(name, argv, parsed, prepared.options, f"{document.file}:{line}"))
 
     def _check_name(self, document: Document, i: int, name: str, line: int) -> None:
         if not name.strip() or not name.isprintable():
-            what = "has control characters in it" if name.strip() else "must not be empty"
-            self._job_problem(document, i, Problem(("name",), what))
+            message = "has control characters in it" if name.strip() else "must not be empty"
+            self._report_job(document, i, Problem(("name",), message))
             return
         first = self._places.get(name)
         if first is None:
@@ -96,17 +89,19 @@ class JobSet(Struct):
         else:
             where = f"in line {first[1]}" if first[0] == document.file else f"in {first[0]}:{first[1]}"
             message = f"there is another job `{name}` {where}"
-            self._job_problem(document, i, Problem(("name",), message, hint="give each job a name of its own"))
+            self._report_job(document, i, Problem(("name",), message, hint="give each job a name of its own"))
 
-    def _schedule(self, document: Document, i: int, name: str, schedule: Json, prepared: Prepared) -> Schedule | None:
+    def _parse_schedule(
+        self, document: Document, i: int, name: str, schedule: Json, prepared: JobSettings
+    ) -> Schedule | None:
         day_match: Literal["any", "all"] = "any"
         if isinstance(schedule, dict):
-            problem = _one_field_each(schedule)
+            problem = _check_columns(schedule)
             if problem is not None:
-                self._job_problem(document, i, problem)
+                self._report_job(document, i, problem)
                 return None
             day_match = "all" if schedule.get("dayMatch") == "all" else "any"
-            expression = _as_line(schedule)
+            expression = _join_columns(schedule)
         elif isinstance(schedule, str):
             expression = schedule
         else:
@@ -114,9 +109,9 @@ class JobSet(Struct):
         try:
             parsed = Schedule.parse(expression, job_name=name, zone=prepared.zone, day_match=day_match)
             if parsed.never_fires or _looks_like_seconds(expression):
-                # The whole lint is for `explain`; these two are mistakes more often than not.
+                # These two cases are usually mistakes. `cronstable explain` shows the other lint findings.
                 for remark in parsed.findings()[:1]:
-                    self._job_problem(document, i, Problem(("schedule",), remark, Severity.ADVISORY))
+                    self._report_job(document, i, Problem(("schedule",), remark, Severity.ADVISORY))
             return parsed
         except ScheduleError as error:
             where: KeyPath = ("schedule",)
@@ -125,32 +120,20 @@ class JobSet(Struct):
             message = str(error)
             if name and name not in message:
                 message = f"job `{name}`: {message}"
-            self._job_problem(document, i, Problem(where, message, hint=error.hint))
+            self._report_job(document, i, Problem(where, message, hint=error.hint))
             return None
 
-    def _job_problem(self, document: Document, i: int, problem: Problem) -> None:
-        self._note((Layer(document, ("jobs", i)),), problem)
+    def _report_job(self, document: Document, i: int, problem: Problem) -> None:
+        self._report((Layer(document, ("jobs", i)),), problem)
 
-    def _note(self, layers: Sequence[Layer], problem: Problem) -> None:
+    def _report(self, layers: Sequence[Layer], problem: Problem) -> None:
         layer, line, column = locate(layers, problem.path)
         path = (*layer.prefix, *problem.path)
-        owner = self.composed.owner(path)
-        self.findings.add(
-            Finding(
-                layer.document.file,
-                line,
-                column,
-                path,
-                problem.message,
-                problem.severity,
-                problem.allowed,
-                problem.hint,
-                owner,
-            )
-        )
+        owner = self.composed.find_owner(path)
+        self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
 
 
-def _wrong_command(command: str | tuple[str, ...]) -> str | None:
+def _check_command(command: str | tuple[str, ...]) -> str | None:
     empty = not command.strip() if isinstance(command, str) else not (command and command[0])
     if empty:
         return "there is no command to run"
@@ -159,25 +142,21 @@ def _wrong_command(command: str | tuple[str, ...]) -> str | None:
     return None
 
 
-def _line(document: Document, i: int) -> int:
-    return document.place(("jobs", i))[0]
-
-
 def _looks_like_seconds(expression: str) -> bool:
     words = expression.split()
     return len(words) == 6 and words[5] == "*"
 
 
-def _one_field_each(schedule: Mapping[str, Json]) -> Problem | None:
+def _check_columns(schedule: Mapping[str, Json]) -> Problem | None:
     for column, value in schedule.items():
         if column != "dayMatch" and (not isinstance(value, str) or len(value.split()) != 1):
             return Problem(("schedule", column), "must be exactly one cron column")
     return None
 
 
-def _as_line(schedule: Mapping[str, Json]) -> str:
-    """The columns as one line of 5, 6 (year) or 7 (second and year) columns, as many as are used (reference 2.1)."""
-    columns = [str(schedule.get(column, "*")) for column in _FIVE]
+def _join_columns(schedule: Mapping[str, Json]) -> str:
+    """Join named columns into an expression of 5, 6 (with year) or 7 (with second and year) columns."""
+    columns = [str(schedule.get(column, "*")) for column in _STANDARD_COLUMNS]
     if "second" in schedule:
         return " ".join([str(schedule["second"]), *columns, str(schedule.get("year", "*"))])
     if "year" in schedule:
@@ -186,7 +165,7 @@ def _as_line(schedule: Mapping[str, Json]) -> str:
 
 
 class MergedJobs(Sequence[dict[str, Json]]):
-    """The jobs of a file as plugins' checks see them, merged when they are looked at: most checks never do."""
+    """The jobs of a file, for plugin checks. Defaults are merged on access, because most checks ignore jobs."""
 
     def __init__(self, jobs: Sequence[Json], defaults: Mapping[str, Json]) -> None:
         self._jobs = jobs

@@ -1,33 +1,29 @@
-"""From a path to a configuration, or to everything that is wrong with it (reference 1).
-
-Synchronous, and without the event loop, the command line or the network: the daemon calls it off its loop.
-"""
+"""Loads a configuration from a path and collects all findings. Loading blocks, so keep it off the event loop."""
 
 from __future__ import annotations
 
 import os.path
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from msgspec import Struct, field
 
-from cronstable.config import cluster as clusters
-from cronstable.config import secrets
-from cronstable.config import state as states
-from cronstable.config.conversion import NULLS
-from cronstable.config.crontab import Crontab
-from cronstable.config.defaults import fill_defaults
+from cronstable.config import backends
+from cronstable.config.backends import Selection
+from cronstable.config.crontab import read_crontab
 from cronstable.config.document import Map
-from cronstable.config.files import Reader, Source, includes
+from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.interpolate import Interpolator
-from cronstable.config.job_options import OptionsMaker, digest
-from cronstable.config.jobs import FileDefaults, JobSet, MergedJobs
+from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
+from cronstable.config.jobs import JobSet, MergedJobs
 from cronstable.config.merge import Layer, deep_merge
-from cronstable.config.messages import UNKNOWN_KEY
-from cronstable.config.model import ClusterConfig, Config, Findings, LoadResult, StateConfig
-from cronstable.config.report_sections import ReporterChecks
-from cronstable.config.schema import compose, dotted_path
-from cronstable.config.validate import Checked, Validator
+from cronstable.config.model import ClusterConfig, Config, Findings, LoadResult, StateConfig, prefix_paths
+from cronstable.config.report_sections import check_reporters
+from cronstable.config.schema import compose, fill_defaults, to_dotted_path
+from cronstable.config.validation.conversion import NULLS
+from cronstable.config.validation.messages import UNKNOWN_KEY
+from cronstable.config.validation.secrets import check_secrets
+from cronstable.config.validation.validate import Validation, Validator
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import job_set_id
 from cronstable.model.job import Job, Json
@@ -37,14 +33,13 @@ from cronstable.plugin.manager import KEY, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
 _NEED_STATE: Mapping[str, Json] = {"onMissed": "skip", "archiveOutput": False}
-"""Job keys that ask for nothing without a ``state`` section, and the values with which they ask for nothing anyway."""
+"""The job keys that need a ``state`` section, each with the value that turns it off."""
 
 
 def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str) -> LoadResult:
-    """Read the file or directory ``path`` with all it includes.
+    """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
-    ``environ`` is for ``${VAR}`` and secrets; ``hostname`` is the node's name when the configuration gives none.
-    Never raises for anything a user can write.
+    ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name.
     """
     findings = Findings()
     reader = Reader(findings)
@@ -54,35 +49,19 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
             findings.add(Finding(path, 0, 0, (), message))
         return LoadResult(None, findings.sorted(), ())
     validator = Validator(composed)
-    options = OptionsMaker(environ, validator.job_rule, reader.watched, ReporterChecks(plugins))
-    loading = _Loading(
+    options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins)
+    loader = _Loader(
         plugins, environ, hostname, findings, reader, validator, options, JobSet(options, composed, findings)
     )
-    for entry in reader.entries(path):
+    for entry in reader.list_files(path):
         source = reader.read(entry)
         if source is not None:
-            loading.file(source, ())
-    return loading.result()
+            loader.load_file(source, ())
+    return loader.finish()
 
 
-class _Verdicts(Struct):
-    """What was made of the sections with a ``backend``, before the schema sees them; None for no such section."""
-
-    cluster: clusters.ClusterCheck | None = None
-    state: states.StateCheck | None = None
-
-    def usable(self) -> dict[str, dict[str, Json]]:
-        """The keys that the schema shall see, by section."""
-        found = {"cluster": self.cluster, "state": self.state}
-        return {key: check.usable for key, check in found.items() if check is not None}
-
-    def problems(self) -> list[Problem]:
-        """What is wrong so far."""
-        return [problem for check in (self.cluster, self.state) if check is not None for problem in check.problems]
-
-
-class _Loading(Struct):
-    """One load on its way."""
+class _Loader(Struct):
+    """The state of one call to ``load``."""
 
     plugins: Plugins
     environ: Mapping[str, str]
@@ -90,7 +69,7 @@ class _Loading(Struct):
     findings: Findings
     reader: Reader
     validator: Validator
-    options: OptionsMaker
+    options: OptionsBuilder
     job_set: JobSet
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
@@ -99,17 +78,15 @@ class _Loading(Struct):
     _section_places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
 
-    def result(self) -> LoadResult:
-        """What all files give together."""
+    def finish(self) -> LoadResult:
+        """Run the checks that span all files and return the result."""
         if "state" not in self._section_places:
-            self._cluster_scope()
-            self._without_state()
-        found = self.findings.sorted()
+            self._check_jobs_without_state()
+        findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
-        if any(finding.severity is Severity.ERROR for finding in found):
-            return LoadResult(None, found, watched)
-        # Everything is placed and said: the documents would only stand beside the jobs made of them.
-        self.reader.forget()
+        if any(finding.severity is Severity.ERROR for finding in findings):
+            return LoadResult(None, findings, watched)
+        self.reader.clear_cache()
         jobs = tuple(self.job_set.jobs)
         config = Config(
             jobs=jobs,
@@ -117,122 +94,107 @@ class _Loading(Struct):
             sections=self.sections,
             settings=self.settings,
             logging=self.sections.pop("logging", None),
-            job_set_id=job_set_id(jobs, self._variables),
+            job_set_id=job_set_id(jobs, self._get_env_file_names),
             watched=watched,
             state=self.state,
         )
-        return LoadResult(config, found, watched)
+        return LoadResult(config, findings, watched)
 
-    def _cluster_scope(self) -> None:
-        """``concurrencyScope: cluster`` is kept in the state store, so there has to be one (reference 2)."""
+    def _check_jobs_without_state(self) -> None:
+        """Report the jobs that use features which need a state store."""
         jobs = [job for job in self.job_set.jobs if job.options.raw.get("concurrencyScope") == "cluster"]
         if jobs:
-            message = f"`concurrencyScope: cluster` needs a `state` section; it is asked for by {_names(jobs)}"
-            self._at_job(jobs[0], message, "add `state`, or leave the scope at `node`")
-
-    def _without_state(self) -> None:
-        """What a job asks for that has no effect, since nothing outlives the daemon."""
-        for key, nothing in _NEED_STATE.items():
-            jobs = [job for job in self.job_set.jobs if job.options.raw.get(key, nothing) != nothing]
+            message = f"`concurrencyScope: cluster` needs a `state` section; it is set for {_format_names(jobs)}"
+            self._report_at_job(jobs[0], message, "add `state`, or leave the scope at `node`")
+        for key, off in _NEED_STATE.items():
+            jobs = [job for job in self.job_set.jobs if job.options.raw.get(key, off) != off]
             if jobs:
-                message = f"`{key}` has no effect without a `state` section; it is asked for by {_names(jobs)}"
-                self._at_job(jobs[0], message, f"add `state`, or take `{key}` out", Severity.ADVISORY)
+                message = f"`{key}` has no effect without a `state` section; it is set for {_format_names(jobs)}"
+                self._report_at_job(jobs[0], message, f"add `state`, or remove `{key}`", Severity.ADVISORY)
 
-    def _at_job(self, job: Job, message: str, hint: str, severity: Severity = Severity.ERROR) -> None:
+    def _report_at_job(self, job: Job, message: str, hint: str, severity: Severity = Severity.ERROR) -> None:
         file, _, line = job.source.rpartition(":")
         self.findings.add(Finding(file, int(line), 1, (), message, severity, hint=hint))
 
-    def _variables(self, job: Job) -> frozenset[str]:
-        """The names of the variables in a job's env_file."""
+    def _get_env_file_names(self, job: Job) -> frozenset[str]:
         return self.options.env_names.get(job.options.env_file or "", frozenset())
 
-    def file(self, source: Source, above: tuple[str, ...]) -> FileDefaults:
-        """Check a file and what it includes, included files first. Returns what its includers inherit as defaults.
+    def load_file(self, source: Source, parents: tuple[str, ...]) -> FileDefaults:
+        """Load a file, its includes first. Return the defaults that an including file inherits.
 
-        That is nothing when the file has jobs: its defaults are for those. A file of defaults alone is there to share.
+        Only a file without jobs passes on its defaults. ``parents`` is the chain of including files.
         """
         done = self._done.get(id(source))
         if done is not None:
             return done
         document, root = source.document, source.document.root
         if source.crontab is not None:
-            crontab = Crontab(source.path, self.environ, self.options, self.findings)
-            self.job_set.add_jobs(crontab.read(source.crontab))
+            self.job_set.add_jobs(read_crontab(source.path, source.crontab, self.options, self.findings))
         if root is None:
             return self._done.setdefault(id(source), FileDefaults())
-        verdicts = self._verdicts(root)
-        checked = self.validator.check(document, verdicts.usable())
-        self._note_all(source, [*verdicts.problems(), *map(self._with_reason, checked.problems)])
-        self._interpolate(source, checked)
-        defaults = self._defaults(source, checked, above)
+        selections = self._select_backends(root)
+        checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
+        for selection in selections.values():
+            self._report(source, selection.problems)
+        self._report(source, map(self._add_plugin_hint, checked.problems))
+        self._interpolate(source, root, checked)
+        defaults = self._load_defaults(source, root, checked, parents)
         inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
         self.job_set.add_file(document, checked, defaults)
-        self._sections(source, checked, verdicts)
-        self._plugin_checks(source, checked, defaults)
+        self._load_sections(source, root, checked, selections)
+        if not checked.problems:
+            self._run_plugin_checks(source, root, defaults)
         return inherited
 
-    def _with_reason(self, problem: Problem) -> Problem:
-        """An unknown key can be one of a plugin that is broken, disabled or not installed."""
+    def _add_plugin_hint(self, problem: Problem) -> Problem:
+        """Add a hint if an unknown key may belong to a plugin that is broken, disabled or not installed."""
         if problem.hint is not None or not problem.message.startswith(UNKNOWN_KEY):
             return problem
-        dotted = dotted_path(problem.path)
+        dotted = to_dotted_path(problem.path)
         return replace(problem, hint=self.plugins.why_missing(KEY, dotted))
 
-    def _verdicts(self, root: Map) -> _Verdicts:
-        """Which backend and store are chosen, and which keys of their sections are not for the schema to judge."""
-        verdicts = _Verdicts()
-        section, chosen = self._chosen(root, "cluster", clusters.DEFAULT_BACKEND)
-        if section is not None:
-            verdicts.cluster = clusters.check(section, chosen, self.plugins)
-        section, chosen = self._chosen(root, "state", states.DEFAULT_BACKEND)
-        if section is not None:
-            verdicts.state = states.check(section, chosen, self.plugins)
-        return verdicts
+    def _select_backends(self, root: Map) -> dict[str, Selection]:
+        """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
+        selections = {}
+        for key, select in (("cluster", backends.select_election), ("state", backends.select_store)):
+            section = root.get(key)
+            if isinstance(section, str) and section in NULLS:
+                section = Map()
+            if not isinstance(section, Map):
+                continue
+            chosen = section.get("backend", backends.DEFAULT_BACKENDS[key])
+            if isinstance(chosen, str):
+                # An unset variable is reported when the file is interpolated.
+                selections[key] = select(section, Interpolator(self.environ, "").expand(chosen, ()), self.plugins)
+        return selections
 
-    def _chosen(self, root: Map, key: str, default: str) -> tuple[Map | None, str]:
-        """A section and its ``backend``; no section when there is nothing to look up."""
-        section = root.get(key)
-        if isinstance(section, str) and section in NULLS:
-            section = Map()
-        if not isinstance(section, Map):
-            return None, default
-        chosen = section.get("backend", default)
-        if not isinstance(chosen, str):
-            return None, default
-        # An unset variable is reported when the file is interpolated.
-        return section, Interpolator(self.environ, "").text(chosen, ())
-
-    def _interpolate(self, source: Source, checked: Checked) -> None:
-        root = source.document.root
-        assert root is not None
+    def _interpolate(self, source: Source, root: Map, checked: Validation) -> None:
         interpolator = Interpolator(self.environ, os.path.dirname(source.path))
-        if checked.special_rest:
+        if checked.interpolate_sections:
             for key in root:
                 if key != "jobs":
-                    interpolator.section(key, root)
+                    interpolator.expand_section(key, root)
         jobs = root.get("jobs")
-        for i in checked.special:
+        for i in checked.jobs_to_interpolate:
             assert isinstance(jobs, list)
             job = jobs[i]
             assert isinstance(job, Map)
-            interpolator.job(job, ("jobs", i))
-        self._note_all(source, interpolator.problems)
+            interpolator.expand_job(job, ("jobs", i))
+        self._report(source, interpolator.problems)
 
-    def _defaults(self, source: Source, checked: Checked, above: tuple[str, ...]) -> FileDefaults:
-        """Read the included files, and put this file's defaults over theirs."""
-        root = source.document.root
-        assert root is not None
+    def _load_defaults(self, source: Source, root: Map, checked: Validation, parents: tuple[str, ...]) -> FileDefaults:
+        """Load the included files and merge this file's defaults over theirs."""
         merged: Mapping[str, Json] = {}
         layers: tuple[Layer, ...] = ()
-        chain = (*above, os.path.realpath(source.path))
-        for i, path in includes(root):
+        chain = (*parents, os.path.realpath(source.path))
+        for i, path in list_includes(root):
             target = os.path.join(os.path.dirname(source.path), path)
             inherited = self._include(source, i, target, chain)
             merged = deep_merge(merged, inherited.merged)
             layers = (*inherited.layers, *layers)
         own = root.get("defaults")
-        if isinstance(own, dict) and ("defaults",) not in checked.bad_rest:
-            bad = {path[1] for path in checked.bad_rest if path[:1] == ("defaults",)}
+        if isinstance(own, dict) and ("defaults",) not in checked.invalid_paths:
+            bad = {path[1] for path in checked.invalid_paths if path[:1] == ("defaults",)}
             merged = deep_merge(merged, {key: value for key, value in own.items() if key not in bad})
             layers = (Layer(source.document, ("defaults",)), *layers)
         return FileDefaults(merged, layers, digest(merged) if merged else b"")
@@ -241,77 +203,64 @@ class _Loading(Struct):
         path: KeyPath = ("include", i)
         if os.path.realpath(target) in chain:
             names = [os.path.basename(name) for name in (*chain[chain.index(os.path.realpath(target)) :], target)]
-            self._note(source, Problem(path, f"the files include each other: {' -> '.join(names)}"))
+            self._report(source, [Problem(path, f"the files include each other: {' -> '.join(names)}")])
             return FileDefaults()
         if not os.path.isfile(target):
             self.reader.watched[target] = None
-            what = "is a directory; name the files in it" if os.path.isdir(target) else "does not exist"
-            self._note(source, Problem(path, f"the included file {target} {what}"))
+            reason = "is a directory; name the files in it" if os.path.isdir(target) else "does not exist"
+            self._report(source, [Problem(path, f"the included file {target} {reason}")])
             return FileDefaults()
         included = self.reader.read(target)
-        return self.file(included, chain) if included is not None else FileDefaults()
+        return self.load_file(included, chain) if included is not None else FileDefaults()
 
-    def _sections(self, source: Source, checked: Checked, verdicts: _Verdicts) -> None:
-        root = source.document.root
-        assert root is not None
+    def _load_sections(
+        self, source: Source, root: Map, checked: Validation, selections: Mapping[str, Selection]
+    ) -> None:
         schemas = self.validator.schema["properties"]
         for key, value in root.items():
             if key in _NOT_SECTIONS or key not in schemas:
                 continue
-            line, _, _ = source.document.place((key,))
+            line, _, _ = source.document.locate((key,))
             first = self._section_places.setdefault(key, (source.path, line))
             if first != (source.path, line):
                 message = f"`{key}` is configured in {first[0]}:{first[1]} already; it can be given once"
-                self._note(source, Problem((key,), message))
+                self._report(source, [Problem((key,), message)])
                 continue
-            cluster = verdicts.cluster
-            if key == "cluster" and isinstance(value, dict) and cluster is not None and cluster.backend is not None:
-                self._note_all(source, list(clusters.lease_rules(value, cluster.backend)))
-            if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.bad_rest):
+            selection = selections.get(key)
+            if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
+                self._report(source, backends.check_election_mode(value, selection.backend))
+            if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.invalid_paths):
                 continue
-            rule = self.validator.rule.props[key]
-            self.reader.watched.update(dict.fromkeys(secrets.files(value, rule)))
-            broken = [secrets.check(p, s, self.environ) for p, s in secrets.secrets(value, rule, (key,))]
-            problems = [problem for problem in broken if problem is not None]
-            self._note_all(source, problems)
-            if key == "cluster":
-                if cluster is not None and cluster.backend is not None:
-                    self._cluster(source, {k: value.get(k, v) for k, v in cluster.usable.items()}, cluster.backend)
-            elif key == "state":
-                state = verdicts.state
-                if state is not None and state.backend is not None and not state.problems:
-                    self._state(source, {k: value.get(k, v) for k, v in state.usable.items()}, state.backend)
+            problems = check_secrets(value, self.validator.rule.props[key], (key,), self.environ, self.reader.watched)
+            self._report(source, problems)
+            if selection is not None:
+                usable = {k: value.get(k, v) for k, v in selection.usable.items()}
+                if isinstance(selection.backend, ElectionBackend):
+                    self._load_cluster(source, usable, selection.backend)
+                elif selection.backend is not None and not selection.problems:
+                    self._load_state(source, usable, selection.backend)
             elif not problems:
-                self._section(source, key, value)
+                section = self.sections[key] = fill_defaults(schemas[key], value)
+                if key == "notify":
+                    self._report(source, check_reporters(section.get("report"), (key, "report"), self.plugins))
+                self._load_service(source, key, section)
 
-    def _section(self, source: Source, key: str, value: Mapping[str, Json]) -> None:
-        schema = self.validator.schema["properties"][key]
-        section = fill_defaults(schema, value)
-        self.sections[key] = section
-        if key == "notify":
-            self._note_all(source, list(ReporterChecks(self.plugins).problems((key, "report"), section.get("report"))))
-        self._serve(source, key, section)
-
-    def _cluster(self, source: Source, section: dict[str, Json], backend: ElectionBackend) -> None:
+    def _load_cluster(self, source: Source, section: dict[str, Json], backend: ElectionBackend) -> None:
         schema = self.validator.schema["properties"]["cluster"]
+        paths = (service.descriptor.section for service in self.plugins.services.values())
+        services = {path.removeprefix("cluster.") for path in paths if path.startswith("cluster.")}
         try:
-            self.cluster = clusters.make(section, backend, schema, self.hostname, self._below("cluster"))
+            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
         except InvalidSettings as error:
             owner = self.plugins.election_backends[backend.name].plugin.distribution
-            for problem in clusters.settings_problems(error, backend):
-                self._note(source, problem, owner)
+            self._report(source, prefix_paths(("cluster", backend.name), error.problems), owner)
             return
         for key, value in self.cluster.beside.items():
             if isinstance(value, Mapping):
-                self._serve(source, f"cluster.{key}", value)
+                self._load_service(source, f"cluster.{key}", value)
 
-    def _below(self, section: str) -> frozenset[str]:
-        """The keys of ``section`` that are sections of services."""
-        found = (s.descriptor.section.partition(".") for s in self.plugins.services.values())
-        return frozenset(key for above, _, key in found if above == section and key)
-
-    def _serve(self, source: Source, section: str, value: Mapping[str, Json]) -> None:
-        """Settings of the service whose section this is, if there is one."""
+    def _load_service(self, source: Source, section: str, value: Mapping[str, Json]) -> None:
+        """Parse the settings of the service that owns ``section``, if there is one."""
         service = next((s for s in self.plugins.services.values() if s.descriptor.section == section), None)
         if service is None:
             return
@@ -319,56 +268,35 @@ class _Loading(Struct):
             parse = service.descriptor.parse
             settings = parse(value) if parse is not None else value
         except InvalidSettings as error:
-            for problem in error.problems:
-                path = (*section.split("."), *problem.path)
-                shown = Problem(path, problem.message, problem.severity, problem.allowed, problem.hint)
-                self._note(source, shown, service.plugin.distribution)
+            self._report(source, prefix_paths(tuple(section.split(".")), error.problems), service.plugin.distribution)
             return
         if settings is not None:
             self.settings[section] = settings
 
-    def _state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
+    def _load_state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
         try:
-            self.state = states.make(section, backend, self.validator.schema["properties"]["state"])
+            self.state = backends.parse_state(section, backend, self.validator.schema["properties"]["state"])
         except InvalidSettings as error:
             owner = self.plugins.state_stores[backend.name].plugin.distribution
-            for problem in states.settings_problems(error, backend):
-                self._note(source, problem, owner)
+            prefix = ("state",) if backend.schema is None else ("state", backend.name)
+            self._report(source, prefix_paths(prefix, error.problems), owner)
 
-    def _plugin_checks(self, source: Source, checked: Checked, defaults: FileDefaults) -> None:
-        """Rules of plugins across keys, for a file that the schema has nothing against."""
-        root = source.document.root
-        assert root is not None
-        if checked.problems:
-            return
+    def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults) -> None:
+        """Run the plugins' ``cronstable_check_config`` hooks on a file that passed the schema."""
         config: dict[str, Json] = {key: value for key, value in root.items() if key not in ("jobs", "include")}
         for key in config.keys() & self.sections.keys():
             config[key] = dict(self.sections[key])
         jobs = root.get("jobs")
         config["jobs"] = MergedJobs(jobs if isinstance(jobs, list) else [], defaults.merged)  # type: ignore[assignment]
         for plugin, problem in self.plugins.check_config(config):
-            self._note(source, problem, plugin.distribution)
+            self._report(source, [problem], plugin.distribution)
 
-    def _note_all(self, source: Source, problems: list[Problem]) -> None:
+    def _report(self, source: Source, problems: Iterable[Problem], plugin: str | None = None) -> None:
         for problem in problems:
-            self._note(source, problem)
-
-    def _note(self, source: Source, problem: Problem, owner: str | None = None) -> None:
-        line, column, _ = source.document.place(problem.path)
-        self.findings.add(
-            Finding(
-                source.document.file,
-                line,
-                column,
-                problem.path,
-                problem.message,
-                problem.severity,
-                problem.allowed,
-                problem.hint,
-                owner or self.validator.composed.owner(problem.path),
-            )
-        )
+            line, column, _ = source.document.locate(problem.path)
+            owner = plugin or self.validator.composed.find_owner(problem.path)
+            self.findings.add_problem(problem, source.path, line, column, owner)
 
 
-def _names(jobs: Sequence[Job]) -> str:
+def _format_names(jobs: Sequence[Job]) -> str:
     return ", ".join(f"`{job.name}`" for job in jobs[:10]) + (" and more" if len(jobs) > 10 else "")

@@ -1,4 +1,4 @@
-"""Defaults under jobs: how two mappings become one, and where a merged value came from (reference 1)."""
+"""Merges defaults into jobs and finds where a merged value was written."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from cronstable.model.job import Json
 
 
 def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, Json]:
-    """``over`` on top of ``base``: mappings merge, lists are joined, nothing over a mapping keeps the mapping.
+    """Merge ``over`` into a copy of ``base``.
 
-    ``environment`` is merged by variable, and a Sentry ``fingerprint`` replaces the other.
+    Mappings are merged, and None does not replace a mapping. Lists are concatenated, except that ``environment`` is
+    merged by variable name and a Sentry ``fingerprint`` is replaced.
     """
     merged = dict(base)
     for key, value in over.items():
@@ -25,13 +26,13 @@ def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, 
             elif value is not None:
                 merged[key] = value
         elif isinstance(below, list) and isinstance(value, list) and key != "fingerprint":
-            merged[key] = _by_variable(below, value) if key == "environment" else [*below, *value]
+            merged[key] = _merge_environment(below, value) if key == "environment" else [*below, *value]
         else:
             merged[key] = value
     return merged
 
 
-def _by_variable(below: Sequence[Json], over: Sequence[Json]) -> list[Json]:
+def _merge_environment(below: Sequence[Json], over: Sequence[Json]) -> list[Json]:
     variables: dict[object, Json] = {}
     for entry in (*below, *over):
         variables[entry.get("key") if isinstance(entry, dict) else id(entry)] = entry
@@ -39,25 +40,17 @@ def _by_variable(below: Sequence[Json], over: Sequence[Json]) -> list[Json]:
 
 
 class Layer(Struct, frozen=True):
-    """A mapping of a file that took part in a merge. ``prefix``: its path in the file."""
+    """One input of a merge, the mapping at the path ``prefix`` in ``document``."""
 
     document: Document
     prefix: KeyPath
 
 
 def locate(layers: Sequence[Layer], path: KeyPath) -> tuple[Layer, int, int]:
-    """Which layer gave the merged value at ``path``, with line and column there; ``layers`` from the top down.
+    """Return the layer, line and column of the merged value at ``path``. The first layer has the highest priority.
 
-    When none has all of the path (a key that is missing), the first layer in which most of it exists. An item of a
-    joined list is looked for by its number, which is that of the layer only for the lowest; its line is then near.
+    If no layer has the whole path, use the first with the longest match. For an item of a concatenated list the
+    position is approximate, because its index can differ in its own layer.
     """
-    best: tuple[int, Layer, int, int] | None = None
-    for layer in layers:
-        line, column, steps = layer.document.place((*layer.prefix, *path))
-        reached = steps - len(layer.prefix)
-        if best is None or reached > best[0]:
-            best = (reached, layer, line, column)
-        if reached == len(path):
-            break
-    assert best is not None
-    return best[1:]
+    positions = [(layer, *layer.document.locate((*layer.prefix, *path))) for layer in layers]
+    return max(positions, key=lambda position: position[3] - len(position[0].prefix))[:3]

@@ -1,23 +1,24 @@
-"""A configuration that was read and found good."""
+"""The loaded configuration and the findings collected while loading it."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
-from cronstable.model.finding import Finding
+from cronstable.model.finding import Finding, KeyPath, Problem
 from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 
 
 class ClusterConfig(Struct, frozen=True):
-    """The ``cluster`` section.
+    """The parsed ``cluster`` section.
 
-    ``settings``: what the backend's ``parse`` made of its own section, or that section. ``section``: all of
-    ``cluster``, defaults filled in, without ``beside``: the keys that belong to services. ``connect_timeout`` in
-    seconds. ``elect_leader`` is always true under a lease.
+    ``settings`` is the result of the backend's ``parse``, or its own section if it has no ``parse``. ``beside`` holds
+    the keys that configure services, and ``section`` all other keys, with defaults filled in. ``connect_timeout`` is in
+    seconds. ``elect_leader`` is always true for a lease backend.
     """
 
     backend: ElectionBackend
@@ -31,11 +32,10 @@ class ClusterConfig(Struct, frozen=True):
 
 
 class StateConfig(Struct, frozen=True):
-    """The ``state`` section (reference 4).
+    """The parsed ``state`` section.
 
-    ``settings``: what the store's ``parse`` made of its own keys. ``section``: all of ``state``, defaults filled in.
-    ``max_runs_per_job``: None for no bound. ``fail_closed``: what ``onStoreUnavailable`` says. ``gc_grace``: None for
-    never. ``max_ops_per_second``: 0 for no bound.
+    ``settings`` is the result of the store's ``parse``. ``section`` holds all keys, with defaults filled in. None turns
+    off ``max_runs_per_job`` and garbage collection (``gc_grace``), and 0 turns off ``max_ops_per_second``.
     """
 
     backend: StateStoreBackend
@@ -49,11 +49,10 @@ class StateConfig(Struct, frozen=True):
 
 
 class Config(Struct, frozen=True):
-    """Everything the daemon needs to know.
+    """A valid configuration.
 
-    ``jobs`` are in the order of the files, included ones first. ``sections``: the other top-level sections, such as
-    ``web``, by name. ``settings``: what the service of a section made of it. ``logging``: for ``dictConfig``.
-    ``watched``: every file and directory that was read or referred to; a change of one calls for a reload.
+    ``jobs`` are in file order, included files first. ``sections`` holds other top-level sections such as ``web``, and
+    ``settings`` their parsed form for services. A change to any path in ``watched`` calls for a reload.
     """
 
     jobs: tuple[Job, ...]
@@ -67,10 +66,7 @@ class Config(Struct, frozen=True):
 
 
 class LoadResult(Struct):
-    """``config`` is None exactly when a finding is an error; advisories come with a configuration.
-
-    ``findings`` are sorted by file, line and column. ``watched`` is known even when the load failed.
-    """
+    """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set."""
 
     config: Config | None
     findings: tuple[Finding, ...] = ()
@@ -78,17 +74,27 @@ class LoadResult(Struct):
 
 
 class Findings(Struct):
-    """Collects findings; the same one from two jobs that share a default counts once."""
+    """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it."""
 
     _found: dict[Finding, None] = field(default_factory=dict)
 
     def add(self, finding: Finding) -> None:
-        """Note it, unless it is there."""
+        """Record a finding unless it is a duplicate."""
         self._found.setdefault(finding)
 
+    def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
+        """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
+        details = (problem.path, problem.message, problem.severity, problem.allowed, problem.hint)
+        self.add(Finding(file, line, column, *details, owner))
+
     def sorted(self) -> tuple[Finding, ...]:
-        """By file (in order of first mention), then line and column."""
+        """Return the findings sorted by file (in order of first appearance), line and column."""
         order: dict[str, int] = {}
         for finding in self._found:
             order.setdefault(finding.file, len(order))
         return tuple(sorted(self._found, key=lambda f: (order[f.file], f.line, f.column)))
+
+
+def prefix_paths(prefix: KeyPath, problems: Iterable[Problem]) -> list[Problem]:
+    """Return copies of the problems with ``prefix`` prepended to their paths."""
+    return [replace(problem, path=(*prefix, *problem.path)) for problem in problems]

@@ -1,11 +1,12 @@
-"""One JSON Schema, put together from what the plugins own.
+"""Composes one JSON Schema from the plugins' fragments, and applies its defaults.
 
-A key path has one owner. Containers that nobody owns (``cluster``, ``jobs[].onFailure``) are made here: closed
-mappings of their children. Keys of a job are allowed under ``defaults`` too, unless their fragment says otherwise.
+Each key path has one owner. A parent without an owner, such as ``jobs[].onFailure``, becomes a mapping that allows only
+its children. Job keys are also allowed under ``defaults``, unless their fragment excludes them.
 """
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
@@ -25,47 +26,48 @@ REPORT_PATHS: Final = (
     "jobs[].onLate.report",
     "notify.report",
 )
-"""Where a notifier's section may stand (reference 2.4 and 9)."""
+"""The key paths under which reporter sections are allowed."""
 
 Schema: TypeAlias = dict[str, Any]
 
 
-class _Part(Struct):
-    """One step of a key path: a key, or the items of a list."""
+class _PathNode(Struct):
+    """A node in the tree of key paths. It represents a key or the items of a list."""
 
     schema: JsonSchema | None = None
     owner: str = ""
-    keys: dict[str, _Part] = field(default_factory=dict)
-    items: _Part | None = None
+    keys: dict[str, _PathNode] = field(default_factory=dict)
+    items: _PathNode | None = None
 
 
-class Composed(Struct, frozen=True):
-    """The schema of this installation. ``conflicts``: messages that name both owners of a path; then it is unusable.
+class ComposedSchema(Struct, frozen=True):
+    """The schema of this installation.
 
-    ``owners``: dotted key path to the distribution that owns it.
+    ``owners`` maps dotted key paths to distributions. ``conflicts`` has a message for each path with two owners. A
+    schema with conflicts is unusable.
     """
 
     schema: Schema
     owners: Mapping[str, str]
     conflicts: tuple[str, ...] = ()
 
-    def owner(self, path: KeyPath) -> str:
-        """Whose schema speaks of ``path``: the owner of its longest known part."""
-        steps = dotted_path(path).split(".")
+    def find_owner(self, path: KeyPath) -> str:
+        """Return the distribution that owns ``path`` or its nearest parent."""
+        steps = to_dotted_path(path).split(".")
         for end in range(len(steps), 0, -1):
-            found = self.owners.get(".".join(steps[:end]))
-            if found is not None:
-                return found
+            owner = self.owners.get(".".join(steps[:end]))
+            if owner is not None:
+                return owner
         return "cronstable"
 
 
-def compose(plugins: Plugins) -> Composed:
-    """Put the fragments, backend sections, service sections and notifiers together."""
-    tree = _Part()
+def compose(plugins: Plugins) -> ComposedSchema:
+    """Combine the schemas of all fragments, backends, services and notifiers."""
+    tree = _PathNode()
     owners: dict[str, str] = {}
     conflicts: list[str] = []
     not_in_defaults: set[str] = set()
-    for path, owned, owner in _owned(plugins):
+    for path, owned, owner in _list_schemas(plugins):
         part = _walk_to(tree, path)
         if part.schema is not None:
             conflicts.append(f"the key `{path}` is owned by {part.owner} and by {owner}; only one of them can have it")
@@ -77,10 +79,10 @@ def compose(plugins: Plugins) -> Composed:
     jobs = _walk_to(tree, JOB)
     job_schema = _render(JOB, jobs, conflicts)
     job_schema["required"] = list(JOB_REQUIRED)
-    defaults = _Part(keys={key: part for key, part in jobs.keys.items() if key not in not_in_defaults})
+    defaults = _PathNode(keys={key: part for key, part in jobs.keys.items() if key not in not_in_defaults})
     properties: Schema = {
-        "jobs": {"type": "array", "items": job_schema, "description": "What is run, and when."},
-        "defaults": _render("defaults", defaults, []) | {"description": "Values for the jobs of this file."},
+        "jobs": {"type": "array", "items": job_schema, "description": "The commands to run and their schedules."},
+        "defaults": _render("defaults", defaults, []) | {"description": "Default values for this file's jobs."},
     }
     for key, part in tree.keys.items():
         if key != "jobs":
@@ -93,11 +95,11 @@ def compose(plugins: Plugins) -> Composed:
         "properties": properties,
         "additionalProperties": False,
     }
-    return Composed(root, owners, tuple(conflicts))
+    return ComposedSchema(root, owners, tuple(conflicts))
 
 
-def dotted_path(path: KeyPath) -> str:
-    """A place in a document as the path that a fragment owns: ``jobs[].name``; ``defaults`` are keys of a job."""
+def to_dotted_path(path: KeyPath) -> str:
+    """Convert a document path to a fragment path such as ``jobs[].name``. ``defaults`` becomes ``jobs[]``."""
     steps: list[str] = []
     for part in path:
         if isinstance(part, str):
@@ -110,11 +112,30 @@ def dotted_path(path: KeyPath) -> str:
 
 
 def compose_schema(plugins: Plugins) -> dict[str, Json]:
-    """The JSON Schema (draft 2020-12) of this installation, for an editor to complete the YAML with."""
+    """Return the JSON Schema (draft 2020-12) of this installation, for use in editors."""
     schema = compose(plugins).schema
     _list_backends(schema, "cluster", [name for name in plugins.election_backends if name != "none"])
     _list_backends(schema, "state", list(plugins.state_stores))
     return schema
+
+
+def fill_defaults(schema: JsonSchema, section: Mapping[str, Json]) -> dict[str, Json]:
+    """Return a deep copy of ``section`` with the schema's default for each missing key.
+
+    A missing mapping is not created, because its presence can turn a feature on.
+    """
+    properties: Mapping[str, JsonSchema] = schema.get("properties", {})
+    filled = {key: _fill_value(properties.get(key, {}), value) for key, value in section.items()}
+    for key, child in properties.items():
+        if key not in filled and "default" in child:
+            filled[key] = copy.deepcopy(child["default"])
+    return filled
+
+
+def _fill_value(schema: JsonSchema, value: Json) -> Json:
+    if isinstance(value, list):
+        return [_fill_value(schema.get("items", {}), item) for item in value]
+    return fill_defaults(schema, value) if isinstance(value, dict) else value
 
 
 def _list_backends(schema: Schema, key: str, backends: list[str]) -> None:
@@ -125,7 +146,7 @@ def _list_backends(schema: Schema, key: str, backends: list[str]) -> None:
         section["properties"] = {**section["properties"], "backend": listed}
 
 
-def _owned(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
+def _list_schemas(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
     for fragment in plugins.fragments:
         for path, schema in fragment.descriptor.schemas.items():
             yield path, schema, fragment.plugin.distribution
@@ -144,18 +165,18 @@ def _owned(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
                 yield f"{path}.{name}", notifier.descriptor.schema, notifier.plugin.distribution
 
 
-def _walk_to(tree: _Part, path: str) -> _Part:
+def _walk_to(tree: _PathNode, path: str) -> _PathNode:
     part = tree
     for step in path.split("."):
         key = step.removesuffix("[]")
-        part = part.keys.setdefault(key, _Part())
+        part = part.keys.setdefault(key, _PathNode())
         if key != step:
-            part.items = part.items or _Part()
+            part.items = part.items or _PathNode()
             part = part.items
     return part
 
 
-def _render(path: str, part: _Part, conflicts: list[str]) -> Schema:
+def _render(path: str, part: _PathNode, conflicts: list[str]) -> Schema:
     if part.items is not None:
         return {"type": "array", "items": _render(f"{path}[]", part.items, conflicts)}
     if part.schema is not None and not part.keys:
@@ -164,7 +185,7 @@ def _render(path: str, part: _Part, conflicts: list[str]) -> Schema:
     inside = base.get("properties", {})
     for key in part.keys:
         if key in inside:
-            other = _first_owner(part.keys[key])
+            other = _find_first_owner(part.keys[key])
             conflicts.append(f"the key `{path}.{key}` is owned by {part.owner} and by {other}")
     base["properties"] = inside | {
         key: _render(f"{path}.{key}", child, conflicts) for key, child in part.keys.items() if key not in inside
@@ -172,6 +193,6 @@ def _render(path: str, part: _Part, conflicts: list[str]) -> Schema:
     return base
 
 
-def _first_owner(part: _Part) -> str:
+def _find_first_owner(part: _PathNode) -> str:
     children = [*part.keys.values(), *([part.items] if part.items else [])]
-    return part.owner or next((_first_owner(child) for child in children), "cronstable")
+    return part.owner or next((_find_first_owner(child) for child in children), "cronstable")

@@ -1,4 +1,4 @@
-"""Time zones by name, and the zone of this host."""
+"""Looks up named time zones and the host's time zone."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from zoneinfo import ZoneInfo
 _LOCALTIME: Final = "/etc/localtime"
 
 
-def named_zone(name: str) -> tzinfo | None:
-    """The IANA zone ``name``, None when there is none."""
+def find_zone(name: str) -> tzinfo | None:
+    """Return the IANA time zone ``name``, or None if it is unknown."""
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
-        # Depending on the name, zoneinfo says that it is not found, malformed, a directory or not readable.
+        # The exception depends on whether the name is unknown, malformed, a directory or unreadable.
         return None
 
 
-def local_zone(environ: Mapping[str, str], localtime: str = _LOCALTIME) -> tzinfo:
-    """The zone for ``utc: false``: ``TZ`` if it names one, else what /etc/localtime is, else UTC."""
+def find_local_zone(environ: Mapping[str, str], localtime: str = _LOCALTIME) -> tzinfo:
+    """Return the host's time zone from ``TZ`` or else /etc/localtime. Fall back to UTC."""
     name = environ.get("TZ", "").removeprefix(":")
-    zone = named_zone(name) if name else None
+    zone = find_zone(name) if name else None
     if zone is not None:
         return zone
     target = os.path.realpath(localtime)
     _, marker, name = target.rpartition("/zoneinfo/")
-    zone = named_zone(name) if marker else None
+    zone = find_zone(name) if marker else None
     if zone is not None:
         return zone
     try:

@@ -1,4 +1,4 @@
-"""Completion in the shells themselves: what a TAB makes of a line, as the command then gets it."""
+"""TAB completion in real shells."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def config(tmp_path: Path) -> str:
 
 @pytest.fixture
 def environ(tmp_path: Path) -> dict[str, str]:
-    """Where ``cronstable`` is a command that completes, and otherwise writes down the words that it was given."""
+    """An environment with a ``cronstable`` wrapper that completes normally and otherwise records its arguments."""
     command, scripts = tmp_path / "bin" / "cronstable", tmp_path / "scripts"
     command.parent.mkdir()
     scripts.mkdir()
@@ -62,8 +62,8 @@ def environ(tmp_path: Path) -> dict[str, str]:
     }
 
 
-def typed(shell: list[str], environ: dict[str, str], lines: list[str]) -> list[str]:
-    """Type lines at a terminal; the words of the command that the last one ran."""
+def type_lines(shell: list[str], environ: dict[str, str], lines: list[str]) -> list[str]:
+    """Type lines into a terminal and return the arguments of the last command."""
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         shell, stdin=theirs, stdout=theirs, stderr=theirs, env=environ, start_new_session=True, cwd=environ["HOME"]
@@ -114,22 +114,20 @@ def shell_or_skip(name: str) -> str:
         ("'uml\u00e4", "uml\u00e4ut \\ x"),
     ],
 )
-def test_bash_completes_a_job_to_one_word_that_is_its_name(
-    environ: dict[str, str], config: str, line: str, word: str
-) -> None:
+def test_bash_completes_a_job_name_as_one_argument(environ: dict[str, str], config: str, line: str, word: str) -> None:
     bash = shell_or_skip("bash")
     lines = ['. "$SCRIPTS/bash"', f"cronstable run -c {config} {line}{TAB}"]
-    assert typed([bash, "--norc", "--noprofile", "-i"], environ, lines) == ["run", "-c", config, word]
+    assert type_lines([bash, "--norc", "--noprofile", "-i"], environ, lines) == ["run", "-c", config, word]
 
 
-def test_bash_completes_commands_and_options_and_leaves_what_is_behind_the_cursor(
+def test_bash_completes_commands_and_options_and_keeps_text_after_the_cursor(
     environ: dict[str, str], config: str
 ) -> None:
     bash = [shell_or_skip("bash"), "--norc", "--noprofile", "-i"]
     source = '. "$SCRIPTS/bash"'
-    assert typed(bash, environ, [source, f"cronstable pau{TAB}--no{TAB}why"]) == ["pause", "--note", "why"]
+    assert type_lines(bash, environ, [source, f"cronstable pau{TAB}--no{TAB}why"]) == ["pause", "--note", "why"]
     back = "\x02" * len(" --json")
-    assert typed(bash, environ, [source, f"cronstable run -c {config} ni --json{back}{TAB}"]) == [
+    assert type_lines(bash, environ, [source, f"cronstable run -c {config} ni --json{back}{TAB}"]) == [
         "run", "-c", config, "nightly", "--json",
     ]  # fmt: skip
 
@@ -146,12 +144,10 @@ def test_bash_completes_commands_and_options_and_leaves_what_is_behind_the_curso
         ("u", "uml\u00e4ut \\ x"),
     ],
 )
-def test_zsh_completes_a_job_to_one_word_that_is_its_name(
-    environ: dict[str, str], config: str, line: str, word: str
-) -> None:
+def test_zsh_completes_a_job_name_as_one_argument(environ: dict[str, str], config: str, line: str, word: str) -> None:
     zsh = shell_or_skip("zsh")
     lines = ["autoload -U compinit; compinit -D -u", '. "$SCRIPTS/zsh"', f"cronstable run -c {config} {line}{TAB}"]
-    assert typed([zsh, "-f", "-i"], environ, lines) == ["run", "-c", config, word]
+    assert type_lines([zsh, "-f", "-i"], environ, lines) == ["run", "-c", config, word]
 
 
 def test_fish_completes_jobs(environ: dict[str, str], config: str) -> None:

@@ -1,4 +1,4 @@
-"""The operator's commands as they are typed, against a real daemon that asks for tokens."""
+"""The operator commands against a real daemon that requires tokens."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable.cli import logs
 from cronstable.cli.main import run
+from cronstable.cli.remote import logs
 
 pytestmark = pytest.mark.integration
 
@@ -90,7 +90,7 @@ class Daemon:
             select.select([], [], [], 0.1)
 
     def children(self) -> list[int]:
-        """The processes of the runs that talk without an end."""
+        """Return the processes of the runs that write output endlessly."""
         found: list[int] = []
 
         def look() -> bool:
@@ -112,7 +112,7 @@ class Daemon:
 
 @pytest.fixture(scope="module")
 def daemon(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Daemon]:
-    # The path of a unix socket is short.
+    # The path of a Unix socket must be short.
     one = Daemon(tmp_path_factory.mktemp("d"), *free_ports(1))
     try:
         yield one
@@ -125,7 +125,7 @@ def daemon(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int],
 def cronstable(
     daemon: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., tuple[int, str, str]]:
-    """Run a command in this process; its exit code, stdout and stderr."""
+    """Run a command in this process and return its exit code, stdout and stderr."""
     for name in ("CRONSTABLE_URL", "CRONSTABLE_TOKEN", "CRONSTABLE_TOKEN_FILE"):
         monkeypatch.delenv(name, raising=False)
     for name, value in daemon.environ.items():
@@ -150,7 +150,7 @@ def test_the_jobs_are_listed_and_picked_by_pattern(cronstable: Any) -> None:
     assert cronstable("list", "nope") == (1, "", "Error: no job is called 'nope'\n")
 
 
-def test_a_run_is_started_and_waited_for_and_its_end_is_the_exit_code(cronstable: Any) -> None:
+def test_run_wait_exits_with_the_outcome_of_the_run(cronstable: Any) -> None:
     code, out, err = cronstable("run", "good", "--wait")
     assert code == 0
     assert out.startswith("good: success in ")
@@ -165,19 +165,19 @@ def test_a_run_is_started_and_waited_for_and_its_end_is_the_exit_code(cronstable
     assert cronstable("run", "nope")[0] == 1
 
 
-def test_the_log_of_a_run_that_is_over_is_printed_by_stream(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    # As on a machine that is so busy that the node is silent in the middle of it.
-    monkeypatch.setattr(logs, "SETTLED", 1e-6)
+def test_logs_prints_a_finished_run_to_stdout_and_stderr(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Simulate a busy node that stalls in the middle of the log.
+    monkeypatch.setattr(logs, "IDLE_TIMEOUT", 1e-6)
     cronstable("run", "good", "--wait")
     assert cronstable("logs", "good") == (0, "one\n", "two\n")
     lines = [json.loads(line) for line in cronstable("logs", "good", "--json")[1].splitlines()]
     assert sorted((line["stream"], line["line"]) for line in lines) == [("stderr", "two"), ("stdout", "one")]
 
 
-def test_the_log_of_a_run_that_never_stops_talking_ends_where_it_was_asked_for(cronstable: Any) -> None:
+def test_logs_of_an_endless_run_stops_at_the_time_of_the_request(cronstable: Any) -> None:
     assert cronstable("run", "chatty")[0] == 0
     code, out, deadline = 0, "", time.monotonic() + DEADLINE
-    while code == 0 and not out:  # it may not have said anything yet
+    while code == 0 and not out:  # there may be no output yet
         assert time.monotonic() < deadline
         code, out, _ = cronstable("logs", "chatty")
     assert (code, set(out.splitlines())) == (0, {"word"})
@@ -187,7 +187,7 @@ def test_the_log_of_a_run_that_never_stops_talking_ends_where_it_was_asked_for(c
     assert err.endswith("the job is not running\n")
 
 
-def test_a_followed_log_goes_on_with_the_next_runs_until_ctrl_c(daemon: Daemon, cronstable: Any) -> None:
+def test_logs_follow_continues_with_later_runs_until_ctrl_c(daemon: Daemon, cronstable: Any) -> None:
     assert cronstable("status")[0] == 0
     follow = subprocess.Popen(
         daemon.command("logs", "-f", "ticker"), stdout=subprocess.PIPE, env=daemon.environ, text=True
@@ -199,7 +199,7 @@ def test_a_followed_log_goes_on_with_the_next_runs_until_ctrl_c(daemon: Daemon, 
     follow.stdout.close()
 
 
-def test_a_pause_has_an_end_and_a_note_and_is_ended(cronstable: Any) -> None:
+def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable: Any) -> None:
     assert cronstable("pause", "good", "--for", "2h", "--note", "disk is full")[1].startswith("paused good until 20")
     assert "disk is full" in cronstable("status", "good")[1]
     assert cronstable("resume", "good")[1] == "resumed good\n"
@@ -209,7 +209,7 @@ def test_a_pause_has_an_end_and_a_note_and_is_ended(cronstable: Any) -> None:
     assert cronstable("pause", "good", "--for", "1h", "--until", "2099-01-01T00:00:00Z")[0] == 2
 
 
-def test_what_a_reload_would_change_is_told(
+def test_diff_shows_what_a_reload_would_change(
     daemon: Daemon, cronstable: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert cronstable("diff", str(daemon.config)) == (0, "nothing would change\n", "")
@@ -265,7 +265,7 @@ def test_what_a_reload_would_change_is_told(
     assert cronstable("diff", str(other))[0] == 1
 
 
-def test_who_may_not_is_told_what_is_missing(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_denied_request_names_the_missing_permission(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
     code, _, err = cronstable("list")
     assert code == 1
@@ -283,7 +283,7 @@ def test_no_command_takes_a_token_on_its_command_line(cronstable: Any) -> None:
     assert "--token-file" in err
 
 
-def test_watching_on_a_terminal_shows_the_jobs_again_and_again(daemon: Daemon, cronstable: Any) -> None:
+def test_status_watch_refreshes_on_a_terminal(daemon: Daemon, cronstable: Any) -> None:
     assert cronstable("status")[0] == 0
     ours, theirs = pty.openpty()
     command = daemon.command("status", "--watch", "--interval", "0.5")
@@ -338,16 +338,16 @@ def test_without_a_daemon_the_names_come_from_the_configuration(
     assert cronstable()[1] == "plain,good\n"
 
 
-def test_every_command_says_how_it_ends_and_shows_an_example(cronstable: Any) -> None:
+def test_each_help_has_exit_codes_and_an_example(cronstable: Any) -> None:
     looking = ("list", "status", "runs", "logs", "next", "pressure", "duplicates", "suggest", "calendar")
     for name in (*looking, "run", "cancel", "pause", "resume", "diff", "completion"):
         code, out, _ = cronstable(name, "--help")
         assert code == 0
-        assert "Ends with 0" in " ".join(out.split()), name
+        assert "Exit code: 0" in " ".join(out.split()), name
         assert out.count("cronstable ") >= 2, name
 
 
-def test_a_run_whose_daemon_was_killed_and_started_again_is_not_waited_for_for_ever(
+def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(
     tmp_path: Path, free_ports: Callable[[int], list[int]]
 ) -> None:
     one = Daemon(tmp_path, *free_ports(1))

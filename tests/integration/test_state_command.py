@@ -1,4 +1,4 @@
-"""``cronstable state`` on real stores in directories: look, check, collect, back up, restore and move."""
+"""``cronstable state`` against real filesystem stores."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 from cronstable.api import Held, Holder, StateStore
 from cronstable.cli.state import archive
 from cronstable.cli.state import commands as command
-from cronstable.cli.state.copy import missing
+from cronstable.cli.state.copy import find_missing
 from cronstable.state.rules.records import encode
 from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest
 
@@ -25,23 +25,23 @@ pytestmark = pytest.mark.integration
 DAY = 86_400.0
 
 
-class Place:
+class StoreDirectory:
     """A configuration with a store in a directory of its own."""
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir()
         self.root = directory / "state" / "default"
-        self.wanted: command.Wanted | None = None
+        self.spec: command.StoreSpec | None = None
         self.config = directory / "c.yaml"
         self.config.write_text(f"state:\n  path: {directory / 'state'}\n")
 
     def do(self, work: Callable[[StateStore], Coroutine[Any, Any, T]]) -> T:
         """Work on the store as a daemon would."""
 
-        wanted = self.wanted = self.wanted or command.wanted_of(str(self.config))
+        spec = self.spec = self.spec or command.load_store_spec(str(self.config))
 
         async def main() -> T:
-            async with command.Opened(wanted) as (store, _):
+            async with command.open_store(spec) as (store, _):
                 return await work(store)
 
         return anyio.run(main)
@@ -69,42 +69,42 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
-    return Place(tmp_path / "one")
+def place(tmp_path: Path) -> StoreDirectory:
+    return StoreDirectory(tmp_path / "one")
 
 
 @pytest.fixture
-def other(tmp_path: Path) -> Place:
-    return Place(tmp_path / "two")
+def other(tmp_path: Path) -> StoreDirectory:
+    return StoreDirectory(tmp_path / "two")
 
 
 def run(*arguments: str | Path) -> Result:
     return CliRunner().invoke(command.state_command, [str(argument) for argument in arguments])
 
 
-def test_a_command_must_be_named_and_each_says_what_it_does() -> None:
+def test_a_subcommand_is_required_and_each_has_help() -> None:
     assert run().exit_code == 2
     assert run("nothing").exit_code == 2
     assert run("migrate").exit_code == 2
-    assert "A daemon may run meanwhile" in " ".join(run("--help").output.split())
+    assert "Daemons may keep running" in " ".join(run("--help").output.split())
     for name in command.state_command.commands:
         assert run(name, "--help").exit_code == 0
 
 
 def test_a_configuration_without_a_store_is_refused_with_a_hint(tmp_path: Path) -> None:
     config = tmp_path / "c.yaml"
-    for text, says in (
+    for text, expected in (
         ("jobs: []\n", "no state section"),
-        ("state: {backend: memory}\n", "gone with its daemon"),
+        ("state: {backend: memory}\n", "exists only inside its daemon"),
         ("state: {path: ' '}\n", "cannot be used"),
         ("state: {path: /dev/null/x}\n", "the store cannot be used: open: Not a directory: /dev/null/x"),
     ):
         config.write_text(text)
         result = run("info", "-c", config)
-        assert (result.exit_code, says in result.output) == (1, True), result.output
+        assert (result.exit_code, expected in result.output) == (1, True), result.output
 
 
-def test_info_says_which_store_it_is_and_what_is_in_it(place: Place) -> None:
+def test_info_shows_the_backend_and_contents(place: StoreDirectory) -> None:
     place.fill()
     result = run("info", "-c", place.config)
     assert result.exit_code == 0
@@ -114,7 +114,7 @@ def test_info_says_which_store_it_is_and_what_is_in_it(place: Place) -> None:
     assert told["documents"] == 1
 
 
-def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: Place) -> None:
+def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: StoreDirectory) -> None:
     place.fill()
     assert run("check", "-c", place.config).output == "no damage\n"
 
@@ -137,7 +137,7 @@ def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: Place) 
     os.utime(half, (hour_ago, hour_ago))
     told = json.loads(run("check", "--json", "-c", place.config).output)
     text = json.dumps(told)
-    for what in ("runs/new", "'v9'", "no JSON", "no schemaVersion", "Job 0", "foreign.txt", "x.tmp", "its fence is"):
+    for what in ("runs/new", "'v9'", "not JSON", "no schemaVersion", "Job 0", "foreign.txt", "x.tmp", "its fence is"):
         assert what in text, what
     assert (len(told["damage"]), told["left"]) == (7, 7)
     assert torn.exists()
@@ -149,7 +149,7 @@ def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: Place) 
     assert place.contents()["s", "runs/new"] == [encode({"fine": True})]
 
 
-def test_gc_drops_only_what_nobody_knows_any_more(place: Place) -> None:
+def test_gc_deletes_only_streams_of_removed_jobs(place: StoreDirectory) -> None:
     now = time.time()
 
     async def work(store: StateStore) -> None:
@@ -159,7 +159,7 @@ def test_gc_drops_only_what_nobody_knows_any_more(place: Place) -> None:
         for job, at in (("kept", 1.0), ("gone", 1.0), ("fresh", now)):
             await store.append(f"runs/{job}", encode({"finishedAt": at}))
 
-    assert "nothing may go yet" in run("gc", "-c", place.config).output
+    assert "nothing can be deleted yet" in run("gc", "-c", place.config).output
     place.do(work)
     result = run("gc", "--dry-run", "-c", place.config)
     assert (result.exit_code, result.output) == (0, "would go  runs/gone\n1 streams would go\n")
@@ -167,10 +167,12 @@ def test_gc_drops_only_what_nobody_knows_any_more(place: Place) -> None:
     assert run("gc", "-c", place.config).output == "dropped  runs/gone\n1 streams dropped\n"
     assert sorted(place.contents()) == [("s", "manifests/a"), ("s", "runs/fresh"), ("s", "runs/kept")]
     place.config.write_text(place.config.read_text() + "  gcGraceSeconds: 0\n")
-    assert "nothing is ever collected" in run("gc", "-c", place.config).output
+    assert "garbage collection is turned off" in run("gc", "-c", place.config).output
 
 
-def test_a_backup_comes_back_whole_in_another_store(place: Place, other: Place, tmp_path: Path) -> None:
+def test_a_backup_restores_completely_into_another_store(
+    place: StoreDirectory, other: StoreDirectory, tmp_path: Path
+) -> None:
     place.fill()
     place.do(lambda store: store.append("blobs/x", b"\xff\0"))
     file = tmp_path / "b.jsonl"
@@ -188,8 +190,8 @@ def test_a_backup_comes_back_whole_in_another_store(place: Place, other: Place, 
     assert "0 records written, 15 were there" in again.output
 
 
-def test_a_backup_that_was_interrupted_goes_on_and_forgets_what_is_gone(
-    place: Place, other: Place, tmp_path: Path
+def test_an_interrupted_backup_resumes_and_drops_deleted_items(
+    place: StoreDirectory, other: StoreDirectory, tmp_path: Path
 ) -> None:
     place.fill()
     file = tmp_path / "b.jsonl"
@@ -197,7 +199,7 @@ def test_a_backup_that_was_interrupted_goes_on_and_forgets_what_is_gone(
     lines = file.read_bytes().splitlines(keepends=True)
     for cut in range(0, len(lines), 3):
         partial = Path(f"{file}.partial")
-        extra = archive.Item("stream", "runs/dropped", (b"x",)).line()
+        extra = archive.Item("stream", "runs/dropped", (b"x",)).encode()
         partial.write_bytes(b"".join([*lines[:1], extra, *lines[1:cut]])[:-3] if cut else b"")
         file.unlink()
         assert run("backup", "-c", place.config, file).exit_code == 0
@@ -207,25 +209,29 @@ def test_a_backup_that_was_interrupted_goes_on_and_forgets_what_is_gone(
 
 
 def test_a_damaged_or_unfinished_archive_is_refused_before_anything_is_written(
-    place: Place, other: Place, tmp_path: Path
+    place: StoreDirectory, other: StoreDirectory, tmp_path: Path
 ) -> None:
     place.fill()
     file = tmp_path / "b.jsonl"
     assert run("backup", "-c", place.config, file).exit_code == 0
     whole = file.read_bytes()
     lines = whole.splitlines(keepends=True)
-    for broken, says in (
+    for broken, expected in (
         (b"".join(lines[:-1]), "the end is missing"),
         (whole[:-5], "line 7: it was cut off"),
-        (whole.replace(b"finishedAt", b"finishedat", 1), "line 3: the stream 'runs/Job 0' is not what was written"),
+        (whole.replace(b"finishedAt", b"finishedat", 1), "line 3: the stream 'runs/Job 0' does not match its checksum"),
         (b"".join([*lines[:2], *lines[3:]]), "the end does not agree"),
         (whole + lines[1], "something follows the end"),
+        (lines[0] + b'{"stream": "a", "data": [1]}\n', "line 2: invalid entry"),
+        (lines[0] + b'{"stream": "a", "data": [{"base64": "!"}]}\n', "line 2: invalid entry"),
+        (lines[0] + b'{"data": []}\n', "line 2: neither a stream nor a document"),
+        (lines[0] + b"{\n", "line 2: invalid JSON"),
         (b"[]\n" + whole, "line 1"),
         (b"", "line 1"),
     ):
         file.write_bytes(broken)
         result = run("restore", "-c", other.config, file)
-        assert (result.exit_code, says in result.output) == (1, True), result.output
+        assert (result.exit_code, expected in result.output) == (1, True), result.output
     assert other.contents() == {}
     file.with_name("b.jsonl.partial").write_text("my own notes\n")
     result = run("backup", "--force", "-c", place.config, file)
@@ -233,8 +239,19 @@ def test_a_damaged_or_unfinished_archive_is_refused_before_anything_is_written(
     assert file.with_name("b.jsonl.partial").read_text() == "my own notes\n"
 
 
-def test_restore_refuses_a_store_with_other_things_unless_it_is_told(
-    place: Place, other: Place, tmp_path: Path
+def test_a_backup_keeps_binary_data_and_surrogates_and_ignores_unknown_keys(tmp_path: Path) -> None:
+    file = tmp_path / "b.jsonl"
+    item = archive.Item("stream", "runs/\udcff", (b"\xff\x00", b"", "ä".encode()))
+    writer = archive.Writer(str(file))
+    writer.open()
+    writer.put(item)
+    writer.finish()
+    file.write_bytes(file.read_bytes().replace(b'{"stream":', b'{"future": 1, "stream":'))
+    assert list(archive.read(str(file))) == [item]
+
+
+def test_restore_into_a_nonempty_store_needs_force(
+    place: StoreDirectory, other: StoreDirectory, tmp_path: Path
 ) -> None:
     place.fill()
     file = tmp_path / "b.jsonl"
@@ -250,7 +267,7 @@ def test_restore_refuses_a_store_with_other_things_unless_it_is_told(
     assert other.contents() == {**place.contents(), ("s", "runs/mine"): [b"mine"]}
 
 
-def test_a_move_goes_on_where_it_was_interrupted_and_leaves_other_things_alone(place: Place, other: Place) -> None:
+def test_migrate_resumes_and_keeps_conflicting_items(place: StoreDirectory, other: StoreDirectory) -> None:
     place.fill()
     other.do(lambda store: store.append("runs/Job 0", encode({"n": 0, "finishedAt": 5.0})))
     other.do(lambda store: store.append("runs/Job 0", encode({"n": 0, "finishedAt": 5.0})))
@@ -265,7 +282,7 @@ def test_a_move_goes_on_where_it_was_interrupted_and_leaves_other_things_alone(p
     place.do(lambda store: store.append("paused/x", b"1"))
     other.do(lambda store: store.append("paused/x", b"2"))
     result = run("migrate", "-c", place.config, "--to", other.config)
-    assert (result.exit_code, "left alone" in result.output) == (1, True)
+    assert (result.exit_code, "not copied" in result.output) == (1, True)
     assert other.contents()["s", "paused/x"] == [b"2"]
     assert run("migrate", "-c", place.config, "--to", place.config).exit_code == 1
 
@@ -285,6 +302,6 @@ def test_a_move_goes_on_where_it_was_interrupted_and_leaves_other_things_alone(p
         ("", "", ""),
     ],
 )
-def test_what_is_missing_follows_a_beginning_and_nothing_else(source: str, target: str, rest: str | None) -> None:
-    found = missing([c.encode() for c in source], [c.encode() for c in target])
+def test_missing_records_are_found_only_after_a_prefix(source: str, target: str, rest: str | None) -> None:
+    found = find_missing([c.encode() for c in source], [c.encode() for c in target])
     assert (None if found is None else b"".join(found).decode()) == rest

@@ -1,4 +1,4 @@
-"""Which keys of a job anybody may see who may look at all, and which are masked: every key of our own plugins."""
+"""Lists, for every job key of our plugins, whether the API shows or masks its value."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ report.webhook.signature.secret.value report.webhook.url.value
 
 
 def leaves(schema: Mapping[str, Any], path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Json]]:
-    """Every key below ``schema`` that has a value of its own, with one that it may have."""
+    """Yield every leaf key below ``schema`` with a valid example value."""
     for one in schema.get("anyOf", schema.get("oneOf", ())):
         yield from leaves(one, path)
     for key, below in schema.get("properties", {}).items():
@@ -67,7 +67,7 @@ def nested(path: tuple[str, ...], value: Json) -> dict[str, Json]:
 
 
 def masked(path: tuple[str, ...], value: Json) -> bool:
-    """Whether a job with that value there, and nothing else, has it masked. The value is shown if not."""
+    """Return True if a job's definition masks this value. Otherwise the definition must show it."""
     fields = {key: name for name, key in KEY_OF_FIELD.items()}
     options: dict[str, Any] = {"raw": nested(path, value)}
     if path[0] in fields:

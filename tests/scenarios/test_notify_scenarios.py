@@ -25,7 +25,7 @@ from cronstable.testing.host import FakeHost
 
 LOG = logging.getLogger("test.notify")
 LATEST = 1.0
-"""Seconds from a transition to the message (issue: 'none late by more than a second')."""
+"""Maximum seconds from a transition to its message."""
 
 
 def config(node: str, ttl: int = 15) -> ClusterConfig:
@@ -40,8 +40,8 @@ def config(node: str, ttl: int = 15) -> ClusterConfig:
     )
 
 
-class Polled:
-    """An election that is told who leads, and leaves it to others to look."""
+class PolledElection:
+    """An election whose leader the test sets. Its changes are visible only by polling."""
 
     def __init__(self, node: str) -> None:
         self.answer = ClusterView("fake", node, "v1:0", lease=LeaseView(node, None, None, None))
@@ -57,8 +57,8 @@ class Polled:
         await anyio.sleep_forever()
 
 
-class Announcing(Polled):
-    """The same, and says when something changed."""
+class AnnouncingElection(PolledElection):
+    """An election that also announces its changes."""
 
     def __init__(self, node: str) -> None:
         super().__init__(node)
@@ -74,8 +74,8 @@ class Announcing(Polled):
 
 
 @dataclass
-class Told:
-    """What one notifier was told, with the time of it."""
+class Inbox:
+    """The messages that one notifier received, with their times."""
 
     messages: list[tuple[float, Message]] = field(default_factory=list)
 
@@ -83,8 +83,8 @@ class Told:
         return [word(message) for _, message in self.messages]
 
     def latest(self) -> float:
-        changes = [(at, told) for at, told in self.messages if isinstance(told, LeaderChange | QuorumLoss)]
-        return max((at - told.at for at, told in changes), default=0.0)
+        changes = [(at, received) for at, received in self.messages if isinstance(received, LeaderChange | QuorumLoss)]
+        return max((at - received.at for at, received in changes), default=0.0)
 
 
 def word(message: Message) -> str:
@@ -99,10 +99,10 @@ def word(message: Message) -> str:
 class Node:
     """A cluster manager and reports, as the daemon has them, with two notifiers that work and one that hangs."""
 
-    def __init__(self, name: str, election: Polled) -> None:
+    def __init__(self, name: str, election: PolledElection) -> None:
         self.clock = VirtualClock.of_loop()
         self.election = election
-        self.told = {"one": Told(), "two": Told()}
+        self.received = {"one": Inbox(), "two": Inbox()}
         host = FakeHost(self.clock, name)
         bus = EventBus(LOG)
         self.manager = ClusterManager(
@@ -122,15 +122,15 @@ class Node:
         return self.election
 
     def _notifier(self, found: Provided[NotifierBackend], settings: object, host: Host) -> Notifier:
-        return Teller(self.clock, self.told.get(found.descriptor.name))
+        return RecordingNotifier(self.clock, self.received.get(found.descriptor.name))
 
 
-class Teller:
-    """Tells, or hangs for ever when there is nobody to tell."""
+class RecordingNotifier:
+    """A notifier that records messages, or hangs forever if it has no inbox."""
 
-    def __init__(self, clock: VirtualClock, told: Told | None) -> None:
+    def __init__(self, clock: VirtualClock, received: Inbox | None) -> None:
         self._clock = clock
-        self._told = told
+        self._told = received
 
     async def send(self, message: Message) -> None:
         if self._told is None:
@@ -148,7 +148,9 @@ def provided(name: str) -> Provided[NotifierBackend]:
     return Provided(backend, PluginInfo(name, "acme", "1.0", "m", builtin=False))
 
 
-def story(nodes: Mapping[str, Callable[[str], Polled]], body: Callable[..., Awaitable[None]]) -> dict[str, Node]:
+def play_scenario(
+    nodes: Mapping[str, Callable[[str], PolledElection]], body: Callable[..., Awaitable[None]]
+) -> dict[str, Node]:
     async def run() -> dict[str, Node]:
         made = {name: Node(name, election(name)) for name, election in nodes.items()}
         async with anyio.create_task_group() as tasks:
@@ -158,7 +160,7 @@ def story(nodes: Mapping[str, Callable[[str], Polled]], body: Callable[..., Awai
                 tasks.start_soon(node.reports.follow)
                 await anyio.lowlevel.checkpoint()
                 await node.manager.reconcile(config(name))
-            # No election changes its mind before whoever watches it had a turn.
+            # Let the observer run before the election changes again.
             await anyio.wait_all_tasks_blocked()
             await body(*made.values())
             await made[next(iter(made))].clock.sleep(LATEST)
@@ -169,7 +171,7 @@ def story(nodes: Mapping[str, Callable[[str], Polled]], body: Callable[..., Awai
 
 
 @pytest.mark.parametrize("every", [0.001, 0.02, 0.3, 5.0])
-def test_a_flap_is_told_change_by_change_however_fast_it_is(every: float) -> None:
+def test_every_announced_change_is_reported_however_fast(every: float) -> None:
     async def body(node: Node) -> None:
         for _ in range(30):
             node.election.become(leader=True, quorate=True)
@@ -177,28 +179,28 @@ def test_a_flap_is_told_change_by_change_however_fast_it_is(every: float) -> Non
             node.election.become(leader=False, quorate=False)
             await node.clock.sleep(every)
 
-    node = story({"node-a": Announcing}, body)["node-a"]
+    node = play_scenario({"node-a": AnnouncingElection}, body)["node-a"]
     wanted = ["leader", *["no quorum", "follower", "leader"] * 29, "no quorum", "follower"]
-    for told in node.told.values():
-        assert told.said() == wanted
-        assert told.latest() <= LATEST
+    for received in node.received.values():
+        assert received.said() == wanted
+        assert received.latest() <= LATEST
     assert node.manager.leader_transitions == 60
     assert node.reports.counts["one"].sent == len(wanted)
 
 
-def test_a_view_that_nobody_announces_is_told_change_by_change_as_long_as_it_stays_a_look() -> None:
+def test_a_polled_change_is_reported_if_it_lasts_one_poll() -> None:
     async def body(node: Node) -> None:
         for leader in (True, False) * 10:
             node.election.become(leader=leader, quorate=True)
             await node.clock.sleep(POLL * 1.5)
 
-    node = story({"node-a": Polled}, body)["node-a"]
-    for told in node.told.values():
-        assert told.said() == ["leader", "follower"] * 10
-        assert told.latest() <= LATEST
+    node = play_scenario({"node-a": PolledElection}, body)["node-a"]
+    for received in node.received.values():
+        assert received.said() == ["leader", "follower"] * 10
+        assert received.latest() <= LATEST
 
 
-def test_a_handover_is_one_message_on_each_side_and_quorum_that_comes_back_is_none() -> None:
+def test_a_handover_is_reported_on_both_nodes_and_regained_quorum_is_not() -> None:
     async def body(old: Node, new: Node) -> None:
         old.election.become(leader=True, quorate=True)
         await old.clock.sleep(5)
@@ -211,17 +213,17 @@ def test_a_handover_is_one_message_on_each_side_and_quorum_that_comes_back_is_no
         old.election.become(leader=False, quorate=True)
         await old.clock.sleep(5)
 
-    nodes = story({"node-a": Announcing, "node-b": Announcing}, body)
-    for told in nodes["node-a"].told.values():
-        assert told.said() == ["leader", "follower", "no quorum"]
-    for told in nodes["node-b"].told.values():
-        assert told.said() == ["leader"]
-        ((_, message),) = told.messages
+    nodes = play_scenario({"node-a": AnnouncingElection, "node-b": AnnouncingElection}, body)
+    for received in nodes["node-a"].received.values():
+        assert received.said() == ["leader", "follower", "no quorum"]
+    for received in nodes["node-b"].received.values():
+        assert received.said() == ["leader"]
+        ((_, message),) = received.messages
         assert isinstance(message, LeaderChange)
         assert message.node == "node-b"
 
 
-def test_a_reload_that_stops_a_leader_is_told_once_and_its_next_term_as_well() -> None:
+def test_a_reload_that_stops_a_leader_is_reported_once_and_its_next_term_as_well() -> None:
     async def body(node: Node) -> None:
         node.election.become(leader=True, quorate=True)
         await node.clock.sleep(1)
@@ -230,7 +232,7 @@ def test_a_reload_that_stops_a_leader_is_told_once_and_its_next_term_as_well() -
         await node.manager.reconcile(None)
         await node.clock.sleep(1)
 
-    node = story({"node-a": Announcing}, body)["node-a"]
-    for told in node.told.values():
-        assert told.said() == ["leader", "no quorum", "follower", "leader", "no quorum", "follower"]
-        assert told.latest() <= LATEST
+    node = play_scenario({"node-a": AnnouncingElection}, body)["node-a"]
+    for received in node.received.values():
+        assert received.said() == ["leader", "no quorum", "follower", "leader", "no quorum", "follower"]
+        assert received.latest() <= LATEST

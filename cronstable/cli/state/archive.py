@@ -1,7 +1,7 @@
-"""The archive of ``cronstable state backup``: lines of JSON, one for each stream and document, each with its digest.
+"""The backup file format, in JSON Lines.
 
-Readable with ``jq``, resumable (what a partial one has, and is still so, is not written again), and complete only when
-its last line says so. A later line about a thing takes the place of an earlier one.
+A header is followed by one line per stream or document, each with a digest. A trailer marks the backup as complete. A
+later line replaces an earlier one for the same item, so an interrupted backup can resume by appending.
 """
 
 from __future__ import annotations
@@ -13,22 +13,38 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from typing import BinaryIO, Final, TypeAlias
 
-from msgspec import Struct, field
+from msgspec import Struct, ValidationError, convert, field
 
 from cronstable.model.job import Json
 
 HEADER: Final[Mapping[str, Json]] = {"cronstable": "state-backup", "version": 1}
 
 Key: TypeAlias = tuple[str, str]
-"""``stream`` or ``document``, and the name."""
+"""The identity of an item, as its kind (``stream`` or ``document``) and its name."""
 
 
 class BadArchive(Exception):
-    """It is no archive, not complete, or not what was written; the message names the line."""
+    """A file that is not a backup, or is incomplete or damaged."""
+
+
+class _Binary(Struct):
+    """Record data that is not UTF-8. msgspec decodes it from base64."""
+
+    base64: bytes
+
+
+class _Line(Struct):
+    """A line after the header, which is a stream, a document or the trailer. Unknown keys are ignored."""
+
+    stream: str | None = None
+    document: str | None = None
+    data: list[str | _Binary] | None = None
+    sha256: str = ""
+    end: bool = False
 
 
 class Item(Struct, frozen=True):
-    """A stream with the data of its records, oldest first, or a document with its one. No data: it was dropped."""
+    """A stream with its records, oldest first, or a document with its content. Empty ``data`` marks a deletion."""
 
     kind: str
     name: str
@@ -36,39 +52,39 @@ class Item(Struct, frozen=True):
 
     @property
     def key(self) -> Key:
-        """Which thing it is."""
         return (self.kind, self.name)
 
     def digest(self) -> str:
-        """Of everything in it."""
-        found = hashlib.sha256(f"{self.kind}\0{self.name}\0".encode("utf-8", "surrogatepass"))
+        """Return the SHA-256 of the kind, name and data."""
+        checksum = hashlib.sha256(f"{self.kind}\0{self.name}\0".encode("utf-8", "surrogatepass"))
         for data in self.data:
-            found.update(b"%d\n" % len(data))
-            found.update(data)
-        return found.hexdigest()
+            checksum.update(b"%d\n" % len(data))
+            checksum.update(data)
+        return checksum.hexdigest()
 
-    def line(self) -> bytes:
-        """As it stands in the archive."""
-        document = {self.kind: self.name, "data": [_text(data) for data in self.data], "sha256": self.digest()}
-        return json.dumps(document).encode() + b"\n"
+    def encode(self) -> bytes:
+        """Return the item as a line of the backup file."""
+        return _encode_line(
+            {self.kind: self.name, "data": [_encode_data(data) for data in self.data], "sha256": self.digest()}
+        )
 
 
 class Contents(Struct):
-    """What an archive holds, by digest. ``size``: bytes up to the end of the last whole line; ``complete``: it ends."""
+    """The digests of a backup's items. ``size`` counts its intact bytes. ``complete`` means it has a trailer."""
 
     digests: dict[Key, str] = field(default_factory=dict)
     size: int = 0
     complete: bool = False
 
-    def seal(self) -> str:
-        """One digest of all that is not dropped."""
-        found = hashlib.sha256()
+    def digest(self) -> str:
+        """Return one digest over all items."""
+        checksum = hashlib.sha256()
         for (kind, name), digest in sorted(self.digests.items()):
-            found.update(f"{kind}\0{name}\0{digest}\n".encode("utf-8", "surrogatepass"))
-        return found.hexdigest()
+            checksum.update(f"{kind}\0{name}\0{digest}\n".encode("utf-8", "surrogatepass"))
+        return checksum.hexdigest()
 
     def put(self, item: Item) -> None:
-        """A line about ``item`` follows."""
+        """Record the item's digest, or remove it if the item marks a deletion."""
         if item.data:
             self.digests[item.key] = item.digest()
         else:
@@ -76,103 +92,101 @@ class Contents(Struct):
 
 
 def scan(path: str) -> Contents:
-    """What a partial archive has, up to its first line that is not whole. Raises ``BadArchive`` when it is none."""
+    """Read a partial backup up to its first damaged line. Raise ``BadArchive`` if the header is wrong."""
     contents = Contents()
     with open(path, "rb") as file:
         first = file.readline()
         if not first:
             return contents
-        if first != _line(HEADER):
+        if first != _encode_line(HEADER):
             raise BadArchive("it does not begin as a backup of this version")
         contents.size = len(first)
         for line in file:
             try:
-                found = _item(line)
+                decoded = _decode_line(line)
             except BadArchive:
                 break
-            if found is not None:
-                contents.put(found)
+            if decoded is not None:
+                contents.put(decoded)
                 contents.size += len(line)
     return contents
 
 
 def read(path: str) -> Iterator[Item]:
-    """The items of a complete archive, each as it is in the end. Raises ``BadArchive``."""
+    """Verify a backup and yield the final version of each item. Raises ``BadArchive``."""
     contents = verify(path)
     with open(path, "rb") as file:
         file.readline()
         for line in file:
-            item = _item(line)
+            item = _decode_line(line)
             if item is not None and item.data and contents.digests.get(item.key) == item.digest():
                 yield item
 
 
 def verify(path: str) -> Contents:
-    """Read every byte; ``BadArchive`` unless all is as it was written, to the end."""
+    """Read a whole backup and return its digests. Raise ``BadArchive`` if it is damaged or incomplete."""
     contents = Contents()
     with open(path, "rb") as file:
-        if file.readline() != _line(HEADER):
+        if file.readline() != _encode_line(HEADER):
             raise BadArchive("line 1: it does not begin as a backup of this version")
         for number, line in enumerate(file, 2):
             if contents.complete:
                 raise BadArchive(f"line {number}: something follows the end")
             try:
-                item = _item(line)
+                item = _decode_line(line)
             except BadArchive as error:
                 raise BadArchive(f"line {number}: {error}") from None
             if item is not None:
                 contents.put(item)
-            elif json.loads(line) != _end(contents):
+            elif json.loads(line) != _build_trailer(contents):
                 raise BadArchive(f"line {number}: the end does not agree with what came before")
             else:
                 contents.complete = True
     if not contents.complete:
-        raise BadArchive("the end is missing: the backup was interrupted; run it again to go on")
+        raise BadArchive("the end is missing: the backup was interrupted; run it again to resume")
     return contents
 
 
 class Writer:
-    """Writes ``path``.partial, going on where an earlier one was interrupted, and names it ``path`` in the end."""
+    """Writes a backup to ``<path>.partial`` and renames it to ``path`` when it is complete."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._partial = f"{path}.partial"
         self._file: BinaryIO | None = None
         self.contents = Contents()
-        self.skipped = 0
 
     def open(self) -> None:
-        """Look at what is there. Raises ``BadArchive`` when it is something else, ``OSError``."""
+        """Create or resume the partial file. Raise ``BadArchive`` if an existing file is not a backup."""
         fd = os.open(self._partial, os.O_RDWR | os.O_CREAT, 0o600)
         file = self._file = os.fdopen(fd, "r+b")
         self.contents = scan(self._partial)
         file.truncate(self.contents.size)
         file.seek(self.contents.size)
         if not self.contents.size:
-            file.write(_line(HEADER))
+            file.write(_encode_line(HEADER))
 
     def put(self, item: Item) -> None:
-        """Add an item, unless it is there as it is."""
+        """Write an item, unless the backup already has it unchanged."""
         assert self._file is not None, "open() comes first"
         if self.contents.digests.get(item.key) == (item.digest() if item.data else None):
-            self.skipped += 1
             return
-        self._file.write(item.line())
+        self._file.write(item.encode())
         self.contents.put(item)
 
     def drop_others(self, keys: Sequence[Key]) -> None:
-        """Leave out what an interrupted backup wrote and the store has no more."""
+        """Mark all items outside ``keys`` as deleted. They are left over from an interrupted backup."""
         for kind, name in set(self.contents.digests) - set(keys):
             self.put(Item(kind, name, ()))
 
     def finish(self) -> Contents:
-        """Write the end, sync, read all of it again, and give it its name. Raises ``BadArchive``, ``OSError``."""
+        """Write the trailer, then sync, verify and rename the file. Raises ``BadArchive`` or ``OSError``."""
         assert self._file is not None, "open() comes first"
-        self._file.write(_line(_end(self.contents)))
+        self._file.write(_encode_line(_build_trailer(self.contents)))
         self._file.flush()
         os.fsync(self._file.fileno())
-        found = verify(self._partial)
-        if found.digests != self.contents.digests:
+        decoded = verify(self._partial)
+        if decoded.digests != self.contents.digests:
             raise BadArchive("what was read back is not what was written")
         self.close()
         os.replace(self._partial, self._path)
@@ -181,64 +195,54 @@ class Writer:
             os.fsync(directory)
         finally:
             os.close(directory)
-        return found
+        return decoded
 
     def close(self) -> None:
-        """Keep what was written, to go on with."""
+        """Close the file. An unfinished backup stays on disk and can be resumed."""
         if self._file is not None:
             self._file.close()
             self._file = None
 
 
-def _end(contents: Contents) -> Mapping[str, Json]:
+def _build_trailer(contents: Contents) -> Mapping[str, Json]:
     kinds = [kind for kind, _ in contents.digests]
     return {
         "end": True,
         "streams": kinds.count("stream"),
         "documents": kinds.count("document"),
-        "sha256": contents.seal(),
+        "sha256": contents.digest(),
     }
 
 
-def _item(line: bytes) -> Item | None:
-    """The item of a line, None when the line is the end."""
+def _decode_line(line: bytes) -> Item | None:
+    """Decode and verify one line. Return None for the trailer."""
     if not line.endswith(b"\n"):
         raise BadArchive("it was cut off")
     try:
-        found = json.loads(line)
+        # Names may contain lone surrogates, which json accepts and msgspec's JSON parser rejects.
+        entry = convert(json.loads(line), _Line)
+    except ValidationError as error:
+        raise BadArchive(f"invalid entry: {error}") from None
     except (ValueError, RecursionError):
-        raise BadArchive("no JSON") from None
-    if not isinstance(found, dict):
-        raise BadArchive("no object")
-    if found.get("end") is True:
+        raise BadArchive("invalid JSON") from None
+    if entry.end:
         return None
-    kind = "stream" if "stream" in found else "document"
-    name, data = found.get(kind), found.get("data")
-    if not isinstance(name, str) or not isinstance(data, list):
+    kind, name = ("document", entry.document) if entry.stream is None else ("stream", entry.stream)
+    if name is None or entry.data is None:
         raise BadArchive("neither a stream nor a document")
-    item = Item(kind, name, tuple(_bytes(value) for value in data))
-    if item.digest() != found.get("sha256"):
-        raise BadArchive(f"the {kind} {name!r} is not what was written")
+    data = (value.encode("utf-8", "surrogatepass") if isinstance(value, str) else value.base64 for value in entry.data)
+    item = Item(kind, name, tuple(data))
+    if item.digest() != entry.sha256:
+        raise BadArchive(f"the {kind} {name!r} does not match its checksum")
     return item
 
 
-def _text(data: bytes) -> Json:
+def _encode_data(data: bytes) -> Json:
     try:
         return data.decode()
     except UnicodeDecodeError:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def _bytes(value: object) -> bytes:
-    if isinstance(value, str):
-        return value.encode("utf-8", "surrogatepass")
-    if isinstance(value, dict) and isinstance(value.get("base64"), str):
-        try:
-            return base64.b64decode(value["base64"], validate=True)
-        except ValueError:
-            raise BadArchive("data that are no base64") from None
-    raise BadArchive("data that are neither text nor base64")
-
-
-def _line(document: Mapping[str, Json]) -> bytes:
+def _encode_line(document: Mapping[str, Json]) -> bytes:
     return json.dumps(document).encode() + b"\n"

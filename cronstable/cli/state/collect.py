@@ -1,4 +1,4 @@
-"""What ``cronstable state gc`` does: the rule of ``state.rules.retention`` carried out on a store."""
+"""Garbage collection for ``cronstable state gc``. It applies ``state.rules.retention`` to a store."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from cronstable.state.rules.records import decode
 from cronstable.state.rules.retention import Manifest, Retention, manifest_of
 
 
-async def look(store: StateStore, grace: Seconds, now: float) -> Retention:
-    """What the manifests in the store say at ``now`` (wall seconds). Raises ``StoreUnavailable``."""
+async def read_retention(store: StateStore, grace: Seconds, now: float) -> Retention:
+    """Read the nodes' manifests and compute what to retain at the Unix time ``now``. Raises ``StoreUnavailable``."""
     manifests: list[Manifest] = []
     for name in await store.streams("manifests/"):
         for record in await store.read(name):
@@ -23,10 +23,10 @@ async def look(store: StateStore, grace: Seconds, now: float) -> Retention:
 
 
 async def collect(store: StateStore, retention: Retention, *, dry_run: bool = False) -> AsyncIterator[str]:
-    """Drop the streams that may go, and yield their names. Raises ``StoreUnavailable``; safe to begin again.
+    """Delete expired streams, unless ``dry_run`` is set, and yield their names.
 
-    The newest record is read right before its stream goes: a job that came back meanwhile has written one. ``dry_run``:
-    nothing is dropped.
+    Each stream's newest record is checked just before deletion, in case its job has returned. It is safe to run again
+    after ``StoreUnavailable``.
     """
     for name in await store.streams():
         if not retention.candidate(name):

@@ -1,4 +1,4 @@
-"""``cronstable state``: look at a durable state store, check it, collect, back up, restore and move it."""
+"""The subcommands of ``cronstable state``."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import json
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias, cast
+from typing import Final, TypeAlias, cast
 
 import anyio
 import click
 from msgspec import Struct
 
 from cronstable.cli.loading import loader, plugins_with_warnings, print_findings, warn
-from cronstable.cli.main import DEFAULT_CONFIG
+from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
-from cronstable.cli.state.check import damage_of
-from cronstable.cli.state.collect import collect, look
+from cronstable.cli.state.check import find_damage
+from cronstable.cli.state.collect import collect, read_retention
 from cronstable.config.model import StateConfig
 from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.model.clock import Seconds
@@ -37,36 +37,26 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
 
-if TYPE_CHECKING:
-    from rich.progress import Progress
-
-CLOSING: Final[Seconds] = 5.0
-
-
-class Failed(click.ClickException):
-    """It could not be done, or something is wrong: why on stderr, exit code 1."""
-
-    exit_code = 1
-
+CLOSE_TIMEOUT: Final[Seconds] = 5.0
 
 Work: TypeAlias = Callable[[StateStore, StoreInfo, StateConfig], Awaitable[None]]
 
 _config = click.option(
     "-c", "--config", metavar="PATH", default=DEFAULT_CONFIG, show_default=True, help="The configuration of the store."
 )
-_json = click.option("--json", "as_json", is_flag=True, help="One object instead of text.")
+_json = click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 
 
 @click.group("state", invoke_without_command=True)
 @click.pass_context
 def state_command(context: click.Context) -> None:
-    """Look at a durable state store, check it, collect, back up, restore and move it.
+    """Inspect, check, clean up, back up, restore or migrate a state store.
 
-    Everything works on the store itself and needs no daemon. A daemon may run meanwhile: no command takes away what
-    one wrote, and a backup or a move has what was acknowledged when it came by. Leases are neither backed up nor
-    moved; stop the daemons before their next start is to find a moved store.
+    These commands access the store directly and need no daemon. Daemons may keep running. A backup or migration then
+    contains the writes that were acknowledged when each item was read. Leases are not copied, so stop the daemons
+    before you switch them to a migrated store.
 
-    Each ends with 0, with 1 when something is wrong or could not be done, and with 2 for wrong usage.
+    Exit code: 0 on success, 1 for damage or a failure, 2 for wrong usage.
     """
     if context.invoked_subcommand is None:
         raise click.UsageError("name a command: info, check, gc, backup, restore or migrate")
@@ -76,41 +66,39 @@ def state_command(context: click.Context) -> None:
 @_config
 @_json
 def info_command(config: str, as_json: bool) -> None:
-    """Say which store it is, where, who can reach it, and what is in it."""
+    """Show the store's backend, location, scope and contents."""
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         streams, documents = await store.streams(), await store.documents()
         kinds = Counter(name.partition("/")[0] for name in streams)
         if as_json:
-            told = {"backend": info.backend, "topology": info.topology.value, "location": info.location}
-            click.echo(json.dumps({**told, "streams": dict(sorted(kinds.items())), "documents": len(documents)}))
+            summary = {"backend": info.backend, "topology": info.topology.value, "location": info.location}
+            click.echo(json.dumps({**summary, "streams": dict(sorted(kinds.items())), "documents": len(documents)}))
             return
-        click.echo(f"{info.backend} at {info.location} ({_REACH[info.topology]})")
+        click.echo(f"{info.backend} at {info.location} ({_SCOPES[info.topology]})")
         for kind, count in sorted(kinds.items()):
             click.echo(f"  {kind:<12}{count:>8} streams")
         click.echo(f"  {'documents':<12}{len(documents):>8}")
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
 @state_command.command("check")
 @_config
 @_json
-@click.option("--repair", is_flag=True, help="Put aside or put right what can be; nothing is thrown away.")
+@click.option("--repair", is_flag=True, help="Repair or quarantine damaged data. Nothing is deleted.")
 def check_command(config: str, as_json: bool, repair: bool) -> None:
-    """Look for damage: torn records, versions this cronstable cannot read, foreign and half-written files, what cannot
-    be read, and fences that went back.
+    """Check the store for damage. The exit code is 1 if damage remains.
 
-    Ends with 1 when damage is left.
+    This finds torn records, unsupported versions, foreign, half-written or unreadable files, and decreased fences.
     """
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         found = []
-        with _progress("looking") as progress:
-            task = progress.add_task("looking", total=None)
-            async for damage in damage_of(store, repair=repair):
+        with _show_progress("checking", None) as advance:
+            async for damage in find_damage(store, repair=repair):
                 found.append(damage)
-                progress.advance(task)
+                advance()
         left = sum(not damage.repaired for damage in found)
         if as_json:
             rows = [{"what": d.what, "detail": d.detail, "repaired": d.repaired} for d in found]
@@ -118,28 +106,28 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
         else:
             for damage in found:
                 click.echo(f"{'repaired' if damage.repaired else 'DAMAGED'}  {damage.what}: {damage.detail}")
-            hint = "" if repair or not left else "; --repair puts aside what can be"
+            hint = "" if repair or not left else "; --repair fixes or quarantines damage where possible"
             click.echo(f"{len(found)} found, {left} left{hint}" if found else "no damage")
         if left:
-            raise click.exceptions.Exit(Failed.exit_code)
+            raise click.exceptions.Exit(1)
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
 @state_command.command("gc")
 @_config
-@click.option("--dry-run", is_flag=True, help="Only say what would go.")
+@click.option("--dry-run", is_flag=True, help="List the streams without deleting them.")
 def gc_command(config: str, dry_run: bool) -> None:
-    """Drop the records of jobs that no node has known for gcGraceSeconds. The daemons do the same once a day."""
+    """Delete the records of jobs that no node has had for gcGraceSeconds. Daemons also do this once a day."""
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         if state.gc_grace is None:
-            click.echo("gcGraceSeconds says that nothing is ever collected")
+            click.echo("garbage collection is turned off by gcGraceSeconds")
             return
-        retention = await look(store, state.gc_grace, SystemClock().now().wall)
+        retention = await read_retention(store, state.gc_grace, SystemClock().now().wall)
         if not retention.covered:
             days = state.gc_grace / 86_400
-            click.echo(f"nothing may go yet: the nodes have not said which jobs they know for {days:g} days on end")
+            click.echo(f"nothing can be deleted yet: the nodes' job lists do not cover the last {days:g} days")
             return
         count = 0
         async for name in collect(store, retention, dry_run=dry_run):
@@ -147,33 +135,32 @@ def gc_command(config: str, dry_run: bool) -> None:
             click.echo(f"{'would go' if dry_run else 'dropped'}  {name}")
         click.echo(f"{count} streams {'would go' if dry_run else 'dropped'}")
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
 @state_command.command("backup")
 @_config
 @click.argument("file", type=click.Path(dir_okay=False))
-@click.option("--force", is_flag=True, help="Replace FILE when it is there.")
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 def backup_command(config: str, file: str, force: bool) -> None:
-    """Write everything in the store to FILE: lines of JSON, read back before FILE gets its name.
+    """Back up the store to FILE as JSON Lines, and verify the backup.
 
-    Interrupted, it goes on from FILE.partial when it is started again. The file holds what jobs wrote: keep it as you
-    keep their logs.
+    Run the command again to resume an interrupted backup from FILE.partial. The file contains job output, so protect it
+    like the jobs' logs.
     """
     if os.path.exists(file) and not force:
-        raise Failed(f"{file} is there already; name another, or say --force")
+        raise click.ClickException(f"{file} already exists; choose another name, or use --force")
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         writer = archive.Writer(file)
         try:
             writer.open()
             keys = []
-            with _progress("backing up") as progress:
-                task = progress.add_task("backing up", total=await _size(store))
-                async for item in copying.items(store):
+            with _show_progress("backing up", await _count_items(store)) as advance:
+                async for item in copying.read_items(store):
                     keys.append(item.key)
                     writer.put(item)
-                    progress.advance(task)
+                    advance()
             writer.drop_others(keys)
             contents = writer.finish()
         finally:
@@ -181,130 +168,126 @@ def backup_command(config: str, file: str, force: bool) -> None:
         kinds = Counter(kind for kind, _ in contents.digests)
         click.echo(f"{file}: {kinds['stream']} streams and {kinds['document']} documents, read back and found whole")
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
 @state_command.command("restore")
 @_config
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
-@click.option("--force", is_flag=True, help="Into a store that is not empty; what differs is replaced.")
+@click.option("--force", is_flag=True, help="Allow a store that is not empty, and replace items that differ.")
 def restore_command(config: str, file: str, force: bool) -> None:
-    """Bring what is in FILE into an empty store, and check that it arrived.
+    """Restore the backup FILE into an empty store, and verify the result.
 
-    Interrupted, it goes on when it is started again. With --force streams and documents that differ are replaced by
-    those of FILE; what FILE does not have stays.
+    Run the command again to resume an interrupted restore. With --force, streams and documents that differ are
+    replaced. Those that are not in FILE are kept.
     """
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
-        with _archive_errors(file):
+        try:
             items = list(archive.read(file))
+        except archive.BadArchive as error:
+            raise click.ClickException(f"{file}: {error}") from None
         if not force:
-            others = await copying.conflicts(items, store)
+            others = await copying.find_conflicts(items, store)
             if others:
-                raise Failed(f"the store is not empty: {_some(others)}; --force replaces what differs")
-        copied = copying.Copied()
-        with _progress("restoring") as progress:
-            task = progress.add_task("restoring", total=2 * len(items))
-            await copying.copy_all(copying.each(items), store, copied, partial(progress.advance, task), replace=force)
-            wrong = await copying.verify(copied, store, partial(progress.advance, task))
-        _tell(copied, wrong)
+                raise click.ClickException(
+                    f"the store is not empty: {_format_names(others)}; --force replaces what differs"
+                )
+        copied = copying.CopyResult()
+        with _show_progress("restoring", 2 * len(items)) as advance:
+            await copying.copy_all(copying.iterate_async(items), store, copied, advance, replace=force)
+            mismatches = await copying.verify(copied, store, advance)
+        _report_copy(copied, mismatches)
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
 @state_command.command("migrate")
 @_config
 @click.option("--to", "target", metavar="PATH", required=True, help="The configuration of the store to move to.")
 def migrate_command(config: str, target: str) -> None:
-    """Copy everything from one store to another, of any kind, and check that it arrived. The source keeps what it has.
+    """Copy the store to another store of any backend, and verify the copy. The source keeps its data.
 
-    Interrupted, it goes on when it is started again: what is there already is not written twice. What stands in the
-    target with other contents is left alone, and named.
+    Run the command again to resume an interrupted migration. Items that exist in the target with different content are
+    reported and left unchanged.
     """
 
     async def work(source: StateStore, info: StoreInfo, state: StateConfig) -> None:
-        async with Opened(wanted_of(target)) as (store, where):
+        async with open_store(load_store_spec(target)) as (store, where):
             if (where.backend, where.location) == (info.backend, info.location):
-                raise Failed(f"both configurations name the store at {info.location}")
-            copied = copying.Copied()
-            with _progress("moving") as progress:
-                task = progress.add_task("moving", total=2 * await _size(source))
-                found = copying.items(source)
-                await copying.copy_all(found, store, copied, partial(progress.advance, task), replace=False)
-                wrong = await copying.verify(copied, store, partial(progress.advance, task))
-            _tell(copied, wrong)
+                raise click.ClickException(f"both configurations name the store at {info.location}")
+            copied = copying.CopyResult()
+            with _show_progress("copying", 2 * await _count_items(source)) as advance:
+                found = copying.read_items(source)
+                await copying.copy_all(found, store, copied, advance, replace=False)
+                mismatches = await copying.verify(copied, store, advance)
+            _report_copy(copied, mismatches)
 
-    _with_store(config, work)
+    _run_on_store(config, work)
 
 
-# -- around the commands ----------------------------------------------------------------------------------------------
-
-_REACH: Final = {
+_SCOPES: Final = {
     Topology.PROCESS: "of one process",
     Topology.SINGLE_NODE: "of this machine",
     Topology.SHARED: "shared by all nodes",
 }
 
 
-def _tell(copied: copying.Copied, wrong: list[str]) -> None:
-    click.echo(f"{copied.written} records written, {copied.there} were there")
+def _report_copy(copied: copying.CopyResult, mismatches: list[str]) -> None:
+    click.echo(f"{copied.written} records written, {copied.existing} were there")
     if copied.conflicts:
-        raise Failed(f"left alone, since other contents stand there: {_some(copied.conflicts)}")
-    if wrong:
-        raise Failed(f"not as it was written: {_some(wrong)}")
+        raise click.ClickException(
+            f"not copied, because the target has different content: {_format_names(copied.conflicts)}"
+        )
+    if mismatches:
+        raise click.ClickException(f"verification failed: {_format_names(mismatches)}")
     click.echo("read back and found whole")
 
 
-def _some(names: list[str]) -> str:
+def _format_names(names: list[str]) -> str:
     return ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
 
 
-async def _size(store: StateStore) -> int:
+async def _count_items(store: StateStore) -> int:
     return len(await store.streams()) + len(await store.documents())
 
 
-class Wanted(Struct, frozen=True):
-    """The ``state`` section of a configuration, and whose store it names."""
+class StoreSpec(Struct, frozen=True):
+    """A parsed ``state`` section and the plugin that provides its store."""
 
     state: StateConfig
     provided: Provided[StateStoreBackend]
 
 
-def wanted_of(path: str) -> Wanted:
-    """Read a configuration, which must be without mistakes. Raises ``Failed``."""
+def load_store_spec(path: str) -> StoreSpec:
+    """Load a configuration and return its store settings. Fail the command unless it has a durable store."""
     plugins = plugins_with_warnings(warn)
     result = loader(path, plugins)()
     if result.config is None:
         print_findings(result, "text")
-        raise Failed(f"{path} cannot be used")
+        raise click.ClickException(f"{path} cannot be used")
     state = result.config.state
     if state is None:
-        raise Failed(f"{path} has no state section (hint: state: {{path: /var/lib/cronstable}})")
+        raise click.ClickException(f"{path} has no state section (hint: state: {{path: /var/lib/cronstable}})")
     if state.backend.name == "memory":
-        raise Failed(f"{path}: the store `memory` is gone with its daemon; there is nothing to work on")
-    return Wanted(state, plugins.state_stores[state.backend.name])
+        raise click.ClickException(f"{path}: the store `memory` exists only inside its daemon")
+    return StoreSpec(state, plugins.state_stores[state.backend.name])
 
 
-class Opened:
-    """A store for the time of a command."""
-
-    def __init__(self, wanted: Wanted) -> None:
-        self._wanted = wanted
-        self._store: StateStore | None = None
-
-    async def __aenter__(self) -> tuple[StateStore, StoreInfo]:
-        provided = self._wanted.provided
-        factory = load_factory(provided.descriptor.factory, provided)
-        store = self._store = cast(StateStore, factory(self._wanted.state.settings, _host()))
-        return store, await store.open()
-
-    async def __aexit__(self, *error: object) -> None:
-        if self._store is not None:
-            with anyio.move_on_after(CLOSING, shield=True):
-                await self._store.aclose()
+@asynccontextmanager
+async def open_store(spec: StoreSpec) -> AsyncIterator[tuple[StateStore, StoreInfo]]:
+    """Open a store for the duration of an ``async with`` block."""
+    factory = load_factory(spec.provided.descriptor.factory, spec.provided)
+    store = cast(StateStore, factory(spec.state.settings, _create_host()))
+    info = await store.open()
+    try:
+        yield store, info
+    finally:
+        with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
+            await store.aclose()
 
 
-def _host() -> DaemonHost:
+def _create_host() -> DaemonHost:
     log = logging.getLogger("cronstable")
     clock = SystemClock()
     seams = Seams(
@@ -319,36 +302,28 @@ def _host() -> DaemonHost:
     return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=RecentOutput())
 
 
-def _with_store(path: str, work: Work) -> None:
-    """Open the store of a configuration and do ``work`` on it; what goes wrong becomes a line and exit code 1."""
-    wanted = wanted_of(path)
+def _run_on_store(path: str, work: Work) -> None:
+    """Run ``work`` on the store configured at ``path``. Turn store and file errors into exit code 1."""
+    spec = load_store_spec(path)
 
     async def main() -> None:
-        async with Opened(wanted) as (store, info):
-            await work(store, info, wanted.state)
+        async with open_store(spec) as (store, info):
+            await work(store, info, spec.state)
 
     try:
         anyio.run(main)
     except StoreUnavailable as error:
-        raise Failed(f"the store cannot be used: {error}") from None
+        raise click.ClickException(f"the store cannot be used: {error}") from None
     except (archive.BadArchive, OSError) as error:
-        raise Failed(str(error)) from None
+        raise click.ClickException(str(error)) from None
 
 
 @contextmanager
-def _archive_errors(file: str) -> Iterator[None]:
-    try:
-        yield
-    except archive.BadArchive as error:
-        raise Failed(f"{file}: {error}") from None
-
-
-@contextmanager
-def _progress(title: str) -> Iterator[Progress]:
-    """A bar on stderr, where somebody looks at it."""
+def _show_progress(title: str, total: int | None) -> Iterator[Callable[[], None]]:
+    """Show a progress bar if stderr is a terminal. Yield a function that advances it by one step."""
     from rich.console import Console
     from rich.progress import Progress
 
     console = Console(stderr=True)
     with Progress(console=console, disable=not console.is_terminal, transient=True) as progress:
-        yield progress
+        yield partial(progress.advance, progress.add_task(title, total=total))

@@ -1,4 +1,4 @@
-"""From a store or an archive into a store: only what is not there, and never over what is not ours."""
+"""Copies streams and documents into a store. Existing data is skipped, so an interrupted copy can resume."""
 
 from __future__ import annotations
 
@@ -12,40 +12,40 @@ from cronstable.cli.state.archive import Item, Key
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import StateStore
 
-AT_ONCE: Final = 8
-"""Streams and documents under way, as many as a daemon writes to at a time."""
-BYTES_AT_ONCE: Final = 64 * 2**20
-"""Held in memory for them; a single stream may be larger."""
+MAX_ITEMS: Final = 8
+"""Maximum number of items copied concurrently. It equals a daemon's limit for concurrent writes."""
+MAX_BYTES: Final = 64 * 2**20
+"""Maximum total bytes of the items being copied. A larger item is copied alone."""
 
 
-class Copied(Struct):
-    """What came of it. ``conflicts``: names of what stands in the target with other contents.
+class CopyResult(Struct):
+    """The result of a copy, with the numbers of written and already existing records.
 
-    ``marks``: how much was brought over of each thing, and its digest, for ``verify``.
+    ``conflicts`` names items that differ in the target. ``checksums`` has each copied item's record count and digest.
     """
 
     written: int = 0
-    there: int = 0
+    existing: int = 0
     conflicts: list[str] = field(default_factory=list)
-    marks: dict[Key, tuple[int, str]] = field(default_factory=dict)
+    checksums: dict[Key, tuple[int, str]] = field(default_factory=dict)
 
 
-def missing(source: Sequence[bytes], target: Sequence[bytes]) -> Sequence[bytes] | None:
-    """The records that have yet to follow, when ``target`` is a beginning of ``source``; None when it is not.
+def find_missing(source: Sequence[bytes], target: Sequence[bytes]) -> Sequence[bytes] | None:
+    """Return the records that ``target`` lacks, or None if it is not a prefix of ``source``.
 
-    A record may stand there twice in a row: an append whose answer was lost is made again.
+    A record may appear twice in a row in ``target``, because an unanswered append is retried.
     """
-    at = 0
+    index = 0
     for data in target:
-        if at < len(source) and data == source[at]:
-            at += 1
-        elif at == 0 or data != source[at - 1]:
+        if index < len(source) and data == source[index]:
+            index += 1
+        elif index == 0 or data != source[index - 1]:
             return None
-    return source[at:]
+    return source[index:]
 
 
-async def items(store: StateStore) -> AsyncIterator[Item]:
-    """Everything in a store: its streams, then its documents."""
+async def read_items(store: StateStore) -> AsyncIterator[Item]:
+    """Yield all streams of a store and then all its documents."""
     for name in await store.streams():
         data = tuple(record.data for record in await store.read(name))
         if data:
@@ -56,36 +56,36 @@ async def items(store: StateStore) -> AsyncIterator[Item]:
             yield Item("document", name, (document.data,))
 
 
-async def conflicts(source: Iterable[Item], store: StateStore) -> list[str]:
-    """What is in ``store`` and no part of ``source``: an interrupted copy leaves nothing of the kind."""
+async def find_conflicts(source: Iterable[Item], store: StateStore) -> list[str]:
+    """Name the items in ``store`` that cannot come from an interrupted copy of ``source``."""
     known = {item.key: item for item in source}
-    found: list[str] = []
-    async for there in items(store):
-        item = known.get(there.key)
-        if item is None or missing(item.data, there.data) is None:
-            found.append(f"{there.kind} {there.name!r}")
-    return found
+    names: list[str] = []
+    async for existing in read_items(store):
+        item = known.get(existing.key)
+        if item is None or find_missing(item.data, existing.data) is None:
+            names.append(f"{existing.kind} {existing.name!r}")
+    return names
 
 
 async def copy_all(
-    source: AsyncIterator[Item], store: StateStore, copied: Copied, step: Callable[[], None], *, replace: bool
+    source: AsyncIterator[Item], store: StateStore, copied: CopyResult, step: Callable[[], None], *, replace: bool
 ) -> None:
-    """Bring everything over, some things at a time: a store that syncs each record lets one wait for long.
+    """Copy all items concurrently, because a store that syncs each record is slow. Call ``step`` after each item.
 
-    The first failure ends it once what is under way is over; begun again, it goes on.
+    After a failure, the items in progress are finished and the first error is raised.
     """
-    under_way: list[int] = []
+    active_sizes: list[int] = []
     failed: list[StoreUnavailable] = []
     changed = anyio.Event()
 
-    async def one(item: Item, size: int) -> None:
+    async def copy_one(item: Item, size: int) -> None:
         nonlocal changed
         try:
             await copy_item(item, store, copied, replace=replace)
             step()
         except StoreUnavailable as error:
             failed.append(error)
-        under_way.remove(size)
+        active_sizes.remove(size)
         waited, changed = changed, anyio.Event()
         waited.set()
 
@@ -93,38 +93,37 @@ async def copy_all(
         try:
             async for item in source:
                 size = sum(map(len, item.data))
-                while len(under_way) >= AT_ONCE or (under_way and sum(under_way) + size > BYTES_AT_ONCE):
+                while len(active_sizes) >= MAX_ITEMS or (active_sizes and sum(active_sizes) + size > MAX_BYTES):
                     await changed.wait()
                 if failed:
                     break
-                under_way.append(size)
-                tasks.start_soon(one, item, size)
+                active_sizes.append(size)
+                tasks.start_soon(copy_one, item, size)
         except StoreUnavailable as error:
             failed.append(error)
     if failed:
         raise failed[0]
 
 
-async def each(found: Iterable[Item]) -> AsyncIterator[Item]:
-    """What is at hand, for ``copy_all``."""
-    for item in found:
+async def iterate_async(items: Iterable[Item]) -> AsyncIterator[Item]:
+    for item in items:
         yield item
 
 
-async def copy_item(item: Item, store: StateStore, copied: Copied, *, replace: bool) -> None:
-    """Bring one thing over. ``replace``: also over other contents, which are gone then."""
-    written = await (_stream if item.kind == "stream" else _document)(item, store, replace)
+async def copy_item(item: Item, store: StateStore, copied: CopyResult, *, replace: bool) -> None:
+    """Copy one item. If the target differs, overwrite it with ``replace`` and otherwise record a conflict."""
+    written = await (_copy_stream if item.kind == "stream" else _copy_document)(item, store, replace)
     if written is None:
         copied.conflicts.append(f"{item.kind} {item.name!r}")
         return
-    copied.marks[item.key] = _mark(item)
+    copied.checksums[item.key] = _compute_checksum(item)
     copied.written += written
-    copied.there += len(item.data) - written
+    copied.existing += len(item.data) - written
 
 
-async def _stream(item: Item, store: StateStore, replace: bool) -> int | None:
-    there = [record.data for record in await store.read(item.name)]
-    rest = missing(item.data, there)
+async def _copy_stream(item: Item, store: StateStore, replace: bool) -> int | None:
+    existing = [record.data for record in await store.read(item.name)]
+    rest = find_missing(item.data, existing)
     if rest is None:
         if not replace:
             return None
@@ -135,36 +134,36 @@ async def _stream(item: Item, store: StateStore, replace: bool) -> int | None:
     return len(rest)
 
 
-async def _document(item: Item, store: StateStore, replace: bool) -> int | None:
-    there = await store.get(item.name)
-    if there is not None and there.data == item.data[0]:
+async def _copy_document(item: Item, store: StateStore, replace: bool) -> int | None:
+    existing = await store.get(item.name)
+    if existing is not None and existing.data == item.data[0]:
         return 0
-    if there is not None and not replace:
+    if existing is not None and not replace:
         return None
-    done = await store.put(item.name, item.data[0], there.version if there is not None else None)
+    done = await store.put(item.name, item.data[0], existing.version if existing is not None else None)
     return 1 if done is not None else None
 
 
-async def verify(copied: Copied, store: StateStore, step: Callable[[], None]) -> list[str]:
-    """What is not in ``store`` as it was copied. Records may have followed meanwhile: the store may be in use."""
-    wrong: list[str] = []
-    for (kind, name), (count, digest) in copied.marks.items():
+async def verify(copied: CopyResult, store: StateStore, step: Callable[[], None]) -> list[str]:
+    """Name the copied items that differ in ``store``. Ignore later records, because the store may be in use."""
+    mismatches: list[str] = []
+    for (kind, name), (count, digest) in copied.checksums.items():
         step()
         if kind == "document":
             document = await store.get(name)
-            there = [document.data] if document is not None else []
+            existing = [document.data] if document is not None else []
         else:
-            there = [record.data for record in await store.read(name)]
-        if _mark(Item(kind, name, tuple(_once(there)[:count]))) != (count, digest):
-            wrong.append(f"{kind} {name!r}")
-    return wrong
+            existing = [record.data for record in await store.read(name)]
+        if _compute_checksum(Item(kind, name, tuple(_deduplicate(existing)[:count]))) != (count, digest):
+            mismatches.append(f"{kind} {name!r}")
+    return mismatches
 
 
-def _mark(item: Item) -> tuple[int, str]:
-    once = tuple(_once(item.data))
-    return len(once), Item(item.kind, item.name, once).digest()
+def _compute_checksum(item: Item) -> tuple[int, str]:
+    records = tuple(_deduplicate(item.data))
+    return len(records), Item(item.kind, item.name, records).digest()
 
 
-def _once(records: Sequence[bytes]) -> list[bytes]:
-    """A record that stands there twice in a row counts once: its append was made again."""
-    return [data for at, data in enumerate(records) if at == 0 or data != records[at - 1]]
+def _deduplicate(records: Sequence[bytes]) -> list[bytes]:
+    """Drop consecutive duplicates, which come from retried appends."""
+    return [data for index, data in enumerate(records) if index == 0 or data != records[index - 1]]

@@ -13,8 +13,8 @@ from cronstable.cli.serve import DaemonOptions
 
 
 @pytest.fixture
-def wishes(monkeypatch: pytest.MonkeyPatch) -> list[DaemonOptions]:
-    """What the daemon would have been started with."""
+def started_with(monkeypatch: pytest.MonkeyPatch) -> list[DaemonOptions]:
+    """Record the daemon's options instead of starting it."""
     seen: list[DaemonOptions] = []
 
     def remember(wish: DaemonOptions) -> int:
@@ -27,34 +27,34 @@ def wishes(monkeypatch: pytest.MonkeyPatch) -> list[DaemonOptions]:
     return seen
 
 
-def test_without_options_the_log_is_text_and_a_stop_waits(wishes: list[DaemonOptions], tmp_path: Path) -> None:
+def test_without_options_the_log_is_text_and_a_stop_waits(started_with: list[DaemonOptions], tmp_path: Path) -> None:
     assert run(["-c", str(tmp_path)]) == 0
-    assert wishes == [DaemonOptions(str(tmp_path), "INFO", "text", "text", None)]
+    assert started_with == [DaemonOptions(str(tmp_path), "INFO", "text", "text", None)]
 
 
-def test_options_and_variables_say_the_same_and_the_option_wins(
-    wishes: list[DaemonOptions], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_options_override_environment_variables(
+    started_with: list[DaemonOptions], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     assert run(["-c", str(tmp_path), "--log-format", "json", "--shutdown-grace", "2.5"]) == 0
     monkeypatch.setenv("CRONSTABLE_LOG_FORMAT", "json")
     monkeypatch.setenv("CRONSTABLE_SHUTDOWN_GRACE", "0")
     assert run(["-c", str(tmp_path)]) == 0
     assert run(["-c", str(tmp_path), "--log-format", "text", "--shutdown-grace", "9"]) == 0
-    assert [(w.log_format, w.grace) for w in wishes] == [("json", 2.5), ("json", 0.0), ("text", 9.0)]
+    assert [(w.log_format, w.grace) for w in started_with] == [("json", 2.5), ("json", 0.0), ("text", 9.0)]
 
 
 @pytest.mark.parametrize("seconds", ["soon", "-1", "nan", "inf", "1e999"])
-def test_a_deadline_that_is_none_is_a_usage_error(
-    wishes: list[DaemonOptions], tmp_path: Path, capsys: pytest.CaptureFixture[str], seconds: str
+def test_an_invalid_shutdown_grace_is_a_usage_error(
+    started_with: list[DaemonOptions], tmp_path: Path, capsys: pytest.CaptureFixture[str], seconds: str
 ) -> None:
     assert run(["-c", str(tmp_path), f"--shutdown-grace={seconds}"]) == 2
     assert "number of seconds" in capsys.readouterr().err
-    assert wishes == []
+    assert started_with == []
 
 
 @pytest.mark.parametrize("how", ["option", "variable"])
-def test_a_log_format_that_is_none_is_a_usage_error(
-    wishes: list[DaemonOptions],
+def test_an_unknown_log_format_is_a_usage_error(
+    started_with: list[DaemonOptions],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     tmp_path: Path,
@@ -67,4 +67,4 @@ def test_a_log_format_that_is_none_is_a_usage_error(
         monkeypatch.setenv("CRONSTABLE_LOG_FORMAT", "xml")
     assert run(arguments) == 2
     assert "one of: text, json" in capsys.readouterr().err
-    assert wishes == []
+    assert started_with == []

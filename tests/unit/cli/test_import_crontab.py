@@ -1,4 +1,4 @@
-"""``cronstable import crontab``: what it prints is a configuration that does what the crontab did."""
+"""``cronstable import crontab`` prints a configuration that behaves like the crontab."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.cli.import_crontab import as_yaml
+from cronstable.cli.import_crontab import format_yaml
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, load
 from cronstable.config.crontab import CronLine, CrontabReader
@@ -106,16 +106,14 @@ def test_the_user_column_of_a_system_crontab_becomes_user(capsys: pytest.Capture
     assert result.config.jobs[0].options.shell == "/bin/bash"
 
 
-def test_a_user_column_that_was_not_announced_is_named(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_a_user_column_without_system_is_reported(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     code, out, err = imported(capsys, tmp_path, "17 * * * * root run-parts /etc/cron.hourly\n")
     assert code == 1
     assert out == "jobs: []\n"
     assert "tab:1: the sixth column `root` looks like a user name" in err
 
 
-def test_a_line_that_cannot_be_taken_over_is_named_and_the_rest_is_printed(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
+def test_a_bad_line_is_reported_and_the_rest_is_converted(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     code, out, err = imported(capsys, tmp_path, "61 * * * * true\n@daily true\n@daily root\n", "--system")
     assert code == 1
     assert "tab:1:" in err
@@ -141,12 +139,10 @@ TEXT = st.text(st.characters(blacklist_categories=("Cs", "Cc")), max_size=40)
     zone=st.sampled_from([None, "Europe/Warsaw"]),
     user=st.sampled_from([None, "root"]),
 )
-def test_whatever_a_line_says_comes_back_from_the_yaml(
-    command: str, value: str, zone: str | None, user: str | None
-) -> None:
+def test_any_entry_round_trips_through_yaml(command: str, value: str, zone: str | None, user: str | None) -> None:
     command = command.strip() or "true"
     line = CronLine(1, "*/5 * * * *", command, {"A": value}, zone, "/bin/sh", None, user)
-    (job,) = yaml.safe_load(as_yaml([line]))["jobs"]
+    (job,) = yaml.safe_load(format_yaml([line]))["jobs"]
     assert job["command"] == command
     assert job["environment"] == [{"key": "A", "value": value.replace("$", "$$")}]
     assert (job.get("timezone"), job.get("user")) == (zone, user)
@@ -154,10 +150,10 @@ def test_whatever_a_line_says_comes_back_from_the_yaml(
 
 
 @given(st.lists(TEXT | st.text("\u2028 \ta\\\\", max_size=5), min_size=1, max_size=5))
-def test_whatever_is_fed_to_a_command_comes_back_from_the_yaml(texts: list[str]) -> None:
+def test_any_standard_input_round_trips_through_yaml(texts: list[str]) -> None:
     fed = "%".join(text.replace("%", "\\%") for text in texts)
-    lines = list(CrontabReader(refuse).lines(f"@daily cat%{fed}".encode()))
-    (job,) = yaml.safe_load(as_yaml(lines))["jobs"]
+    lines = list(CrontabReader(refuse).parse(f"@daily cat%{fed}".encode()))
+    (job,) = yaml.safe_load(format_yaml(lines))["jobs"]
     assert job["command"] == lines[0].command
 
 

@@ -1,4 +1,4 @@
-"""Which command was meant, what wrong usage answers, and the exit codes."""
+"""Command dispatch, usage errors and exit codes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_help_lists_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert [name for name in COMMANDS if f"\n  {name}" not in text] == []
 
 
-def test_a_missing_default_configuration_is_said_with_a_remedy(
+def test_a_missing_default_configuration_is_reported_with_a_remedy(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("cronstable.cli.main.DEFAULT_CONFIG", str(tmp_path / "none"))
@@ -95,7 +95,7 @@ def test_the_schema_is_json_and_names_its_fragments(capsys: pytest.CaptureFixtur
     assert "jobs" in schema["properties"]
 
 
-def test_a_reader_that_goes_away_is_no_traceback(tmp_path: Path) -> None:
+def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
     done = subprocess.run(
         ["sh", "-c", f"{sys.executable} -m cronstable schema | head -n 1"],
         capture_output=True,

@@ -1,4 +1,4 @@
-"""``cronstable plugins``: every plugin with its health, and status 0 whatever that is."""
+"""``cronstable plugins`` lists each plugin with its health and always exits with 0."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_the_json_listing_has_one_stable_object_for_each_plugin(listing: Plugins
     }
 
 
-def test_a_broken_plugin_is_shown_with_its_cause_as_it_is_and_the_status_is_0(listing: Plugins) -> None:
+def test_a_broken_plugin_is_listed_with_its_error_and_exit_code_0(listing: Plugins) -> None:
     result = run()
     assert result.exit_code == 0
     (line,) = [line for line in result.stdout.splitlines() if line.startswith("torn")]
@@ -75,7 +75,7 @@ def test_the_table_has_a_row_for_each_plugin(listing: Plugins, name: str, shown:
     assert shown in line
 
 
-def test_a_disabled_name_that_does_not_exist_is_told_on_stderr(listing: Plugins) -> None:
+def test_a_disabled_name_that_does_not_exist_is_reported_on_stderr(listing: Plugins) -> None:
     result = run("--json")
     assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost'" in result.stderr
     assert "ghost" not in result.stdout

@@ -46,7 +46,7 @@ def test_next_reads_from_in_any_offset_and_is_strictly_after_it() -> None:
     assert json.loads(result.stdout) == ["2026-01-01T02:00:00Z"]
 
 
-def test_next_starts_now_by_the_clock_it_is_given() -> None:
+def test_next_starts_at_the_injected_clock() -> None:
     result = run(next_command, "0 0 * * *", "-n", "1", "--json", wall=NEW_YEAR + 0.5)
     assert json.loads(result.stdout) == ["2026-01-02T00:00:00Z"]
 
@@ -80,7 +80,7 @@ def test_next_shows_both_zones_and_marks_what_a_clock_change_moved() -> None:
     ],
 )
 @pytest.mark.parametrize("form", [(), ("--json",)])
-def test_next_says_on_stderr_why_it_cannot(arguments: tuple[str, ...], reason: str, form: tuple[str, ...]) -> None:
+def test_next_reports_invalid_input_on_stderr(arguments: tuple[str, ...], reason: str, form: tuple[str, ...]) -> None:
     result = run(next_command, *arguments, *form)
     assert result.exit_code == 1
     assert result.stdout == ""
@@ -121,7 +121,7 @@ def test_next_finds_a_job_of_a_configuration(config: str) -> None:
     assert "Thu 2026-01-01 10:30:00 JST" in shown.stdout
 
 
-def test_next_says_that_there_is_no_such_job(config: str) -> None:
+def test_next_reports_an_unknown_job(config: str) -> None:
     result = run(next_command, "weekly", "-c", config)
     assert result.exit_code == 1
     assert "has no job 'weekly'" in result.stderr
@@ -135,7 +135,7 @@ def test_next_shows_what_is_wrong_with_the_configuration(tmp_path: Path) -> None
     assert f"{path}:4" in result.stderr
 
 
-def test_explain_says_words_remarks_and_next_times() -> None:
+def test_explain_prints_description_notes_and_next_times() -> None:
     result = run(explain_command, "0 0 13 * 5", "--tz", "Europe/Berlin")
     assert result.exit_code == 0
     lines = result.stdout.splitlines()
@@ -156,7 +156,7 @@ def test_explain_prints_one_json_object() -> None:
     assert len(found["next"]) == 5
 
 
-def test_explain_asks_for_both_days_when_told() -> None:
+def test_explain_supports_day_match_all() -> None:
     result = run(explain_command, "0 0 13 * 5", "--day-match", "all", "--json")
     assert json.loads(result.stdout)["next"][0] == "2026-02-13T00:00:00Z"
 

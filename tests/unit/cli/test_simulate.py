@@ -1,4 +1,4 @@
-"""``cronstable simulate`` on configurations in a file: what it prints, and how it ends."""
+"""The output and exit codes of ``cronstable simulate``."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def simulate(config: Path, *options: str) -> Result:
     return CliRunner().invoke(simulate_command, ["-c", str(config), *options], standalone_mode=False)
 
 
-def test_it_says_what_came_of_the_jobs_and_how_to_see_it_again(config: Path) -> None:
+def test_the_output_has_counts_and_a_command_to_reproduce_it(config: Path) -> None:
     done = simulate(config, "--seed", "7", *STORM)
     assert done.return_value == 0, done.output
     for text in ("3 nodes, 0.06 h, backend filesystem", "starts", "worst takeover", "every invariant held"):
@@ -51,7 +51,7 @@ def test_the_same_seed_gives_the_same_log_and_object(config: Path, tmp_path: Pat
     assert seen[0]["starts"] > 0
 
 
-def test_a_violation_ends_with_1_and_its_fewest_faults(config: Path) -> None:
+def test_a_violation_exits_with_1_and_is_shrunk(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
     with bug.planted():
         done = next(
@@ -110,12 +110,12 @@ def test_years_are_simulated_month_by_month_on_each_backend(config: Path) -> Non
     assert "3 of 3 months" in done.stderr
 
 
-def test_what_goes_with_years_alone_and_what_does_not_is_said(config: Path) -> None:
+def test_invalid_option_combinations_with_years_are_rejected(config: Path) -> None:
     assert "--backend each is for --years" in str(simulate(config, "--backend", "each").exception)
-    assert "keeps no log" in str(simulate(config, "--years", "0.001", "--shrink").exception)
+    assert "does not support --log" in str(simulate(config, "--years", "0.001", "--shrink").exception)
 
 
-def test_a_month_of_a_year_can_be_seen_again(config: Path) -> None:
+def test_one_month_of_a_year_can_be_reproduced(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
     weather = ("--faults", "all", "--fault-every", "60", "--fault-spell", "3", "--failing", "0.5")
     with bug.planted():
@@ -126,7 +126,7 @@ def test_a_month_of_a_year_can_be_seen_again(config: Path) -> None:
         assert text in again
 
 
-def test_the_times_of_a_kubernetes_section_are_those_of_the_simulation(tmp_path: Path) -> None:
+def test_kubernetes_timings_reach_the_simulation(tmp_path: Path) -> None:
     path, logs = tmp_path / "k8s.yaml", []
     for times in ("", "renewDeadlineSeconds: 4, retryPeriodSeconds: 1, "):
         log = tmp_path / "events.log"

@@ -1,11 +1,11 @@
-"""What is shown: columns, spans of time, and text that a terminal must not act on."""
+"""Formatting of tables, durations and untrusted text."""
 
 from __future__ import annotations
 
 import pytest
 
-from cronstable.cli.job_actions import seconds_of
-from cronstable.cli.terminal import Cell, output_line, safe, show_table, span, took
+from cronstable.cli.remote.job_actions import parse_duration
+from cronstable.cli.terminal import Cell, format_duration, format_span, sanitize, sanitize_output, show_table
 
 
 @pytest.mark.parametrize(
@@ -21,27 +21,27 @@ from cronstable.cli.terminal import Cell, output_line, safe, show_table, span, t
     ],
 )
 def test_a_span_has_its_two_largest_units(seconds: float, words: str) -> None:
-    assert span(seconds) == words
+    assert format_span(seconds) == words
 
 
 @pytest.mark.parametrize(
     ("seconds", "words"), [(None, ""), (0.0573, "57 ms"), (3.24, "3.2 s"), (250, "4 min 10 s"), ("x", "")]
 )
-def test_how_long_a_run_took_is_as_exact_as_it_matters(seconds: float | str | None, words: str) -> None:
-    assert took(seconds) == words
+def test_duration_precision_depends_on_its_size(seconds: float | str | None, words: str) -> None:
+    assert format_duration(seconds) == words
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("90", 90), ("90s", 90), ("30m", 1_800), ("1.5h", 5_400), ("2 d", 172_800), ("1W", 604_800)]
 )
 def test_a_length_of_time_is_a_number_with_its_unit(text: str, seconds: float) -> None:
-    assert seconds_of(text) == seconds
+    assert parse_duration(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "h", "-1h", "1y", "1h30m", "inf", "１h x"])
-def test_anything_else_is_no_length_of_time(text: str) -> None:
+def test_an_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(Exception, match="is not a length of time"):
-        seconds_of(text)
+        parse_duration(text)
 
 
 @pytest.mark.parametrize(
@@ -54,15 +54,15 @@ def test_anything_else_is_no_length_of_time(text: str) -> None:
         ("ünï 🦀", "ünï 🦀"),
     ],
 )
-def test_names_never_steer_a_terminal(text: str, shown: str) -> None:
-    assert safe(text) == shown
+def test_control_sequences_in_names_are_neutralized(text: str, shown: str) -> None:
+    assert sanitize(text) == shown
 
 
 def test_output_keeps_its_colours_on_a_terminal_only(monkeypatch: pytest.MonkeyPatch) -> None:
     line = "\x1b[31mred\x1b[0m\x1b[2J\x1b]52;c;x\x07\r\x08 end"
-    assert output_line(line) == "red end"
-    monkeypatch.setattr("cronstable.cli.terminal.on_terminal", lambda: True)
-    assert output_line(line) == "\x1b[31mred\x1b[0m end"
+    assert sanitize_output(line) == "red end"
+    monkeypatch.setattr("cronstable.cli.terminal.is_terminal", lambda: True)
+    assert sanitize_output(line) == "\x1b[31mred\x1b[0m end"
 
 
 def test_columns_are_as_wide_as_what_is_in_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -70,10 +70,10 @@ def test_columns_are_as_wide_as_what_is_in_them(capsys: pytest.CaptureFixture[st
     assert capsys.readouterr().out == "A          LONGER\nwide cell  x\ny\n"
 
 
-def test_on_a_terminal_it_is_a_table_with_colours_unless_they_are_not_wanted(
+def test_terminal_tables_have_colours_unless_disabled(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cronstable.cli.terminal.on_terminal", lambda: True)
+    monkeypatch.setattr("cronstable.cli.terminal.is_terminal", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")
     show_table(["A"], [[Cell("failed", "bold red")]])
     assert "\x1b[1;31mfailed" in capsys.readouterr().out

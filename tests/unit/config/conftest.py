@@ -1,4 +1,4 @@
-"""What tests of the configuration share: the builtin plugins, a backend to choose, and files that are loaded."""
+"""Plugins, fake backends and a file loader for configuration tests."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ VAULT = StateStoreBackend(
 
 @pytest.fixture(scope="session")
 def builtins() -> Plugins:
-    """The host's own plugins, the others switched off and forgotten: what is installed beside makes no difference."""
+    """Only the built-in plugins, so that other installed plugins cannot affect a test."""
     found = load_plugins({})
     others = {health.plugin.name for health in found.health if not health.plugin.builtin}
     alone = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(sorted(others))})
@@ -82,7 +82,7 @@ def builtins() -> Plugins:
 
 @pytest.fixture(scope="session")
 def plugins(builtins: Plugins) -> Plugins:
-    """The same with a lease backend and a store called ``shelf`` and ``vault``, and a store ``filesystem``."""
+    """The built-in plugins plus the lease backend ``shelf`` and the stores ``vault`` and ``filesystem``."""
     shelf = Provided(LEASE, PluginInfo("shelf", "acme-shelf", "1.0", "acme_shelf", builtin=False))
     disk = PluginInfo("disk", "acme-disk", "1.0", "acme_disk", builtin=False)
     vault = Provided(VAULT, PluginInfo("vault", "acme-vault", "1.0", "acme_vault", builtin=False))

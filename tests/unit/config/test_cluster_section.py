@@ -1,4 +1,4 @@
-"""The cluster section: the chosen backend, and whose keys may stand beside it (reference 3.4)."""
+"""Backend selection and key ownership in the ``cluster`` section."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every ``config-*.yaml`` case: files as a user writes them, and what has to come out."""
+"""Runs the ``config-*.yaml`` cases, each with its input files and expected result."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
+from cronstable.cli.init import write_starter
 from cronstable.cli.main import run
-from cronstable.config import LoadResult, format_findings, load, write_starter
+from cronstable.config import LoadResult, format_findings, load
 from cronstable.model.finding import Severity, key_path
 from cronstable.plugin.manager import Plugins
 
@@ -36,7 +37,7 @@ def _run(case: Mapping[str, Any], directory: Path, plugins: Plugins, monkeypatch
 
 
 @pytest.mark.parametrize("case", list(_cases()))
-def test_a_case_of_the_configuration_is_judged_as_it_says(
+def test_a_config_case_gives_its_expected_result(
     case: Mapping[str, Any], tmp_path: Path, plugins: Plugins, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     result = _run(case, tmp_path, plugins, monkeypatch)
@@ -92,15 +93,15 @@ def _check_accepted(expected: Mapping[str, Any], result: LoadResult) -> None:
         assert [key_path(f.path) for f in result.findings] == expected["advisories"]
 
 
-def _dialogues() -> Iterator[Any]:
+def _list_command_cases() -> Iterator[Any]:
     for path in sorted([*_CASES.glob("config-*.yaml"), *(_CASES / "extra").glob("config-*.yaml")]):
         case = yaml.safe_load(path.read_text("utf-8"))
         if isinstance(case["input"]["command"], list):
             yield pytest.param(case, id=case["id"])
 
 
-@pytest.mark.parametrize("case", list(_dialogues()))
-def test_a_case_of_several_commands_goes_as_it_says(
+@pytest.mark.parametrize("case", list(_list_command_cases()))
+def test_a_multi_command_case_gives_its_expected_results(
     case: Mapping[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files: Mapping[str, str] = case["input"].get("files", {})

@@ -1,4 +1,4 @@
-"""Classic crontabs (reference 1)."""
+"""Loading classic crontabs."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_a_line_that_is_not_utf8_is_named(load_files: Any) -> None:
         ("- a\n", False),
     ],
 )
-def test_a_file_without_a_telling_name_is_known_by_its_first_line(text: str, crontab: bool) -> None:
+def test_a_crontab_with_any_name_is_detected_by_its_first_line(text: str, crontab: bool) -> None:
     assert looks_like_crontab(text) is crontab
 
 
@@ -130,7 +130,7 @@ def test_what_follows_a_percent_sign_is_standard_input(load_files: Any, line: st
     assert done.stderr == ""
 
 
-def test_the_exit_code_is_that_of_the_command_that_was_fed(load_files: Any) -> None:
+def test_a_command_with_standard_input_keeps_its_exit_code(load_files: Any) -> None:
     result = load_files({"c.cron": "@daily cat > /dev/null; exit 3%x\n"}, path="c.cron")
     assert result.config is not None
     assert subprocess.run(["/bin/sh", "-c", result.config.jobs[0].command], check=False, timeout=20).returncode == 3

@@ -15,14 +15,14 @@ def test_scalars_stay_text_and_keep_their_place() -> None:
     document = parse("f", b"a: on\nb:\n  - 010\n  - c: 1e3\n")
     assert document.root == {"a": "on", "b": ["010", {"c": "1e3"}]}
     assert document.findings == []
-    assert document.place(("a",)) == (1, 1, 1)
-    assert document.place(("b", 0)) == (3, 5, 2)
-    assert document.place(("b", 1, "c")) == (4, 5, 3)
+    assert document.locate(("a",)) == (1, 1, 1)
+    assert document.locate(("b", 0)) == (3, 5, 2)
+    assert document.locate(("b", 1, "c")) == (4, 5, 3)
 
 
 def test_a_path_that_does_not_exist_is_placed_at_its_nearest_parent() -> None:
     document = parse("f", b"a:\n  b: c\n")
-    assert document.place(("a", "missing", 3)) == (1, 1, 1)
+    assert document.locate(("a", "missing", 3)) == (1, 1, 1)
 
 
 def test_an_empty_file_is_an_empty_mapping() -> None:
@@ -57,15 +57,15 @@ def test_every_duplicate_of_a_file_is_found() -> None:
         (b"a: \xff\n", 1, "byte 0xFF is not UTF-8"),
         ("a: b\n".encode("utf-16"), 1, "UTF-16"),
         (b"a: 1\nb: \x01\n", 2, "control character U+0001"),
-        (b"a: *nothing\n", 1, "stands for nothing"),
-        (b"a: &x [*x]\n", 1, "inside what it stands for"),
-        (b"a: !!python/object:os.system x\n", 1, "means nothing here"),
+        (b"a: *nothing\n", 1, "is undefined"),
+        (b"a: &x [*x]\n", 1, "refers to a value that contains it"),
+        (b"a: !!python/object:os.system x\n", 1, "is not supported"),
         (b"? [a, b]\n: c\n", 1, "a key must be text"),
         (b"a: " + b"[" * (MAX_DEPTH + 1), 1, "levels deep"),
         (b"a: 1\n<<: text\n", 2, "`<<` takes a mapping"),
     ],
 )
-def test_what_is_not_usable_yaml_is_said_with_its_line(text: bytes, line: int, says: str) -> None:
+def test_invalid_yaml_is_reported_with_its_line(text: bytes, line: int, says: str) -> None:
     document = parse("f", text)
     assert [found[0] for found in _findings(document)] == [line]
     assert says in document.findings[0].message
@@ -79,21 +79,21 @@ def test_an_alias_is_a_copy_at_its_own_place() -> None:
     assert a == b == {"x": "on"}
     assert a is not b
     assert isinstance(a, Map)
-    assert document.place(("b",)) == (2, 1, 1)
-    assert document.place(("b", "x")) == (1, 11, 2)
+    assert document.locate(("b",)) == (2, 1, 1)
+    assert document.locate(("b", "x")) == (1, 11, 2)
 
 
 def test_merge_keys_fill_in_what_is_not_written() -> None:
     document = parse("f", b"base: &b {x: 1, y: 2}\nmore: &m {z: 3}\njob:\n  <<: [*b, *m]\n  y: 9\n")
     assert document.root is not None
     assert document.root["job"] == {"y": "9", "x": "1", "z": "3"}
-    assert document.place(("job", "x"))[0] == 1
-    assert document.place(("job", "z"))[0] == 2
+    assert document.locate(("job", "x"))[0] == 1
+    assert document.locate(("job", "z"))[0] == 2
 
 
-def test_aliases_that_unfold_without_end_are_refused() -> None:
+def test_excessive_alias_expansion_is_rejected() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 8)]
     document = parse("f", "\n".join(lines).encode())
     assert document.root is None
-    assert "aliases unfold to more than" in document.findings[0].message
+    assert "aliases expand to more than" in document.findings[0].message

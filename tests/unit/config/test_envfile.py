@@ -1,4 +1,4 @@
-"""``env_file``: what a line may be."""
+"""The syntax of an ``env_file``."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_lines_comments_export_and_quotes() -> None:
         ("A=sec\0ret\n", 1, "NUL"),
     ],
 )
-def test_any_other_line_is_an_error_that_does_not_repeat_it(text: str, line: int, says: str) -> None:
+def test_a_malformed_line_is_rejected_without_quoting_it(text: str, line: int, says: str) -> None:
     with pytest.raises(EnvFileError, match=says) as caught:
         parse_env_file(text)
     assert caught.value.line == line

@@ -1,4 +1,4 @@
-"""All mistakes of all files, at once, in plain words and at their place."""
+"""One load reports all mistakes in all files, in plain words and with their positions."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from cronstable.config import LoadResult, compose_schema, format_findings, load
-from cronstable.config.messages import problems
 from cronstable.config.schema import compose
+from cronstable.config.validation.messages import explain_error
 from cronstable.model.finding import Finding, KeyPath, Severity
 from cronstable.plugin.descriptors import ConfigFragment
 from cronstable.plugin.manager import PluginHealth, PluginInfo, Plugins, Provided
@@ -91,11 +91,11 @@ def test_ten_mistakes_in_three_files_are_ten_findings(load_files: Any, errors: E
         ("environment: [{key: A}]", "`value` is missing"),
         ("environment: [{key: '', value: x}]", "must not be empty"),
         ("environment: [{key: A=B, value: x}]", "without `=`"),
-        ("environment: [{key: '${E:-}', value: x}]", "no process can be given this name"),
-        ('environment: [{key: A, value: "x\\0"}]', "no process can be given this name or this value"),
+        ("environment: [{key: '${E:-}', value: x}]", "the name is empty"),
+        ('environment: [{key: A, value: "x\\0"}]', "the entry has a NUL"),
         ("failsWhen: {always: true}", "`producesStdout` is missing"),
         ("monitorResources: {interval: 0.01}", "must be at least 0.1"),
-        ("statsd: {prefix: 'a:b', host: h, port: 1}", "Without `:` and `|`."),
+        ("statsd: {prefix: 'a:b', host: h, port: 1}", "without `:` or `|`."),
         ("statsd: {prefix: a, host: h, port: 70000}", "must be at most 65535"),
         ("onFailure: {retry: {maximumRetries: 1}}", "`initialDelay` is missing"),
         ("command: []", "at least 1 item"),
@@ -109,7 +109,7 @@ def test_ten_mistakes_in_three_files_are_ten_findings(load_files: Any, errors: E
         ("user: -5", "negative"),
         ("concurrencyScope: cluster", "while concurrencyPolicy is `Allow`"),
         ("concurrencyScope: cluster\n    concurrencyPolicy: Queue", "while concurrencyPolicy is `Queue`"),
-        ("onLate: {report: {shell: {command: echo}}}", "without a threshold"),
+        ("onLate: {report: {shell: {command: echo}}}", "without an `sla` threshold"),
     ],
 )
 def test_a_mistake_in_a_job_is_explained_without_jargon(load_files: Any, line: str, says: str) -> None:
@@ -122,7 +122,7 @@ def test_a_mistake_in_a_job_is_explained_without_jargon(load_files: Any, line: s
     assert not {"oneOf", "instance", "schema", "Traceback"} & set(text.split())
 
 
-def test_the_same_mistake_in_the_defaults_is_said_once_and_there(load_files: Any, errors: Errors) -> None:
+def test_a_mistake_in_defaults_is_reported_once_at_the_defaults(load_files: Any, errors: Errors) -> None:
     text = "defaults:\n  timezone: Nowhere/City\njobs:\n" + "".join(JOB.format(n) for n in "abc")
     assert errors(load_files(text)) == [("cronstable.yaml", 2, "defaults.timezone")]
 
@@ -143,7 +143,7 @@ def test_a_job_may_not_have_its_identity_from_the_defaults(load_files: Any, erro
     ]
 
 
-def test_jobs_as_a_mapping_are_told_the_right_shape(load_files: Any) -> None:
+def test_jobs_written_as_a_mapping_get_a_hint(load_files: Any) -> None:
     text = format_findings(load_files("jobs:\n  backup: {command: echo}\n").findings)
     assert "write a list of mappings, each with `name`, `command`, `schedule`" in text
 
@@ -258,5 +258,5 @@ def test_a_finding_repeats_no_value_that_a_definition_masks(document: dict[str, 
         "else": {"type": "integer"},
     }
     (error,) = Draft202012Validator(schema).iter_errors(document)
-    (found,) = problems(error)
+    (found,) = explain_error(error)
     assert ("hunter2" in found.message) is shown

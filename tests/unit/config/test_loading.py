@@ -1,4 +1,4 @@
-"""Files, directories, includes, defaults and variables (reference 1)."""
+"""Loading files, directories, includes, defaults and variables."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_all_typed_keys_reach_the_options(load_files: Any) -> None:
     assert options.raw == {"startingDeadlineSeconds": 60}
 
 
-def test_jobs_that_say_the_same_share_their_options(load_files: Any) -> None:
+def test_jobs_with_equal_keys_share_their_options(load_files: Any) -> None:
     jobs = _jobs(load_files("defaults: {killTimeout: 3}\njobs:\n" + "".join(JOB.format(n) for n in "abc")))
     assert len({id(job.options) for job in jobs.values()}) == 1
     assert jobs["a"].options.kill_timeout == 3
@@ -124,7 +124,7 @@ def test_merging_joins_lists_and_environment_by_variable() -> None:
     assert base["environment"][1]["value"] == "2"
 
 
-def test_a_file_of_defaults_alone_is_shared_and_the_includers_own_win(load_files: Any) -> None:
+def test_included_defaults_are_inherited_and_can_be_overridden(load_files: Any) -> None:
     files = {
         "cronstable.yaml": "include: [one.yaml, two.yaml]\ndefaults: {saveLimit: 3}\njobs:\n" + JOB.format("a"),
         "one.yaml": "defaults: {saveLimit: 1, killTimeout: 1, maxLineLength: 1}\n",
@@ -154,7 +154,7 @@ def test_a_file_that_is_included_twice_counts_once(load_files: Any) -> None:
     assert list(_jobs(load_files(files))) == ["b", "l", "r"]
 
 
-def test_files_that_include_each_other_are_refused_with_the_whole_circle(load_files: Any, errors: Errors) -> None:
+def test_an_include_cycle_is_reported_in_full(load_files: Any, errors: Errors) -> None:
     files = {
         "cronstable.yaml": "include:\n  - a.yaml\n",
         "a.yaml": "jobs: []\ninclude:\n  - sub/b.yaml\n",
@@ -249,7 +249,7 @@ def test_an_unset_variable_is_named_with_its_place(load_files: Any, errors: Erro
     assert "NOPE is not set" in result.findings[0].message
 
 
-def test_an_env_file_stands_beside_its_file_or_in_the_working_directory(
+def test_env_file_is_relative_to_its_config_file_or_the_working_directory(
     load_files: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -288,7 +288,7 @@ def test_a_scope_of_the_cluster_needs_a_state_store(load_files: Any) -> None:
     text = "jobs:\n" + JOB.format("a") + "    concurrencyScope: cluster\n    concurrencyPolicy: Forbid\n"
     result = load_files(text)
     assert result.config is None
-    assert "needs a `state` section; it is asked for by `a`" in format_findings(result.findings)
+    assert "needs a `state` section; it is set for `a`" in format_findings(result.findings)
     assert _config(load_files(text + "state: {path: /x}\n"))
 
 
@@ -304,11 +304,11 @@ def test_a_schedule_that_is_probably_a_mistake_is_an_advisory(
     assert [(a.line, says in a.message) for a in found] == ([(4, True)] if says else [])
 
 
-def test_keys_that_have_no_effect_without_a_state_store_say_so(load_files: Any, advisories: Any) -> None:
+def test_keys_that_need_a_state_store_get_an_advisory(load_files: Any, advisories: Any) -> None:
     text = "jobs:\n" + JOB.format("a") + "    archiveOutput: false\n" + JOB.format("b") + "    onMissed: run-all\n"
     (advisory,) = advisories(load_files(text))
     assert advisory.line == 6
-    assert "`onMissed` has no effect without a `state` section; it is asked for by `b`" in advisory.message
+    assert "`onMissed` has no effect without a `state` section; it is set for `b`" in advisory.message
     assert advisories(load_files(text + "state: {path: /x}\n")) == []
     assert _config(load_files(text))
 
@@ -320,7 +320,7 @@ def test_an_empty_file_and_empty_keys_are_fine(load_files: Any) -> None:
 
 
 @pytest.mark.parametrize("key", ["dags", "mcp", "push", "job"])
-def test_a_top_level_key_that_is_not_ours_is_unknown(load_files: Any, errors: Errors, key: str) -> None:
+def test_an_unknown_top_level_key_is_rejected(load_files: Any, errors: Errors, key: str) -> None:
     result = load_files(f"jobs: []\n{key}: {{}}\n")
     assert errors(result) == [("cronstable.yaml", 2, key)]
     assert f"unknown key `{key}`" in result.findings[0].message
@@ -345,7 +345,7 @@ def test_everything_that_was_read_is_watched_also_after_a_failure(load_files: An
     assert result.config is None
 
 
-def test_a_directory_without_a_configuration_file_is_valid_and_remarked_on(tmp_path: Path, plugins: Plugins) -> None:
+def test_an_empty_directory_is_valid_with_an_advisory(tmp_path: Path, plugins: Plugins) -> None:
     (tmp_path / "_skipped.yaml").write_text("jobs: {")
     (tmp_path / "notes.txt").write_text("x")
     (tmp_path / "sub.yaml").mkdir()

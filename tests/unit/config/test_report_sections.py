@@ -1,4 +1,4 @@
-"""Sections of reporters: each notifier has its say, at the line where the mistake stands."""
+"""Notifiers validate their own sections, and their findings point to the right line."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def places(result: LoadResult) -> list[tuple[int, str, str]]:
     return [(f.line, key_path(f.path), f.message) for f in result.findings]
 
 
-def test_a_notifier_is_asked_about_each_of_its_sections(read: Load) -> None:
+def test_a_notifier_checks_each_of_its_sections(read: Load) -> None:
     result = read(
         JOB
         + "    onFailure:\n      report:\n        pager:\n          number: none\n"
@@ -77,13 +77,13 @@ def test_a_notifier_is_asked_about_each_of_its_sections(read: Load) -> None:
     assert "[acme-pager]" in format_findings(result.findings)
 
 
-def test_a_mistake_in_the_defaults_is_found_where_it_stands_and_once(read: Load) -> None:
+def test_a_mistake_in_defaults_is_reported_once_at_the_defaults(read: Load) -> None:
     second = "  - name: b\n    command: x\n    schedule: '* * * * *'\n"
     text = "defaults:\n  onFailure:\n    report:\n      pager:\n        number: none\n" + JOB + second
     assert places(read(text)) == [(5, "defaults.onFailure.report.pager.number", "nobody has this number")]
 
 
-def test_a_notifier_whose_check_breaks_is_named_and_its_words_are_not(read: Load) -> None:
+def test_a_crashing_notifier_is_named_without_its_error_text(read: Load) -> None:
     (finding,) = read(
         JOB + "    onLate:\n      report:\n        pager: {number: '0000'}\n    sla: {lateAfterSeconds: 5}\n"
     ).findings
@@ -110,20 +110,20 @@ def test_the_mistakes_of_a_section_are_findings(read: Load, report: str, path: s
     assert finding.line == 7
 
 
-def test_half_a_section_is_no_mistake_for_the_other_half_can_be_a_job_s(read: Load) -> None:
+def test_a_partial_section_is_valid(read: Load) -> None:
     text = "defaults:\n  onFailure:\n    report:\n      mail: {smtpHost: mx, from: cron@x}\n" + JOB
     assert read(text).findings == ()
     assert read(text + "    onFailure:\n      report:\n        mail: {to: ops@x}\n").findings == ()
 
 
-def test_a_secret_that_gives_nothing_is_found_before_it_is_needed(read: Load) -> None:
+def test_an_empty_secret_is_reported_at_load(read: Load) -> None:
     text = JOB + "    onFailure:\n      report:\n        sentry:\n          dsn: {fromEnvVar: NO_SUCH_DSN}\n"
     (finding,) = read(text).findings
     assert finding.line == 8
     assert "NO_SUCH_DSN" in finding.message
 
 
-def test_reports_are_acted_on_and_say_nothing(read: Load) -> None:
+def test_valid_reports_give_no_findings(read: Load) -> None:
     hooks = "".join(
         f"    {hook}:\n      report:\n        pager: {{number: '1'}}\n"
         for hook in ("onFailure", "onPermanentFailure", "onSuccess", "onLate")
@@ -135,7 +135,7 @@ def test_reports_are_acted_on_and_say_nothing(read: Load) -> None:
 
 
 @pytest.mark.parametrize("place", ["    onFailure:\n      report:\n", "notify:\n  report:\n"])
-def test_a_webhook_without_its_plugin_says_what_to_install(builtins: Plugins, tmp_path: Path, place: str) -> None:
+def test_a_webhook_without_its_plugin_explains_what_to_install(builtins: Plugins, tmp_path: Path, place: str) -> None:
     without = replace(builtins, health=tuple(h for h in builtins.health if h.plugin.builtin))
     path = tmp_path / "cronstable.yaml"
     path.write_text(f"{JOB}{place}        webhook:\n          url: {{value: https://sesame}}\n")

@@ -1,4 +1,4 @@
-"""Nothing that a user can write makes the loader raise, and plugins see what they are promised."""
+"""The loader never raises for user input, and plugin checks receive the merged jobs."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
     assert [(job["name"], job["killTimeout"]) for job in seen] == [("a", 5), ("b", 6)]
 
 
-def test_a_plugin_whose_check_falls_is_a_finding(tmp_path: Path, plugins: Plugins) -> None:
+def test_a_crashing_plugin_check_is_a_finding(tmp_path: Path, plugins: Plugins) -> None:
     def falls(config: Mapping[str, Json]) -> Iterable[Problem]:
         raise RuntimeError(f"no {len(config)}")
 

@@ -1,4 +1,4 @@
-"""Secrets fail closed and are never repeated."""
+"""Secrets fail closed and never appear in findings."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _job(source: str) -> str:
         ("{fromEnvVar: EMPTY}", "the variable EMPTY, which holds the secret, is empty"),
     ],
 )
-def test_a_source_that_gives_nothing_is_refused(load_files: Any, source: str, says: str) -> None:
+def test_an_empty_source_is_rejected(load_files: Any, source: str, says: str) -> None:
     files = {"cronstable.yaml": _job(source), "empty": " \n", "binary": b"\xff\xfe\x00"}
     result = load_files(files, environ={"EMPTY": ""})
     text = format_findings(result.findings)
@@ -68,7 +68,7 @@ def test_the_reference_stays_in_the_job_and_the_file_is_watched(load_files: Any,
         f"{{value: {_SECRET}, fromFile: [x]}}",
     ],
 )
-def test_a_secret_in_the_wrong_shape_is_not_repeated(load_files: Any, source: str) -> None:
+def test_a_malformed_secret_is_not_quoted(load_files: Any, source: str) -> None:
     result = load_files(_job(source))
     assert result.config is None
     for form in ("text", "json"):

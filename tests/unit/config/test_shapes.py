@@ -1,4 +1,4 @@
-"""The shortcut of one verdict for each shape of job, held against jsonschema itself."""
+"""Validating once per job shape gives the same results as jsonschema."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
-from cronstable.config import validate
-from cronstable.config.conversion import Converter, Rule, convert
 from cronstable.config.document import Map, Seq, parse
 from cronstable.config.schema import compose
-from cronstable.config.validate import Validator
+from cronstable.config.validation import validate
+from cronstable.config.validation.conversion import Converter, Rule, convert
+from cronstable.config.validation.validate import Validator
 from cronstable.plugin.manager import Plugins
 
 _WORDS = st.sampled_from(["", "a", "no", "true", "0", "-1", "3", "2.5", "1e3", "null", "~", "nan", "08:30", "x y"])
@@ -50,7 +50,7 @@ _JOBS = st.lists(_JOB | st.fixed_dictionaries({}, optional=_OPTIONAL) | _WORDS, 
 
 @pytest.fixture(scope="module")
 def validator(builtins: Plugins) -> Validator:
-    """One for all examples, so that every shape that was ever accepted is held against every later job."""
+    """One validator for all examples, so that every accepted shape is tested against all later jobs."""
     return Validator(compose(builtins))
 
 
@@ -66,7 +66,7 @@ def test_a_shape_has_the_verdict_that_jsonschema_gives_each_job(
     converted = document.root["jobs"]
     assert isinstance(converted, list)
     for i, job in enumerate(converted):
-        assert (i in checked.bad) == bool(list(validator.job_errors(job))), job
+        assert (i in checked.invalid_keys) == bool(list(validator.validate_job(job))), job
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_text_that_a_schema_can_tell_apart_is_part_of_the_shape(schema: dict[str
         document = parse("f", f"v: {node}\n".encode())
         assert document.root is not None
         root = {"type": "object", "properties": {"v": schema}}
-        return Converter(document.positions).mapping(document.root, Rule(root, root, True))
+        return Converter(document.positions).convert_mapping(document.root, Rule(root, root, True))
 
     assert shape("a") != shape("b")
 
@@ -113,10 +113,10 @@ def test_plain_text_is_left_out_of_the_shape(validator: Validator) -> None:
         "f", b"jobs:\n  - {name: a, command: [x]}\n  - {name: b, command: [y]}\n  - {name: c, command: z}\n"
     )
     assert document.root is not None
-    walk = Converter(document.positions)
+    converter = Converter(document.positions)
     jobs = document.root["jobs"]
     assert isinstance(jobs, Seq)
-    one, two, other = (walk.mapping(job, validator.job_rule) for job in jobs if isinstance(job, Map))
+    one, two, other = (converter.convert_mapping(job, validator.job_rule) for job in jobs if isinstance(job, Map))
     assert one == two
     assert one != other
 

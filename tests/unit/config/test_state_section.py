@@ -1,4 +1,4 @@
-"""The state section: the chosen store, and whose keys may stand beside it (reference 4)."""
+"""Store selection and key ownership in the ``state`` section."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ def test_the_shared_keys_arrive_as_values(load_files: Any) -> None:
     assert (state.max_ops_per_second, state.slot_ttl) == (2.5, 7.0)
 
 
-def test_no_bound_and_no_collection_are_none(load_files: Any) -> None:
+def test_disabled_limits_become_none(load_files: Any) -> None:
     state = _state(load_files("state: {backend: memory, maxRunsPerJob: 0, gcGraceSeconds: -1}\n"))
     assert state.max_runs_per_job is None
     assert state.gc_grace is None
 
 
-def test_one_run_is_raised_to_two_and_said_so(load_files: Any, advisories: Any) -> None:
+def test_max_runs_of_one_is_raised_to_two_with_an_advisory(load_files: Any, advisories: Any) -> None:
     result = load_files("state: {backend: memory, maxRunsPerJob: 1}\n")
     assert _state(result).max_runs_per_job == 2
     assert [f.message for f in advisories(result) if "raised to 2" in f.message]
@@ -76,7 +76,7 @@ def test_no_section_means_no_state(load_files: Any) -> None:
         ("  backend: vault\n  vault: {place: nowhere}\n", 3, "state.vault.place", "nowhere is not a place"),
         ("  backend: memory\n  path: /x\n", 3, "state.path", "belongs to the store `filesystem`"),
         ("  backend: vault\n  vault: {place: x}\n  path: /x\n", 4, "state.path", "belongs to the store `filesystem`"),
-        ("  path: /x\n  vault: {place: x}\n", 3, "state.vault", "say `backend: vault`"),
+        ("  path: /x\n  vault: {place: x}\n", 3, "state.vault", "set `backend: vault`"),
         ("  path: /x\n  etcd: {}\n", 3, "state.etcd", "belongs to the store `etcd`"),
         ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "state.backend", "pip install cronstable cronstable-etcd"),
         ("  backend: vaults\n", 2, "state.backend", "did you mean `vault`?"),
@@ -85,7 +85,7 @@ def test_no_section_means_no_state(load_files: Any) -> None:
         ("  path: /x\n  onStoreUnavailable: panic\n", 3, "state.onStoreUnavailable", "fail-closed"),
     ],
 )
-def test_a_mistake_is_one_error_that_says_what_to_do(
+def test_a_mistake_is_one_error_that_explains_what_to_do(
     load_files: Any, errors: Errors, text: str, line: int, path: str, says: str
 ) -> None:
     result = load_files(f"state:\n{text}")
@@ -98,7 +98,7 @@ def test_a_mistake_is_one_error_that_says_what_to_do(
     assert found[0][2] == path or path.startswith(found[0][2]), shown
 
 
-def test_a_path_without_the_plugin_says_what_to_install(tmp_path: Path, builtins: Plugins) -> None:
+def test_a_path_without_the_plugin_explains_what_to_install(tmp_path: Path, builtins: Plugins) -> None:
     (tmp_path / "c.yaml").write_text("state:\n  path: /x\n  topology: shared\n")
     result = load(str(tmp_path / "c.yaml"), plugins=builtins, environ={}, hostname="h")
     text = format_findings(result.findings)

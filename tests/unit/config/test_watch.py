@@ -1,4 +1,4 @@
-"""A change of anything that a configuration was read from is noticed (cases of kind reload)."""
+"""Detecting changes to the files of a configuration."""
 
 from __future__ import annotations
 

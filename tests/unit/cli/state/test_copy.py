@@ -1,4 +1,4 @@
-"""Copying a store: many things at a time, and a store that fails in the middle."""
+"""Concurrency and failures while copying a store."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.cli.state.archive import Item
-from cronstable.cli.state.copy import AT_ONCE, BYTES_AT_ONCE, Copied, copy_all, each, items, verify
+from cronstable.cli.state.copy import MAX_BYTES, MAX_ITEMS, CopyResult, copy_all, iterate_async, read_items, verify
 from cronstable.model.lease import StoreUnavailable
 from cronstable.testing.clock import VirtualClock, run_virtual
 
@@ -17,8 +17,8 @@ ITEMS = [Item("stream", f"runs/{n}", tuple(b"%d" % i for i in range(n % 7 + 1)))
 ITEMS += [Item("document", f"d{n}", (b"%d" % n,)) for n in range(5)]
 
 
-class Slow(MemoryStateStore):
-    """Takes a second for each write, and may fail after some. ``most``: how many were under way at a time."""
+class SlowStore(MemoryStateStore):
+    """A store that takes a second per write and can fail. ``most`` is the peak number of concurrent writes."""
 
     def __init__(self, clock: VirtualClock, contents: Contents, writes: int = 10_000) -> None:
         super().__init__(clock, contents)
@@ -43,55 +43,57 @@ def play(scene: Callable[[VirtualClock], Awaitable[None]]) -> None:
     run_virtual(main)
 
 
-def test_a_copy_is_made_of_several_things_at_a_time_and_each_in_order() -> None:
+def test_items_are_copied_concurrently_with_records_in_order() -> None:
     async def scene(clock: VirtualClock) -> None:
-        store, copied, steps = Slow(clock, Contents()), Copied(), [0]
+        store, copied, steps = SlowStore(clock, Contents()), CopyResult(), [0]
         begun = clock.now().boot
-        await copy_all(each(ITEMS), store, copied, lambda: steps.append(1), replace=False)
+        await copy_all(iterate_async(ITEMS), store, copied, lambda: steps.append(1), replace=False)
         records = sum(len(item.data) for item in ITEMS)
-        assert (copied.written, copied.there, copied.conflicts, sum(steps)) == (records, 0, [], len(ITEMS))
-        assert store.most == AT_ONCE
+        assert (copied.written, copied.existing, copied.conflicts, sum(steps)) == (records, 0, [], len(ITEMS))
+        assert store.most == MAX_ITEMS
         assert clock.now().boot - begun < records / 4
-        assert [item async for item in items(store)] == sorted(ITEMS, key=lambda i: (i.kind != "stream", i.name))
+        assert [item async for item in read_items(store)] == sorted(ITEMS, key=lambda i: (i.kind != "stream", i.name))
         assert await verify(copied, store, lambda: None) == []
 
     play(scene)
 
 
-def test_a_store_that_fails_in_the_middle_is_one_error_and_the_next_try_goes_on() -> None:
+def test_a_failing_target_raises_one_error_and_the_copy_can_resume() -> None:
     async def scene(clock: VirtualClock) -> None:
         contents = Contents()
         with pytest.raises(StoreUnavailable, match="down"):
-            await copy_all(each(ITEMS), Slow(clock, contents, 50), Copied(), lambda: None, replace=False)
-        copied = Copied()
-        store = Slow(clock, contents)
-        await copy_all(each(ITEMS), store, copied, lambda: None, replace=False)
-        assert copied.there >= 50
-        assert copied.written + copied.there == sum(len(item.data) for item in ITEMS)
+            await copy_all(
+                iterate_async(ITEMS), SlowStore(clock, contents, 50), CopyResult(), lambda: None, replace=False
+            )
+        copied = CopyResult()
+        store = SlowStore(clock, contents)
+        await copy_all(iterate_async(ITEMS), store, copied, lambda: None, replace=False)
+        assert copied.existing >= 50
+        assert copied.written + copied.existing == sum(len(item.data) for item in ITEMS)
         assert await verify(copied, store, lambda: None) == []
 
     play(scene)
 
 
-def test_a_source_that_fails_is_one_error_too() -> None:
+def test_a_failing_source_raises_one_error() -> None:
     async def scene(clock: VirtualClock) -> None:
         async def source() -> AsyncIterator[Item]:
             yield ITEMS[0]
             raise StoreUnavailable("the source is down")
 
         with pytest.raises(StoreUnavailable, match="the source is down"):
-            await copy_all(source(), Slow(clock, Contents()), Copied(), lambda: None, replace=False)
+            await copy_all(source(), SlowStore(clock, Contents()), CopyResult(), lambda: None, replace=False)
 
     play(scene)
 
 
-def test_what_is_large_is_held_in_memory_alone() -> None:
+def test_a_large_item_is_copied_alone() -> None:
     async def scene(clock: VirtualClock) -> None:
-        large = b"x" * (BYTES_AT_ONCE // 2 + 1)
-        store = Slow(clock, Contents())
+        large = b"x" * (MAX_BYTES // 2 + 1)
+        store = SlowStore(clock, Contents())
         found = [Item("stream", f"logs/{n}", (large,)) for n in range(4)]
         with anyio.fail_after(60):
-            await copy_all(each(found), store, Copied(), lambda: None, replace=False)
+            await copy_all(iterate_async(found), store, CopyResult(), lambda: None, replace=False)
         assert store.most == 1
 
     play(scene)

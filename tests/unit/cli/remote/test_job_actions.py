@@ -1,4 +1,4 @@
-"""``run --wait`` across what happens to the node meanwhile."""
+"""``run --wait`` across node restarts and lost connections."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli import job_actions
-from cronstable.cli.job_actions import run_command
+from cronstable.cli.remote import job_actions
+from cronstable.cli.remote.job_actions import run_command
 
 ROW = {"run_id": "r1", "outcome": "success", "exit_code": 0, "duration": 2.0, "fail_reason": None}
 IDLE: Mapping[str, Any] = {"running": False}
 
 
-class Story:
-    """A node whose streams each say hello and end. ``marks``, ``entries`` and ``rows`` have one item a question.
+class ScriptedNode:
+    """A node whose streams send "hello" and close. ``marks``, ``entries`` and ``rows`` have one item per request.
 
     The last item of each goes on for good.
     """
@@ -44,9 +44,9 @@ class Story:
 
 
 @pytest.fixture
-def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
-    monkeypatch.setattr(job_actions, "AGAIN", 0.0)
-    made = Story()
+def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
+    monkeypatch.setattr(job_actions, "RECONNECT_INTERVAL", 0.0)
+    made = ScriptedNode()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -62,7 +62,7 @@ def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Nothing: stderr is under test."""
+            """Suppress the request log, because the tests check stderr."""
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     made.url = f"http://127.0.0.1:{server.server_port}"
@@ -74,46 +74,46 @@ def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
     thread.join()
 
 
-def waited(story: Story) -> Result:
-    result = CliRunner().invoke(run_command, ["a", "--wait", "--url", story.url])
+def run_and_wait(scripted: ScriptedNode) -> Result:
+    result = CliRunner().invoke(run_command, ["a", "--wait", "--url", scripted.url])
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result
 
 
-def test_a_run_that_a_restarted_node_knows_nothing_of_is_waited_for_no_longer(story: Story) -> None:
-    story.marks = ["a", "b"]
-    result = waited(story)
+def test_wait_fails_if_a_restart_lost_the_run(scripted: ScriptedNode) -> None:
+    scripted.marks = ["a", "b"]
+    result = run_and_wait(scripted)
     assert result.exit_code == 1
     assert result.stdout == ""
-    assert "started anew, and the node forgot the run r1 of 'a'" in result.stderr
-    assert story.streams == 2
+    assert "restarted, and the node forgot the run r1 of 'a'" in result.stderr
+    assert scripted.streams == 2
 
 
 @pytest.mark.parametrize("busy", [{"running": True}, {"running": False, "queued": True}, {"retry": {"attempt": 1}}])
-def test_a_restarted_node_that_is_at_it_is_waited_for(story: Story, busy: Mapping[str, Any]) -> None:
-    story.marks = ["a", "b", "b", "c"]
-    story.entries = [busy, busy]
-    story.rows = [[], [], [], [], [ROW]]
-    result = waited(story)
+def test_wait_continues_if_the_job_is_active_after_a_restart(scripted: ScriptedNode, busy: Mapping[str, Any]) -> None:
+    scripted.marks = ["a", "b", "b", "c"]
+    scripted.entries = [busy, busy]
+    scripted.rows = [[], [], [], [], [ROW]]
+    result = run_and_wait(scripted)
     assert (result.exit_code, result.stdout) == (0, "a: success in 2.0 s\n")
 
 
-def test_a_restarted_node_that_was_at_another_run_is_asked_again_when_that_is_over(story: Story) -> None:
-    story.marks = ["a", "b"]
-    story.entries = [{"running": True}, IDLE]
-    story.more = b'id: b:6\nevent: finished\ndata: {"job": "a", "run_id": "r2"}\n\n'
-    result = waited(story)
+def test_wait_checks_again_when_another_run_finishes_after_a_restart(scripted: ScriptedNode) -> None:
+    scripted.marks = ["a", "b"]
+    scripted.entries = [{"running": True}, IDLE]
+    scripted.more = b'id: b:6\nevent: finished\ndata: {"job": "a", "run_id": "r2"}\n\n'
+    result = run_and_wait(scripted)
     assert (result.exit_code, "forgot the run r1" in result.stderr) == (1, True)
-    assert story.streams == 2
+    assert scripted.streams == 2
 
 
-def test_a_run_that_ends_while_the_node_is_asked_is_not_forgotten(story: Story) -> None:
-    story.marks, story.rows = ["a", "b"], [[], [], [ROW]]
-    assert waited(story).exit_code == 0
-    assert story.streams == 2
+def test_wait_finds_a_run_that_finishes_between_two_requests(scripted: ScriptedNode) -> None:
+    scripted.marks, scripted.rows = ["a", "b"], [[], [], [ROW]]
+    assert run_and_wait(scripted).exit_code == 0
+    assert scripted.streams == 2
 
 
-def test_a_lost_stream_alone_forgets_nothing(story: Story) -> None:
-    story.rows = [[], [], [], [], [ROW]]  # it waits for a slot, say, and is neither running nor queued here
-    assert waited(story).exit_code == 0
-    assert story.streams == 5
+def test_wait_survives_a_lost_stream(scripted: ScriptedNode) -> None:
+    scripted.rows = [[], [], [], [], [ROW]]  # it waits for a slot, say, and is neither running nor queued here
+    assert run_and_wait(scripted).exit_code == 0
+    assert scripted.streams == 5

@@ -1,8 +1,8 @@
-"""The schema compiled for one quick walk over a document.
+"""Converts YAML text to the types that the schema expects, and computes the shape of each job.
 
-The walk turns text into what the schema asks for, and gives each job a *shape*: everything of it that the schema can
-tell apart. Two jobs of one shape are both valid or both invalid, so jsonschema, which is the authority, needs to see
-only one of them. Only text under a subschema that accepts every text is left out of the shape.
+A job's *shape* holds everything about the job that can affect validation. It omits only text at places where the schema
+accepts any text. Jobs of equal shape are therefore all valid or all invalid. If a schema compares several values, their
+text becomes part of the shape, which is correct but slower.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ _STRUCTURE: Final = frozenset(
     | {"minProperties", "maxProperties", "dependentRequired"}
 )
 _NUMERIC: Final = frozenset({"minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"})
-_ABOUT_TEXT: Final = frozenset({"pattern", "minLength", "maxLength", "format"})
-_BLIND_TO_TEXT: Final = _ANNOTATIONS | _STRUCTURE | _NUMERIC
+_TEXT_KEYWORDS: Final = frozenset({"pattern", "minLength", "maxLength", "format"})
+_NON_TEXT_KEYWORDS: Final = _ANNOTATIONS | _STRUCTURE | _NUMERIC
 
 NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
-"""Plain text that stands for nothing."""
+"""The unquoted YAML spellings of null."""
 _TRUE: Final = frozenset({"true", "yes", "on", "y", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "n", "0"})
 _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,30}")
 _GROUPED: Final = re.compile(r"[-+]?[0-9]{1,9}(?:_[0-9]{1,9}){1,9}")
-"""A whole number with its digits in groups, as the dialect has always read it: ``1_000_000``."""
+"""An integer with grouped digits, such as ``1_000_000``."""
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})(?:[eE][-+]?[0-9]{1,4})?")
 _SECRET: Final = frozenset({"value", "fromFile", "fromEnvVar"})
 _PATH_KEYS: Final = frozenset({"fromFile", "env_file"})
@@ -45,10 +45,12 @@ _UNKNOWN: Final = 1
 
 
 class Rule:
-    """What the walk needs of one subschema.
+    """A subschema, compiled for ``Converter``.
 
-    ``text``: any text is fine and stays. ``opaque``: not understood further, scalars mean what YAML 1.2 says.
-    ``secret``: the value says where a secret is; ``secrets``: there is one at or below this place.
+    - ``text``: any text is valid here, so the shape omits it.
+    - ``opaque``: the schema names no type, so scalars follow YAML 1.2.
+    - ``secret``: the value is the source of a secret.
+    - ``secrets``: the value is or contains such a source.
     """
 
     __slots__ = ("extra", "items", "opaque", "path", "props", "secret", "secrets", "text", "types")
@@ -62,9 +64,9 @@ class Rule:
         declared = schema.get("type", ())
         self.types = frozenset([declared] if isinstance(declared, str) else declared)
         self.opaque = not self.types
-        self.text = mask and "string" in self.types and schema.keys() <= _BLIND_TO_TEXT
-        # A keyword that looks at what is inside (``if``, ``uniqueItems``) makes even plain text matter there.
-        mask = mask and schema.keys() <= _BLIND_TO_TEXT | _ABOUT_TEXT
+        self.text = mask and "string" in self.types and schema.keys() <= _NON_TEXT_KEYWORDS
+        # Keywords such as ``if`` and ``uniqueItems`` inspect nested values, so all text below them matters.
+        mask = mask and schema.keys() <= _NON_TEXT_KEYWORDS | _TEXT_KEYWORDS
         self.path = key in _PATH_KEYS
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
         self.props = {name: Rule(child, root, mask, name) for name, child in properties.items()}
@@ -76,13 +78,13 @@ class Rule:
         children = [*self.props.values(), *([self.items] if self.items else []), *([self.extra] if self.extra else [])]
         self.secrets = self.secret or any(child.secrets for child in children)
 
-    def child(self, part: str | int) -> Rule | None:
-        """The rule one step down."""
+    def get_child(self, part: str | int) -> Rule | None:
+        """Return the rule for a key or list index, or None if there is none."""
         return self.items if isinstance(part, int) else self.props.get(part, self.extra)
 
 
 def _resolve(schema: JsonSchema, root: JsonSchema) -> tuple[JsonSchema, JsonSchema]:
-    """Follow a reference into the fragment's own ``$defs``, once for each step, at most a few."""
+    """Follow up to eight local ``$ref`` references. Return the target and the root of its fragment."""
     for _ in range(8):
         if "$id" in schema:
             root = schema
@@ -97,13 +99,13 @@ def _resolve(schema: JsonSchema, root: JsonSchema) -> tuple[JsonSchema, JsonSche
 
 
 class Converter:
-    """The walk over one file. ``special`` is set when a text needs more: a ``$``, or a path beside the file."""
+    """Converts the values of one file. Sets ``needs_interpolation`` when it sees a ``$`` or a file path."""
 
     def __init__(self, positions: array[int]) -> None:
         self._positions = positions
-        self.special = False
+        self.needs_interpolation = False
 
-    def mapping(self, node: Map, rule: Rule) -> JobShape:
+    def convert_mapping(self, node: Map, rule: Rule) -> JobShape:
         """Convert the values of ``node`` in place and return its shape."""
         shape: list[Hashable] = []
         add = shape.append
@@ -115,7 +117,7 @@ class Converter:
                 add((key, _UNKNOWN))
             elif type(value) is str:
                 if "$" in value or child.path:
-                    self.special = True
+                    self.needs_interpolation = True
                 if child.text and len(child.types) == 1:
                     add(key)
                     continue
@@ -125,24 +127,24 @@ class Converter:
                     node[key] = new
                 add(key if child.text and new is value else (key, value, quoted))
             else:
-                add((key, self.any(value, child)))
+                add((key, self.convert_node(value, child)))
         return tuple(shape)
 
-    def any(self, value: Json, rule: Rule) -> JobShape:
-        """The same for a mapping or list."""
+    def convert_node(self, value: Json, rule: Rule) -> JobShape:
+        """Convert a mapping or list in place and return its shape."""
         if isinstance(value, Map):
             if rule.props or rule.extra is not None or not rule.opaque:
-                return self.mapping(value, rule)
-            return self.mapping(value, _OPEN)
+                return self.convert_mapping(value, rule)
+            return self.convert_mapping(value, _UNTYPED)
         if isinstance(value, Seq):
-            item_rule = rule.items or _OPEN
+            item_rule = rule.items or _UNTYPED
             shape: list[Hashable] = [_LIST]
             for i, item in enumerate(value):
                 if type(item) is not str:
-                    shape.append(self.any(item, item_rule))
+                    shape.append(self.convert_node(item, item_rule))
                     continue
                 if "$" in item:
-                    self.special = True
+                    self.needs_interpolation = True
                 quoted = self._positions[value.at + i] & 1
                 new = convert(item, bool(quoted), item_rule)
                 if new is not item:
@@ -153,12 +155,12 @@ class Converter:
 
 
 def convert(text: str, quoted: bool, rule: Rule) -> Json:
-    """What ``text`` is, given what is allowed here; text that fits nothing stays, for the schema to refuse.
+    """Convert a scalar to a type that ``rule`` allows.
 
-    ``quoted``: it cannot be anything but text where text is allowed.
+    Quoted text stays text where text is allowed. Text that fits no type is returned unchanged and fails validation.
     """
     if rule.opaque:
-        return text if quoted else _core_scalar(text)
+        return text if quoted else _parse_scalar(text)
     types = rule.types
     if "string" in types and (quoted or len(types) == 1):
         return text
@@ -179,19 +181,19 @@ def convert(text: str, quoted: bool, rule: Rule) -> Json:
     if "string" not in types and not quoted and text in NULLS:
         # A key whose lines are all commented out.
         if "object" in types:
-            return _empty(Map())
+            return _place_empty(Map())
         if "array" in types:
-            return _empty(Seq())
+            return _place_empty(Seq())
     return text
 
 
-def _empty(node: Map | Seq) -> Map | Seq:
+def _place_empty(node: Map | Seq) -> Map | Seq:
     node.at = 0
     return node
 
 
-def _core_scalar(text: str) -> Json:
-    """A plain scalar by the core schema of YAML 1.2."""
+def _parse_scalar(text: str) -> Json:
+    """Parse an unquoted scalar according to the YAML 1.2 core schema."""
     if text in NULLS:
         return None
     if text in ("true", "True", "TRUE"):
@@ -206,10 +208,6 @@ def _core_scalar(text: str) -> Json:
     return text
 
 
-def _open_rule() -> Rule:
-    rule = Rule({}, {}, False)
-    rule.extra = rule.items = rule
-    return rule
-
-
-_OPEN: Final = _open_rule()
+_UNTYPED: Final = Rule({}, {}, False)
+"""The rule for values that the schema does not describe, at any depth."""
+_UNTYPED.extra = _UNTYPED.items = _UNTYPED

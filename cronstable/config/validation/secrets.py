@@ -1,22 +1,22 @@
-"""Sources of secrets: found by the schema, proven to give something, never shown."""
+"""Checks that each configured secret can be read and is not empty, without revealing it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cronstable.config.conversion import Rule
+from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 
 SOURCES: Final = ("value", "fromFile", "fromEnvVar")
-"""In the order in which they count (reference 1)."""
+"""The keys that can supply a secret, in order of priority."""
 
-_LONGEST: Final = 1 << 20
+_MAX_SECRET_BYTES: Final = 1 << 20
 
 
-def secrets(value: Json, rule: Rule, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Mapping[str, Json]]]:
-    """All places at or below ``value`` that say where a secret is."""
+def _find_secrets(value: Json, rule: Rule, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Mapping[str, Json]]]:
+    """Yield the path and source of every secret at or below ``value``."""
     if not rule.secrets:
         return
     if isinstance(value, dict):
@@ -24,24 +24,30 @@ def secrets(value: Json, rule: Rule, path: KeyPath = ()) -> Iterator[tuple[KeyPa
             yield path, value
             return
         for key, inside in value.items():
-            child = rule.child(key)
+            child = rule.get_child(key)
             if child is not None:
-                yield from secrets(inside, child, (*path, key))
+                yield from _find_secrets(inside, child, (*path, key))
     elif isinstance(value, list) and rule.items is not None:
         for i, inside in enumerate(value):
-            yield from secrets(inside, rule.items, (*path, i))
+            yield from _find_secrets(inside, rule.items, (*path, i))
 
 
-def files(value: Json, rule: Rule) -> Iterator[str]:
-    """The files that secrets at or below ``value`` are read from; a change of one counts as a change of the file."""
-    for _, source in secrets(value, rule):
+def check_secrets(
+    value: Json, rule: Rule, path: KeyPath, environ: Mapping[str, str], watched: dict[str, None]
+) -> list[Problem]:
+    """Return the problems of all secrets at or below ``value``, and add their files to ``watched``."""
+    problems = []
+    for where, source in _find_secrets(value, rule, path):
         name = source.get("fromFile")
         if isinstance(name, str) and name:
-            yield name
+            watched[name] = None
+        if problem := _check_source(where, source, environ):
+            problems.append(problem)
+    return problems
 
 
-def check(path: KeyPath, source: Mapping[str, Json], environ: Mapping[str, str]) -> Problem | None:
-    """What is wrong with a source: one that is configured but gives nothing must not pass for "no secret"."""
+def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[str, str]) -> Problem | None:
+    """Return a problem if the source yields no value. Such a source must not be treated as "no secret"."""
     for key in SOURCES:
         given = source.get(key)
         if not isinstance(given, str):
@@ -63,12 +69,12 @@ def check(path: KeyPath, source: Mapping[str, Json], environ: Mapping[str, str])
 def _check_file(where: KeyPath, name: str) -> Problem | None:
     try:
         with open(name, "rb") as file:
-            text = file.read(_LONGEST + 1).decode("utf-8-sig")
+            text = file.read(_MAX_SECRET_BYTES + 1).decode("utf-8-sig")
     except UnicodeDecodeError:
         return Problem(where, f"the secret in {name} is not UTF-8")
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a usable path"
         return Problem(where, f"the secret in {name} cannot be read: {reason}")
-    if len(text) > _LONGEST:
-        return Problem(where, f"the secret in {name} is longer than {_LONGEST} bytes")
+    if len(text) > _MAX_SECRET_BYTES:
+        return Problem(where, f"the secret in {name} is longer than {_MAX_SECRET_BYTES} bytes")
     return None if text.strip() else Problem(where, f"the secret in {name} is empty")

@@ -1,7 +1,6 @@
-"""What jsonschema found, said to somebody who has never read a JSON Schema.
+"""Turns jsonschema errors into messages for users who do not know JSON Schema.
 
-No message repeats a value that could be a secret: only what stands where a number, a flag or one of a few words is
-expected is quoted, and never below a subschema that is marked ``writeOnly``.
+Messages never quote a value that could be a secret, such as one whose schema is marked ``writeOnly``.
 """
 
 from __future__ import annotations
@@ -28,13 +27,30 @@ _TYPE_WORDS: Final = {
     "null": "nothing",
 }
 UNKNOWN_KEY: Final = "unknown key"
-"""How the message about one begins."""
+"""The start of every message about an unknown key."""
 
-_LONGEST_QUOTE: Final = 60
+_MAX_QUOTE_LENGTH: Final = 60
+_BOUNDS: Final = {
+    "const": "exactly",
+    "minimum": "at least",
+    "maximum": "at most",
+    "exclusiveMinimum": "more than",
+    "exclusiveMaximum": "less than",
+    "multipleOf": "a multiple of",
+}
+_MESSAGES: Final = {
+    "minLength": "must have at least {} characters",
+    "maxLength": "must have at most {} characters",
+    "minItems": "must have at least {} item(s)",
+    "maxItems": "must have at most {} item(s)",
+    "minProperties": "must have at least {} key(s)",
+    "maxProperties": "must have at most {} key(s)",
+    "uniqueItems": "must not list anything twice",
+}
 
 
 class _Failure(Struct, frozen=True):
-    """The parts of an error that messages are made of. ``limit``: the value of the keyword that failed."""
+    """The parts of a jsonschema error that messages use. ``limit`` is the value of the failed keyword."""
 
     path: KeyPath
     keyword: str
@@ -45,15 +61,15 @@ class _Failure(Struct, frozen=True):
 
     @property
     def description(self) -> str | None:
-        """What the schema says about the place."""
+        """The schema's description of the invalid key, if it has one."""
         found = self.schema.get("description")
         return str(found) if found else None
 
 
-def problems(error: ValidationError) -> Iterator[Problem]:
-    """One error of jsonschema as problems in plain words, with paths from the validated root."""
+def explain_error(error: ValidationError) -> Iterator[Problem]:
+    """Yield the problems for one jsonschema error. Their paths start at the validated value."""
     while error.context:
-        # Of several alternatives, the one that got furthest is the one that was meant.
+        # Of several alternatives, the user probably meant the one that matched deepest.
         error = max(error.context, key=lambda inner: (len(inner.absolute_path), inner.validator != "type"))
     schema = error.schema if isinstance(error.schema, Mapping) else {}
     failure = _Failure(
@@ -62,18 +78,18 @@ def problems(error: ValidationError) -> Iterator[Problem]:
     explain = _EXPLAIN.get(failure.keyword)
     if explain is not None:
         yield from explain(failure)
+    elif failure.keyword in _BOUNDS:
+        yield Problem(failure.path, f"must be {_BOUNDS[failure.keyword]} {failure.limit}{_describe_value(failure)}")
+    elif failure.keyword in _MESSAGES:
+        yield Problem(failure.path, _MESSAGES[failure.keyword].format(failure.limit))
     else:
         yield Problem(failure.path, f"does not satisfy `{failure.keyword}` of the schema", hint=failure.description)
 
 
-def close_match(word: str, allowed: Iterator[str] | list[str]) -> str | None:
-    """The allowed word that was probably meant.
+def find_close_match(word: str, candidates: list[str]) -> str | None:
+    """Return the candidate of which ``word`` is probably a misspelling, or None."""
+    import difflib  # Costs 0.2 MiB, and a valid configuration does not need it.
 
-    difflib is imported here, on the first mistake: a daemon, which mostly meets none, stays smaller by 0.2 MiB.
-    """
-    import difflib
-
-    candidates = list(allowed)
     folded = {candidate.lower(): candidate for candidate in candidates}
     if word.lower() in folded:
         return folded[word.lower()]
@@ -82,15 +98,15 @@ def close_match(word: str, allowed: Iterator[str] | list[str]) -> str | None:
 
 
 def quote(value: object) -> str:
-    """A scalar as it can be shown."""
+    """Format a scalar in backticks, on one line and truncated if it is long."""
     words: dict[object, str] = {True: "true", False: "false", None: "null"}
     plain = words.get(value, repr(value)) if value is None or isinstance(value, bool) else str(value)
     text = " ".join(plain.split())
-    return f"`{text}`" if len(text) <= _LONGEST_QUOTE else f"`{text[:_LONGEST_QUOTE]}...`"
+    return f"`{text}`" if len(text) <= _MAX_QUOTE_LENGTH else f"`{text[:_MAX_QUOTE_LENGTH]}...`"
 
 
-def _shown(error: _Failure) -> str:
-    """``, not `x```: what stands there, where that gives nothing away."""
+def _describe_value(error: _Failure) -> str:
+    """Return a suffix such as ", not `x`" that shows the invalid value, or "" if the value may be secret."""
     if isinstance(error.instance, dict):
         return ", not a mapping"
     if isinstance(error.instance, list):
@@ -106,17 +122,17 @@ def _shown(error: _Failure) -> str:
     return f", not {quote(error.instance)}"
 
 
-def _type(error: _Failure) -> Iterator[Problem]:
+def _explain_type(error: _Failure) -> Iterator[Problem]:
     declared = error.limit
     types = [declared] if isinstance(declared, str) else list(declared)
     words = [_TYPE_WORDS[kind] for kind in types if kind != "null" or len(types) == 1]
     wanted = " or ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
     scalar = not {"object", "array", "string"} & set(types) or isinstance(error.instance, dict | list)
-    not_that = _shown(error) if scalar else ", not text"
-    yield Problem(error.path, f"must be {wanted}{not_that}", hint=_shape_hint(error, types))
+    actual = _describe_value(error) if scalar else ", not text"
+    yield Problem(error.path, f"must be {wanted}{actual}", hint=_suggest_list(error, types))
 
 
-def _shape_hint(error: _Failure, types: list[str]) -> str | None:
+def _suggest_list(error: _Failure, types: list[str]) -> str | None:
     items = error.schema.get("items")
     if types != ["array"] or not isinstance(items, Mapping):
         return None
@@ -129,7 +145,7 @@ def _shape_hint(error: _Failure, types: list[str]) -> str | None:
     return "begin the line with `- `" if not isinstance(error.instance, dict) else None
 
 
-def _required(error: _Failure) -> Iterator[Problem]:
+def _explain_required(error: _Failure) -> Iterator[Problem]:
     missing = [key for key in error.limit if key not in error.instance]
     named = re.match(r"'(.*?)' is a required property", error.message)
     # jsonschema reports each missing key on its own.
@@ -138,12 +154,12 @@ def _required(error: _Failure) -> Iterator[Problem]:
         yield Problem(error.path, f"`{key}` is missing")
 
 
-def _additional(error: _Failure) -> Iterator[Problem]:
+def _explain_unknown_keys(error: _Failure) -> Iterator[Problem]:
     known: dict[str, Any] = error.schema.get("properties", {})
     for key in error.instance:
         if key in known:
             continue
-        meant = close_match(key, list(known))
+        meant = find_close_match(key, list(known))
         yield Problem(
             (*error.path, key),
             f"{UNKNOWN_KEY} `{key}`",
@@ -152,10 +168,10 @@ def _additional(error: _Failure) -> Iterator[Problem]:
         )
 
 
-def _enum(error: _Failure) -> Iterator[Problem]:
+def _explain_enum(error: _Failure) -> Iterator[Problem]:
     allowed = tuple(str(value) for value in error.limit)
-    meant = close_match(error.instance, list(allowed)) if isinstance(error.instance, str) else None
-    shown = _shown(error).removeprefix(", not ") or "this"
+    meant = find_close_match(error.instance, list(allowed)) if isinstance(error.instance, str) else None
+    shown = _describe_value(error).removeprefix(", not ") or "this"
     yield Problem(
         error.path,
         f"{shown} is not one of the allowed values",
@@ -164,44 +180,19 @@ def _enum(error: _Failure) -> Iterator[Problem]:
     )
 
 
-def _bound(words: str) -> Callable[[_Failure], Iterator[Problem]]:
-    def explain(error: _Failure) -> Iterator[Problem]:
-        yield Problem(error.path, f"must be {words} {error.limit}{_shown(error)}")
-
-    return explain
-
-
-def _pattern(error: _Failure) -> Iterator[Problem]:
+def _explain_pattern(error: _Failure) -> Iterator[Problem]:
     if error.instance.strip() == "":
         yield Problem(error.path, "must not be empty", hint=error.description)
         return
-    yield Problem(error.path, f"is not of the right form{_shown(error)}", hint=error.description or f"{error.limit}")
-
-
-def _fixed(message: str) -> Callable[[_Failure], Iterator[Problem]]:
-    def explain(error: _Failure) -> Iterator[Problem]:
-        yield Problem(error.path, message.format(error.limit))
-
-    return explain
+    yield Problem(
+        error.path, f"is not of the right form{_describe_value(error)}", hint=error.description or f"{error.limit}"
+    )
 
 
 _EXPLAIN: Final[Mapping[str, Callable[[_Failure], Iterator[Problem]]]] = {
-    "type": _type,
-    "required": _required,
-    "additionalProperties": _additional,
-    "enum": _enum,
-    "const": _bound("exactly"),
-    "minimum": _bound("at least"),
-    "maximum": _bound("at most"),
-    "exclusiveMinimum": _bound("more than"),
-    "exclusiveMaximum": _bound("less than"),
-    "multipleOf": _bound("a multiple of"),
-    "pattern": _pattern,
-    "minLength": _fixed("must have at least {} characters"),
-    "maxLength": _fixed("must have at most {} characters"),
-    "minItems": _fixed("must have at least {} item(s)"),
-    "maxItems": _fixed("must have at most {} item(s)"),
-    "minProperties": _fixed("must have at least {} key(s)"),
-    "maxProperties": _fixed("must have at most {} key(s)"),
-    "uniqueItems": _fixed("must not list anything twice"),
+    "type": _explain_type,
+    "required": _explain_required,
+    "additionalProperties": _explain_unknown_keys,
+    "enum": _explain_enum,
+    "pattern": _explain_pattern,
 }

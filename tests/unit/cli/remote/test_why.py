@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli.client import node_at
 from cronstable.cli.main import run as run_cli
-from cronstable.cli.why import why_command
+from cronstable.cli.remote.client import create_client
+from cronstable.cli.remote.why import why_command
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Reason
 from cronstable.model.reasons import WORDS
@@ -64,8 +64,8 @@ def ended(
 
 
 @dataclass
-class Served:
-    """What the server answers, and what it was asked."""
+class FakeNode:
+    """The server's canned responses and the requests that it received."""
 
     url: str = ""
     job: dict[str, Any] = field(default_factory=lambda: {"enabled": True, "timezone": "UTC", "scheduled_in": 60.0})
@@ -95,7 +95,7 @@ class Served:
         return 200, json.dumps(self.job).encode()
 
 
-def handler_for(served: Served) -> type[http.server.BaseHTTPRequestHandler]:
+def handler_for(served: FakeNode) -> type[http.server.BaseHTTPRequestHandler]:
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             served.asked.append(self.path)
@@ -107,7 +107,7 @@ def handler_for(served: Served) -> type[http.server.BaseHTTPRequestHandler]:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Nothing: stderr is under test."""
+            """Suppress the request log, because the tests check stderr."""
 
     return Handler
 
@@ -124,8 +124,8 @@ def serving(server: socketserver.BaseServer) -> Iterator[None]:
 
 
 @pytest.fixture
-def served() -> Iterator[Served]:
-    canned = Served()
+def served() -> Iterator[FakeNode]:
+    canned = FakeNode()
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler_for(canned))
     canned.url = f"http://127.0.0.1:{server.server_port}"
     for _ in serving(server):
@@ -133,8 +133,8 @@ def served() -> Iterator[Served]:
 
 
 @pytest.fixture
-def on_a_socket() -> Iterator[tuple[Path, Served]]:
-    canned = Served()
+def on_a_socket() -> Iterator[tuple[Path, FakeNode]]:
+    canned = FakeNode()
     with tempfile.TemporaryDirectory(prefix="cw") as directory:
         path = Path(directory) / "web.sock"
         server = socketserver.ThreadingUnixStreamServer(str(path), handler_for(canned))
@@ -148,11 +148,11 @@ def why(*arguments: str, wall: float = NEW_YEAR + 43_200) -> Result:
     return result
 
 
-def test_every_reason_has_words() -> None:
+def test_every_reason_has_an_explanation() -> None:
     assert sorted(WORDS) == sorted(reason.value for reason in Reason)
 
 
-def test_a_skip_is_told_with_its_reason_its_facts_and_whom_to_ask(served: Served) -> None:
+def test_a_skip_shows_its_reason_evidence_and_the_node_to_ask(served: FakeNode) -> None:
     served.decisions = [
         decision("2026-01-01T03:00:00+00:00", "run", "leader", "r2"),
         decision(
@@ -170,7 +170,7 @@ def test_a_skip_is_told_with_its_reason_its_facts_and_whom_to_ask(served: Served
     ]
 
 
-def test_a_run_is_told_with_what_came_out_of_it(served: Served) -> None:
+def test_a_run_shows_its_outcome(served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "run", "leader", "r1", deadline=5.25, boot=1.0)]
     served.runs = [ended("r1", "failure", "exit code 3")]
     result = why("backup", "02:30", "--url", served.url)
@@ -182,7 +182,7 @@ def test_a_run_is_told_with_what_came_out_of_it(served: Served) -> None:
     ]
 
 
-def test_the_retries_of_a_run_are_told_with_it(served: Served) -> None:
+def test_the_retries_of_a_run_are_reported_with_it(served: FakeNode) -> None:
     due = "2026-01-01T02:30:00+00:00"
     served.decisions = [decision(due, "run", "leader", "r1")]
     served.runs = [
@@ -198,15 +198,15 @@ def test_the_retries_of_a_run_are_told_with_it(served: Served) -> None:
     ]
 
 
-def test_a_run_that_is_not_over_and_one_that_waits_are_told(served: Served) -> None:
+def test_active_and_waiting_runs_are_shown(served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "defer", "queued", "r2", behind="r1")]
     result = why("backup", "--url", served.url)
     assert "  waits on node-a: an earlier run still lives, and this one waits for it to end (queued)" in result.stdout
-    assert "    run r2: it lives, or is older than the node's history" in result.stdout
+    assert "    run r2: still running, or older than the node's history" in result.stdout
     assert "    behind: r1" in result.stdout
 
 
-def test_without_a_time_the_newest_decision_is_shown(served: Served) -> None:
+def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual"), decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
@@ -215,7 +215,7 @@ def test_without_a_time_the_newest_decision_is_shown(served: Served) -> None:
     ]
 
 
-def test_a_time_of_day_is_today_s_in_the_zone_of_the_job(served: Served) -> None:
+def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> None:
     served.job["timezone"] = "Asia/Tokyo"
     served.decisions = [
         decision("2026-01-01T01:30:00+00:00", "run", "no-election"),  # 10:30 in Tokyo, today
@@ -227,7 +227,7 @@ def test_a_time_of_day_is_today_s_in_the_zone_of_the_job(served: Served) -> None
     assert "paused" not in result.stdout
 
 
-def test_a_time_of_day_that_clocks_show_twice_is_both(served: Served) -> None:
+def test_an_ambiguous_time_of_day_matches_both_instants(served: FakeNode) -> None:
     served.job["timezone"] = "Europe/Berlin"
     served.decisions = [
         decision("2027-10-31T01:30:00+00:00", "run", "no-election", "second"),
@@ -237,7 +237,7 @@ def test_a_time_of_day_that_clocks_show_twice_is_both(served: Served) -> None:
     assert [row["run_id"] for row in json.loads(result.stdout)["decisions"]] == ["second", "first"]
 
 
-def test_a_minute_holds_all_its_seconds_and_text_shows_ten_of_them(served: Served) -> None:
+def test_a_minute_holds_all_its_seconds_and_text_shows_ten_of_them(served: FakeNode) -> None:
     served.decisions = [decision(f"2026-01-01T02:30:{s:02}+00:00", "run", "leader") for s in reversed(range(60))]
     text = why("backup", "02:30", "--url", served.url).stdout
     listed = json.loads(why("backup", "02:30", "--url", served.url, "--json").stdout)
@@ -248,7 +248,7 @@ def test_a_minute_holds_all_its_seconds_and_text_shows_ten_of_them(served: Serve
     assert one.splitlines()[0] == "backup, due 2026-01-01T02:30:07Z"
 
 
-def test_slots_that_were_slept_through_are_found_in_the_decision_that_covers_them(served: Served) -> None:
+def test_a_missed_occurrence_matches_the_decision_that_covers_it(served: FakeNode) -> None:
     first, last = NEW_YEAR + 3600, NEW_YEAR + 7200
     served.decisions = [decision("2026-01-01T02:00:00+00:00", "skip", "late-resync", first=first, last=last)]
     result = why("backup", "01:30", "--url", served.url)
@@ -257,7 +257,7 @@ def test_slots_that_were_slept_through_are_found_in_the_decision_that_covers_the
     assert why("backup", "00:30", "--url", served.url).exit_code == 1
 
 
-def test_json_has_the_row_of_the_node_with_words_and_the_run(served: Served) -> None:
+def test_json_has_the_decision_explanation_and_run(served: FakeNode) -> None:
     row = decision("2026-01-01T02:30:00+00:00", "run", "leader", "r1", fence=7)
     served.decisions, served.runs = [row], [ended("r1", "success")]
     result = why("backup", "02:30", "--url", served.url, "--json")
@@ -267,7 +267,7 @@ def test_json_has_the_row_of_the_node_with_words_and_the_run(served: Served) -> 
     }
 
 
-def test_a_reason_of_a_newer_node_is_shown_as_it_is(served: Served) -> None:
+def test_a_reason_of_a_newer_node_is_shown_as_it_is(served: FakeNode) -> None:
     served.decisions = [
         decision("2026-01-01T02:30:00+00:00", "vetoed", "moon-phase", expiry=1e300, depth=0.25, why=None)
     ]
@@ -278,7 +278,7 @@ def test_a_reason_of_a_newer_node_is_shown_as_it_is(served: Served) -> None:
     assert "expiry: 1e+300, depth: 0.250, why: none" in result.stdout
 
 
-def test_what_is_not_remembered_is_said_with_how_far_back_memory_goes(served: Served) -> None:
+def test_a_missing_decision_shows_how_far_back_the_history_goes(served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "02:00", "--url", served.url)
     assert (result.exit_code, result.stdout) == (1, "")
@@ -288,7 +288,7 @@ def test_what_is_not_remembered_is_said_with_how_far_back_memory_goes(served: Se
     )
 
 
-def test_a_time_that_has_not_come_and_a_disabled_job_are_said(served: Served) -> None:
+def test_a_future_time_and_a_disabled_job_are_explained(served: FakeNode) -> None:
     ahead = why("backup", "13:00", "--url", served.url)
     assert "'backup' at 2026-01-01T13:00:00Z: that time has not come; it is due next at" in ahead.stderr
     served.job = {"enabled": False, "timezone": None, "scheduled_in": None}
@@ -297,13 +297,13 @@ def test_a_time_that_has_not_come_and_a_disabled_job_are_said(served: Served) ->
     assert (ahead.exit_code, disabled.exit_code) == (1, 1)
 
 
-def test_names_are_quoted_and_a_prefix_is_kept(served: Served) -> None:
+def test_names_are_quoted_and_a_prefix_is_kept(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual")]
     assert why("a/b 50%", "--url", f"{served.url}/cron/").exit_code == 0
     assert served.asked[0] == "/cron/jobs/a%2Fb%2050%25"
 
 
-def test_a_unix_socket_is_asked_by_path_and_by_url(on_a_socket: tuple[Path, Served]) -> None:
+def test_a_unix_socket_is_asked_by_path_and_by_url(on_a_socket: tuple[Path, FakeNode]) -> None:
     path, served = on_a_socket
     served.decisions = [decision(None, "run", "manual")]
     assert why("backup", "--socket", str(path)).exit_code == 0
@@ -311,7 +311,7 @@ def test_a_unix_socket_is_asked_by_path_and_by_url(on_a_socket: tuple[Path, Serv
     assert len(served.asked) == 6
 
 
-def test_the_first_listener_of_a_configuration_is_asked(served: Served, tmp_path: Path) -> None:
+def test_the_first_listener_of_a_configuration_is_asked(served: FakeNode, tmp_path: Path) -> None:
     served.decisions = [decision(None, "run", "manual")]
     config = tmp_path / "cronstable.yaml"
     everywhere = served.url.replace("127.0.0.1", "0.0.0.0")
@@ -335,11 +335,11 @@ def test_the_first_listener_of_a_configuration_is_asked(served: Served, tmp_path
         ("http://cron-a:8080", "cron-a"),
     ],
 )
-def test_a_node_that_listens_everywhere_is_asked_on_this_machine(listen: str, asked: str) -> None:
-    assert node_at(listen).open(1.0).host == asked
+def test_a_wildcard_address_is_contacted_on_loopback(listen: str, asked: str) -> None:
+    assert create_client(listen).open(1.0).host == asked
 
 
-def test_the_token_of_a_file_is_sent_and_asked_for_when_it_is_missing(served: Served, tmp_path: Path) -> None:
+def test_the_token_of_a_file_is_sent_and_asked_for_when_it_is_missing(served: FakeNode, tmp_path: Path) -> None:
     served.decisions = [decision(None, "run", "manual")]
     token = tmp_path / "token"
     token.write_text("sesame\n")
@@ -353,7 +353,7 @@ def test_the_token_of_a_file_is_sent_and_asked_for_when_it_is_missing(served: Se
 
 @pytest.mark.parametrize("content", [b"", b"\n", b"\xff\xfe", b"two\nlines"])
 def test_a_file_without_a_token_is_refused_before_anything_is_sent(
-    served: Served, tmp_path: Path, content: bytes
+    served: FakeNode, tmp_path: Path, content: bytes
 ) -> None:
     token = tmp_path / "token"
     token.write_bytes(content)
@@ -375,7 +375,7 @@ def test_a_file_without_a_token_is_refused_before_anything_is_sent(
         ((200, b'{"decisions": [{}]}'), "some decisions lack node"),
     ],
 )
-def test_an_answer_that_is_of_no_use_is_said_in_one_line(served: Served, refusal: tuple[int, bytes], said: str) -> None:
+def test_a_malformed_response_gives_a_one_line_error(served: FakeNode, refusal: tuple[int, bytes], said: str) -> None:
     served.refusal = refusal
     result = why("backup", "--url", served.url)
     assert (result.exit_code, result.stdout) == (1, "")
@@ -383,18 +383,18 @@ def test_an_answer_that_is_of_no_use_is_said_in_one_line(served: Served, refusal
     assert result.stderr.count("\n") == 1
 
 
-def test_a_node_that_is_not_there_is_said_in_one_line(tmp_path: Path) -> None:
+def test_an_unreachable_node_gives_a_one_line_error(tmp_path: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{probe.getsockname()[1]}"
         gone = why("backup", "--url", url)
     missing = why("backup", "--socket", str(tmp_path / "none.sock"))
     assert (gone.exit_code, missing.exit_code) == (1, 1)
-    assert gone.stderr == f"Error: {url} cannot be asked: [Errno 111] Connection refused; is the daemon running?\n"
+    assert gone.stderr == f"Error: {url} cannot be reached: [Errno 111] Connection refused; is the daemon running?\n"
     assert missing.stderr.endswith("No such file or directory; is the daemon running?\n")
 
 
-def test_something_that_speaks_no_http_is_said_in_one_line() -> None:
+def test_a_non_http_server_gives_a_one_line_error() -> None:
     class Nonsense(socketserver.StreamRequestHandler):
         def handle(self) -> None:
             self.rfile.readline()
@@ -404,7 +404,7 @@ def test_something_that_speaks_no_http_is_said_in_one_line() -> None:
     for _ in serving(server):
         result = why("backup", "--url", f"http://127.0.0.1:{server.server_address[1]}")
         assert result.exit_code == 1
-        assert "cannot be asked: 220 mail.example.org" in result.stderr
+        assert "cannot be reached: 220 mail.example.org" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -425,14 +425,14 @@ def test_wrong_usage_ends_with_2(arguments: tuple[str, ...]) -> None:
     assert "Error: " in result.stderr
 
 
-def test_without_any_node_the_ways_to_name_one_are_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cronstable.cli.node_options.DEFAULT_CONFIG", "/nowhere/at/all")
+def test_a_missing_node_address_lists_the_options(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cronstable.cli.remote.node_options.DEFAULT_CONFIG", "/nowhere/at/all")
     result = why("backup")
     assert result.exit_code == 2
     assert "which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or CRONSTABLE_URL" in result.stderr
 
 
-def test_the_command_line_knows_it(capsys: pytest.CaptureFixture[str], served: Served) -> None:
+def test_why_is_a_registered_command(capsys: pytest.CaptureFixture[str], served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     assert run_cli(["why", "backup", "2026-01-01T02:30:00Z", "--url", served.url]) == 0
     assert "ran on node-a" in capsys.readouterr().out
@@ -453,7 +453,7 @@ def asked(name: str | None, problem: str | None = None, *, this: bool = False, h
     }
 
 
-def test_what_each_node_decided_about_a_time_stands_together_and_who_is_silent_is_named(served: Served) -> None:
+def test_decisions_are_grouped_by_time_and_unresponsive_nodes_listed(served: FakeNode) -> None:
     due = "2026-01-01T02:30:00+00:00"
     served.nodes = [
         asked("node-a", this=True),
@@ -479,7 +479,7 @@ def test_what_each_node_decided_about_a_time_stands_together_and_who_is_silent_i
             "    run r1: success in 1.5 s",
             "    leader: node-b",
             "    decided 2026-01-01T02:30:00Z",
-            "  no decision of node-d (it tells 1, back to 2026-01-01T01:00:00Z)",
+            "  no decision of node-d (it reports 1, back to 2026-01-01T01:00:00Z)",
             "no answer from node-c: no answer in time",
             "no answer from e:1: not in contact",
         ]
@@ -489,13 +489,13 @@ def test_what_each_node_decided_about_a_time_stands_together_and_who_is_silent_i
     assert (told["channel"], told["nodes"]) == ("gossip", served.nodes)
 
 
-def test_what_is_not_remembered_counts_what_the_asked_node_remembers(served: Served) -> None:
+def test_the_history_size_counts_only_the_contacted_node(served: FakeNode) -> None:
     served.nodes = [asked("node-a", this=True), asked("node-b")]
     served.decisions = [{**decision("2026-01-01T02:30:00+00:00", "run", "leader"), "node": "node-b"}]
     assert "(it remembers none)" in why("backup", "02:00", "--url", served.url).stderr
 
 
-def test_as_many_runs_are_asked_for_as_are_needed(served: Served) -> None:
+def test_the_full_run_history_is_fetched_only_if_needed(served: FakeNode) -> None:
     times = [f"2026-01-01T{11 - n // 60:02}:{59 - n % 60:02}:00+00:00" for n in range(300)]
     served.decisions = [decision(at, "run", "leader", f"r{n}") for n, at in enumerate(times)]
     served.runs = [ended(f"r{n}", "success", at=at) for n, at in enumerate(times)]
@@ -525,7 +525,7 @@ def scheduled(**changes: Any) -> dict[str, Any]:
     }
 
 
-def test_a_time_that_was_not_due_is_said_with_what_does_not_match_and_what_is_around_it(served: Served) -> None:
+def test_a_time_not_due_shows_mismatches_and_adjacent_occurrences(served: FakeNode) -> None:
     served.schedule = scheduled()
     result = why("a&b", "02:00", "--url", served.url)
     assert (result.exit_code, result.stderr) == (0, "")
@@ -551,21 +551,19 @@ def test_a_time_that_was_not_due_is_said_with_what_does_not_match_and_what_is_ar
     ],
     ids=["due", "due within the minute", "another API"],
 )
-def test_a_time_that_was_due_and_is_not_remembered_is_no_time_that_was_not_due(
-    served: Served, changes: dict[str, Any]
-) -> None:
+def test_a_forgotten_occurrence_is_not_reported_as_not_due(served: FakeNode, changes: dict[str, Any]) -> None:
     served.schedule = scheduled(**changes)
     result = why("backup", "02:00", "--url", served.url)
     assert result.exit_code == 1
     assert "remembers no decision about 'backup' at 2026-01-01T02:00:00Z" in result.stderr
 
 
-def test_the_schedule_is_not_asked_about_a_time_that_has_not_come(served: Served) -> None:
+def test_the_schedule_is_not_queried_for_a_future_time(served: FakeNode) -> None:
     served.schedule = scheduled()
     assert "that time has not come" in why("backup", "13:00", "--url", served.url).stderr
 
 
-def test_a_time_that_the_clocks_leave_out_is_said_to_be_one(served: Served) -> None:
+def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
     moved = {"at": "2026-03-29T01:00:00+00:00", "local": "2026-03-29T03:00:00+02:00", "mark": "moved"}
     served.job["timezone"] = "Europe/Berlin"
     served.schedule = scheduled(next=moved, timezone="Europe/Berlin", columns={"minute": False}, fires=True)

@@ -1,4 +1,4 @@
-"""Where in the files of a configuration a key of a job is written."""
+"""Finds the file and line where a job's key is written."""
 
 from __future__ import annotations
 
@@ -6,62 +6,62 @@ import os
 from collections.abc import Iterator
 
 from cronstable.config.document import Document, Map, Seq, parse
-from cronstable.config.files import includes
+from cronstable.config.files import list_includes
 from cronstable.config.merge import Layer
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job, Json
 
 
-class Places:
-    """Looks keys up in files, each of which is read once; only for jobs that there is something to say of."""
+class KeyLocator:
+    """Locates job keys. It parses each file on first use and caches it."""
 
     def __init__(self) -> None:
         self._documents: dict[str, Document] = {}
         self._jobs: dict[str, dict[int, int]] = {}
 
-    def of(self, job: Job, path: tuple[str, ...]) -> tuple[str, int]:
-        """File and line of the key at ``path``, or of what is left of it; of the job when there is nothing."""
+    def locate(self, job: Job, path: tuple[str, ...]) -> tuple[str, int]:
+        """Return the file and line of the key at ``path``, or else of its nearest parent or the job."""
         file, _, line = job.source.rpartition(":")
         best, place = 0, (file, int(line))
-        for layer in self._layers(file, int(line)):
-            found, _, steps = layer.document.place((*layer.prefix, *_numbered(layer, path)))
+        for layer in self._list_layers(file, int(line)):
+            found, _, steps = layer.document.locate((*layer.prefix, *_resolve_indexes(layer, path)))
             if steps - len(layer.prefix) > best:
                 best, place = steps - len(layer.prefix), (layer.document.file, found)
         return place
 
-    def _layers(self, file: str, line: int) -> Iterator[Layer]:
-        """The job's own mapping, and the defaults under it from the nearest on."""
-        document = self._document(file)
+    def _list_layers(self, file: str, line: int) -> Iterator[Layer]:
+        """Yield the job's own mapping and then its defaults, highest priority first."""
+        document = self._load_document(file)
         if file not in self._jobs:
             jobs = document.root.get("jobs") if document.root is not None else None
-            found = {document.line_of(jobs, i): i for i in range(len(jobs))} if isinstance(jobs, Seq) else {}
-            self._jobs[file] = found
+            count = len(jobs) if isinstance(jobs, Seq) else 0
+            self._jobs[file] = {document.locate(("jobs", i))[0]: i for i in range(count)}
         number = self._jobs[file].get(line)
         if number is not None:
             yield Layer(document, ("jobs", number))
-            yield from self._defaults(document, {file})
+            yield from self._list_defaults(document, {file})
 
-    def _defaults(self, document: Document, seen: set[str]) -> Iterator[Layer]:
+    def _list_defaults(self, document: Document, seen: set[str]) -> Iterator[Layer]:
         if document.root is None:
             return
         yield Layer(document, ("defaults",))
-        for _, path in reversed(list(includes(document.root))):
-            below = os.path.join(os.path.dirname(document.file), path)
-            if below not in seen:
-                yield from self._defaults(self._document(below), seen | {below})
+        for _, path in reversed(list(list_includes(document.root))):
+            included = os.path.join(os.path.dirname(document.file), path)
+            if included not in seen:
+                yield from self._list_defaults(self._load_document(included), seen | {included})
 
-    def _document(self, file: str) -> Document:
+    def _load_document(self, file: str) -> Document:
         if file not in self._documents:
             try:
                 with open(file, "rb") as opened:
                     self._documents[file] = parse(file, opened.read())
-            except OSError:  # it was there a moment ago; the line of the job is known all the same
+            except OSError:  # The file has just disappeared. Fall back to the job's own line.
                 self._documents[file] = Document(file)
         return self._documents[file]
 
 
-def _numbered(layer: Layer, path: tuple[str, ...]) -> KeyPath:
-    """``path`` with the numbers of list items: variables stand in a list under their names."""
+def _resolve_indexes(layer: Layer, path: tuple[str, ...]) -> KeyPath:
+    """Replace the parts of ``path`` that select list items, such as variable names, with list indexes."""
     node: Json = layer.document.root
     for part in layer.prefix:
         if isinstance(node, Map) and isinstance(part, str):

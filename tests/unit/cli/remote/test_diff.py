@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable.cli.diff import Difference, compare
-from cronstable.cli.source_locations import Places
+from cronstable.cli.remote.diff import Difference, compare
+from cronstable.cli.remote.source_locations import KeyLocator
 from cronstable.config import load
 from cronstable.model.definition import definitions, seal, sealing_key
 from cronstable.model.job import Job
@@ -37,7 +37,7 @@ def jobs(tmp_path: Path) -> Any:
 
 
 def running(jobs: tuple[Job, ...], token: str | None = None) -> dict[str, Any]:
-    """What a node with these jobs answers."""
+    """Return the GET /definitions response of a node with these jobs."""
     key = None if token is None else sealing_key(token.encode(), "n")
     rows = [
         {
@@ -60,7 +60,7 @@ def test_equal_jobs_are_no_difference(jobs: Any) -> None:
     assert not compare(running(same), same, "old", None)
 
 
-def test_what_comes_and_goes_is_named_in_its_order(jobs: Any) -> None:
+def test_added_and_removed_jobs_are_listed_in_order(jobs: Any) -> None:
     old, new = ([{**BASE, "name": name} for name in names] for names in ("zya", "amb"))
     found = compare(running(jobs(*old)), jobs(*new), "new", None)
     assert ([job.name for job in found.added], found.removed, found.changed) == (["m", "b"], ("z", "y"), ())
@@ -100,15 +100,15 @@ def test_every_key_that_changes_has_its_old_and_new_value(
     assert changes(found) == ({"a": expected} if expected else {})
 
 
-def secretive(pin: str, password: str = "sesame", more: tuple[str, ...] = ()) -> dict[str, Any]:
+def make_jobs_with_secrets(pin: str, password: str = "sesame", more: tuple[str, ...] = ()) -> dict[str, Any]:
     environment = [{"key": "PIN", "value": pin}, *({"key": name, "value": "x"} for name in more)]
     mail = {"from": "a@example.org", "to": "b@example.org", "smtpHost": "mail", "password": {"value": password}}
     return {**BASE, "environment": environment, "onFailure": {"report": {"mail": mail}}}
 
 
-def test_hidden_values_are_compared_with_the_token_and_without_it_that_they_were_not_is_said(jobs: Any) -> None:
-    old, same, other = (jobs(secretive(*given)) for given in (("1234",), ("1234",), ("1235", "sesam")))
-    assert not compare(running(old, "t"), same, "old", "t").untold
+def test_hidden_values_are_compared_only_with_a_token(jobs: Any) -> None:
+    old, same, other = (jobs(make_jobs_with_secrets(*given)) for given in (("1234",), ("1234",), ("1235", "sesam")))
+    assert not compare(running(old, "t"), same, "old", "t").not_compared
     assert not compare(running(old, "t"), same, "old", "t")
     told = compare(running(old, "t"), other, "new", "t")
     assert [(one.path, one.hidden) for _, many in told.changed for one in many] == [
@@ -116,25 +116,27 @@ def test_hidden_values_are_compared_with_the_token_and_without_it_that_they_were
         (("onFailure",), True),
     ]
     for token, shown in ((None, None), ("t", None), (None, "t")):
-        untold = compare(running(old, shown), other, "old", token)
-        assert (untold.untold, untold.changed) == ({"a": ("environment", "onFailure")}, ())
-        assert not untold
+        not_compared = compare(running(old, shown), other, "old", token)
+        assert (not_compared.not_compared, not_compared.changed) == ({"a": ("environment", "onFailure")}, ())
+        assert not not_compared
 
 
-def test_values_beside_a_new_variable_are_not_said_to_be_equal(jobs: Any) -> None:
-    found = compare(running(jobs(secretive("1")), "t"), jobs(secretive("2", more=("NEW",))), "new", "t")
+def test_hidden_values_are_not_compared_when_a_variable_is_added(jobs: Any) -> None:
+    found = compare(
+        running(jobs(make_jobs_with_secrets("1")), "t"), jobs(make_jobs_with_secrets("2", more=("NEW",))), "new", "t"
+    )
     assert changes(found) == {"a": {"environment.NEW": (None, "<redacted>")}}
-    assert found.untold == {"a": ("environment",)}
+    assert found.not_compared == {"a": ("environment",)}
 
 
-def test_a_difference_in_what_no_definition_has_is_still_one(jobs: Any) -> None:
+def test_different_job_set_ids_alone_are_a_difference(jobs: Any) -> None:
     same = jobs(BASE)
     found = compare(running(same), same, "new", None)
     assert found.other
     assert found
 
 
-def test_a_strange_answer_is_a_node_without_jobs(jobs: Any) -> None:
+def test_a_malformed_response_counts_as_no_jobs(jobs: Any) -> None:
     for answer in ({}, {"jobs": None}, {"jobs": [3, {"name": "a"}], "nonce": 4}):
         found: Difference = compare(answer, jobs(BASE), "new", "t")  # type: ignore[arg-type]  # what a stranger may send
         assert found
@@ -171,10 +173,10 @@ jobs:
     result = load(str(main), plugins=load_plugins({}), environ={}, hostname="n")
     assert result.config is not None, result.findings
     a, b = result.config.jobs
-    places = Places()
+    places = KeyLocator()
 
     def where(job: Job, *path: str) -> tuple[str, int]:
-        file, line = places.of(job, path)
+        file, line = places.locate(job, path)
         return os.path.basename(file), line
 
     assert where(a, "command") == ("main.yaml", 11)
@@ -188,4 +190,4 @@ jobs:
     assert where(b, "schedule") == ("main.yaml", 19)
     assert where(b, "group") == ("main.yaml", 18)
     main.unlink()
-    assert Places().of(b, ("command",)) == (str(main), 18)
+    assert KeyLocator().locate(b, ("command",)) == (str(main), 18)

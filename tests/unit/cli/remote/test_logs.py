@@ -1,4 +1,4 @@
-"""``logs``: nothing is taken for all there is while more may come; and how long a stream may be silent."""
+"""When ``logs`` stops reading, and how its streams time out."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli import client, logs
-from cronstable.cli.client import NODE_TIMEOUT, STREAM_SILENCE, Node
-from cronstable.cli.logs import logs_command
+from cronstable.cli.remote import client, logs
+from cronstable.cli.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, Node
+from cronstable.cli.remote.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
 
@@ -33,8 +33,8 @@ RUN = event("run", run_id="r1", started_at=None)
 END = event("end")
 
 
-class Story:
-    """A node. ``streams``: what each connection to a log is given; all but those with an end stay open and silent."""
+class ScriptedNode:
+    """A fake node. ``streams`` has the data for each connection. A stream without an "end" event stays open."""
 
     def __init__(self) -> None:
         self.streams: list[bytes] = []
@@ -51,11 +51,11 @@ class Story:
 
 
 @pytest.fixture
-def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
-    monkeypatch.setattr(logs, "AGAIN", 0.0)
-    # So short that it is over whenever a connection is looked at and has nothing.
-    monkeypatch.setattr(logs, "SETTLED", 1e-6)
-    made = Story()
+def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
+    monkeypatch.setattr(logs, "RECONNECT_INTERVAL", 0.0)
+    # Time out as soon as a connection has no data.
+    monkeypatch.setattr(logs, "IDLE_TIMEOUT", 1e-6)
+    made = ScriptedNode()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -73,7 +73,7 @@ def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
                 made.over.wait()
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Nothing: stderr is under test."""
+            """Suppress the request log, because the tests check stderr."""
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     made.url = f"http://127.0.0.1:{server.server_port}"
@@ -86,58 +86,58 @@ def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
     thread.join()
 
 
-def shown(story: Story, *more: str) -> Result:
-    result = CliRunner().invoke(logs_command, ["a", "--url", story.url, *more])
+def run_logs(scripted: ScriptedNode, *more: str) -> Result:
+    result = CliRunner().invoke(logs_command, ["a", "--url", scripted.url, *more])
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result
 
 
-def test_a_run_that_lives_and_is_silent_has_said_all_by_now(story: Story) -> None:
-    story.streams = [RUN + line(1, "one")]
-    result = shown(story)
+def test_logs_stops_when_an_active_run_is_idle(scripted: ScriptedNode) -> None:
+    scripted.streams = [RUN + line(1, "one")]
+    result = run_logs(scripted)
     assert (result.exit_code, result.stdout, result.stderr) == (0, "one\n", "")
 
 
 @pytest.mark.parametrize(
     ("rows", "entry"), [([{"run_id": "r1"}], {"running": True}), ([], {"running": False, "queued": False})]
 )
-def test_the_end_of_a_run_that_is_over_is_waited_for_however_silent_the_node_is(
-    story: Story, rows: list[dict[str, Any]], entry: dict[str, Any]
+def test_logs_waits_for_the_end_of_a_finished_run(
+    scripted: ScriptedNode, rows: list[dict[str, Any]], entry: dict[str, Any]
 ) -> None:
-    story.streams = [RUN + line(1, "one"), line(2, "two") + END]
-    story.rows, story.entry = rows, entry
-    result = shown(story)
+    scripted.streams = [RUN + line(1, "one"), line(2, "two") + END]
+    scripted.rows, scripted.entry = rows, entry
+    result = run_logs(scripted)
     assert (result.exit_code, result.stdout) == (0, "one\ntwo\n")
-    assert story.asked == [("/jobs/a/logs", ""), ("/jobs/a/logs?run=r1", "r1:1")]
+    assert scripted.asked == [("/jobs/a/logs", ""), ("/jobs/a/logs?run=r1", "r1:1")]
 
 
-def test_a_run_that_is_over_and_has_shown_nothing_yet_is_shown_from_its_first_line(story: Story) -> None:
-    story.streams = [RUN, RUN + line(1, "one") + END]
-    story.rows = [{"run_id": "r1"}]
-    result = shown(story)
+def test_a_delayed_log_of_a_finished_run_starts_at_its_first_line(scripted: ScriptedNode) -> None:
+    scripted.streams = [RUN, RUN + line(1, "one") + END]
+    scripted.rows = [{"run_id": "r1"}]
+    result = run_logs(scripted)
     assert (result.exit_code, result.stdout) == (0, "one\n")
-    assert story.asked == [("/jobs/a/logs", ""), ("/jobs/a/logs?run=r1", "")]
+    assert scripted.asked == [("/jobs/a/logs", ""), ("/jobs/a/logs?run=r1", "")]
 
 
-def test_a_log_whose_end_does_not_come_is_an_error(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client, "STREAM_SILENCE", 0.3)
-    story.streams = [RUN + line(1, "one"), b""]
-    story.rows = [{"run_id": "r1"}]
-    result = shown(story)
+def test_a_log_whose_end_does_not_come_is_an_error(scripted: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "STREAM_TIMEOUT", 0.3)
+    scripted.streams = [RUN + line(1, "one"), b""]
+    scripted.rows = [{"run_id": "r1"}]
+    result = run_logs(scripted)
     assert result.exit_code == 1
-    assert "says nothing more, and the log is not at its end" in result.stderr
+    assert "stopped responding before the end of the log" in result.stderr
 
 
-def test_a_run_that_was_forgotten_meanwhile_is_not_shown_as_a_whole(story: Story) -> None:
-    story.streams = [RUN + line(1, "one"), event("end", reason="forgotten")]
-    story.rows = [{"run_id": "r1"}]
-    result = shown(story)
+def test_output_evicted_while_reading_is_reported_as_incomplete(scripted: ScriptedNode) -> None:
+    scripted.streams = [RUN + line(1, "one"), event("end", reason="forgotten")]
+    scripted.rows = [{"run_id": "r1"}]
+    result = run_logs(scripted)
     assert (result.exit_code, result.stdout) == (0, "one\n")
     assert result.stderr == "cronstable: run r1: what followed is not kept any more\n"
 
 
-class Wire(socket.socket):
-    """A socket that remembers how long it was told to wait."""
+class RecordingSocket(socket.socket):
+    """A socket that records its timeouts."""
 
     waits: list[float | None]
 
@@ -147,12 +147,12 @@ class Wire(socket.socket):
 
 
 @pytest.mark.parametrize(("then", "after"), [(None, []), (1.0, [1.0])])
-def test_the_silence_of_a_stream_is_counted_by_its_own_measure_although_its_answer_is_the_last(
+def test_the_stream_timeout_applies_to_a_response_that_closes_the_connection(
     then: float | None, after: list[float]
 ) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        wire = Wire(fileno=ours.detach())
+        wire = RecordingSocket(fileno=ours.detach())
         wire.waits = []
         theirs.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + END)
         theirs.shutdown(socket.SHUT_WR)
@@ -162,8 +162,8 @@ def test_the_silence_of_a_stream_is_counted_by_its_own_measure_although_its_answ
                 self.sock = wire
 
         node = Node("node", lambda timeout: Connection("node", timeout=timeout))
-        with closing(node.stream("/events", then=then)) as stream:
+        with closing(node.stream("/events", idle=then)) as stream:
             assert [message.event for message in stream] == ["end"]
         wire.close()
-    assert wire.waits == [STREAM_SILENCE, *after]
-    assert NODE_TIMEOUT < STREAM_SILENCE
+    assert wire.waits == [STREAM_TIMEOUT, *after]
+    assert NODE_TIMEOUT < STREAM_TIMEOUT

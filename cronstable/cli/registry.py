@@ -1,0 +1,42 @@
+"""The table of built-in subcommands, and the constants that they share."""
+
+from types import MappingProxyType
+from typing import Final
+
+OK: Final = 0
+FAILED: Final = 1
+USAGE: Final = 2
+
+DEFAULT_CONFIG: Final = "/etc/cronstable.d"
+
+COMPLETE_VARIABLE: Final = "_CRONSTABLE_COMPLETE"
+"""The variable through which a shell asks for completions (click's convention)."""
+
+COMMANDS: Final = MappingProxyType(
+    {
+        "calendar": ("export a node's upcoming runs as a calendar", "remote.plan:calendar_command"),
+        "cancel": ("cancel the active runs of a job", "remote.job_actions:cancel_command"),
+        "completion": ("print the completion script for bash, zsh or fish", "completion:completion_command"),
+        "diff": ("compare a node's jobs with a configuration", "remote.diff:diff_command"),
+        "duplicates": ("list jobs that run the same command", "remote.plan:duplicates_command"),
+        "explain": ("explain a cron expression in plain words", "schedule_tools:explain_command"),
+        "import": ("convert a classic crontab to YAML", "import_crontab:import_command"),
+        "init": ("write a commented starter configuration", "init:init_command"),
+        "list": ("list the jobs of a running node", "remote.list_status:list_command"),
+        "logs": ("show the output of a job's run, live with -f", "remote.logs:logs_command"),
+        "next": ("list the next times an expression or a job is due", "next_runs:next_command"),
+        "pause": ("pause a job's schedule for a while", "remote.job_actions:pause_command"),
+        "plugins": ("list the installed plugins and their health", "plugins:plugins_command"),
+        "pressure": ("show the minutes in which most jobs start", "remote.plan:pressure_command"),
+        "resume": ("resume a paused job", "remote.job_actions:resume_command"),
+        "run": ("start a job now", "remote.job_actions:run_command"),
+        "runs": ("list the recent runs of a job", "remote.list_status:runs_command"),
+        "schema": ("print the JSON Schema of the configuration", "schema:schema_command"),
+        "simulate": ("test your jobs on simulated nodes, with faults", "simulate:simulate_command"),
+        "status": ("show the status of a node's jobs", "remote.list_status:status_command"),
+        "state": ("inspect, check, back up or migrate a state store", "state.commands:state_command"),
+        "suggest": ("suggest quiet times for a new job", "remote.plan:suggest_command"),
+        "why": ("ask a running node why a job ran, or did not", "remote.why:why_command"),
+    }
+)
+"""The help line of each subcommand and its click command, as ``module:attribute`` below ``cronstable.cli``."""

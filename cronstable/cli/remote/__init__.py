@@ -1,0 +1,1 @@
+"""The commands that use the HTTP API of a running node, and their client."""

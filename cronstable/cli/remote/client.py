@@ -1,0 +1,258 @@
+"""A blocking HTTP client for the API of a running node."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import socket
+import ssl
+from collections.abc import Callable, Generator
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Final, TypeAlias
+from urllib.parse import quote, urlsplit
+
+import click
+from msgspec import Struct
+
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+
+NODE_TIMEOUT: Final[Seconds] = 10.0
+"""Socket timeout of a query, in seconds."""
+ACTION_TIMEOUT: Final[Seconds] = 40.0
+"""Socket timeout of an action, in seconds. The node itself gives up after 30 s and answers 504."""
+STREAM_TIMEOUT: Final[Seconds] = 45.0
+"""Seconds without data after which an event stream times out. The node sends a keep-alive every 15 s."""
+MAX_RESPONSE_BYTES: Final = 64 << 20
+"""Maximum bytes read from a response. The largest real response, 10,000 decisions, has a few MiB."""
+MAX_TOKEN_BYTES: Final = 64 << 10
+"""Maximum bytes read from a token file, which could be an endless device such as /dev/zero."""
+LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}
+RECONNECT_INTERVAL: Final[Seconds] = 1.0
+MAX_RECONNECTS: Final = 60
+
+Opener: TypeAlias = Callable[[Seconds], http.client.HTTPConnection]
+"""A function that creates an unopened connection with the given timeout."""
+
+
+class NodeError(click.ClickException):
+    """A failed request to a node. The command prints the message and exits with 1."""
+
+
+class ApiError(NodeError):
+    """An error response from the node. ``status`` is its HTTP status."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class ConnectionLost(NodeError):
+    """A connection that could not be opened, broke or timed out."""
+
+
+class Message(Struct, frozen=True):
+    """A server-sent event. ``id`` is the position from which to resume the stream, or empty."""
+
+    event: str
+    data: dict[str, Json]
+    id: str
+
+
+class _UnixConnection(http.client.HTTPConnection):
+    def __init__(self, path: str, timeout: Seconds) -> None:
+        super().__init__("localhost", timeout=timeout)
+        self._path = path
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self._path)
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A client for one node. ``label`` names the node in messages. ``prefix`` is prepended to each path."""
+
+    label: str
+    open: Opener = field(repr=False)
+    prefix: str = ""
+    token: str | None = field(default=None, repr=False)
+
+    def get(self, path: str) -> dict[str, Json]:
+        """Fetch the JSON object at ``path``, or raise ``NodeError``."""
+        return self._parse_object(*self._exchange("GET", path))
+
+    def get_rows(self, path: str) -> list[dict[str, Json]]:
+        """Fetch the list of JSON objects at ``path``, or raise ``NodeError``."""
+        status, body = self._exchange("GET", path)
+        rows = _parse_json(body)
+        if status != http.HTTPStatus.OK or not isinstance(rows, list):
+            self._parse_object(status, body)
+            raise NodeError(self._describe_bad_response(status))
+        return to_rows(rows)
+
+    def get_runs(self, job: str, query: str = "") -> list[dict[str, Json]]:
+        """Fetch the run history of a job, newest first."""
+        return to_rows(self.get(build_job_path(job, f"/runs{query}")).get("runs"))
+
+    def get_bytes(self, path: str, kind: str) -> bytes:
+        """Fetch the body at ``path`` in the media type ``kind``, or raise ``NodeError``."""
+        status, body = self._exchange("GET", path, accept=kind)
+        if status != http.HTTPStatus.OK:
+            self._parse_object(status, body)
+        return body
+
+    def post(self, path: str, body: dict[str, Json] | None = None) -> dict[str, Json]:
+        """Post an action and return the JSON response. Raise ``ApiError`` if the node rejects it."""
+        content = b"" if body is None else json.dumps(body).encode("ascii")
+        return self._parse_object(*self._exchange("POST", path, content, ACTION_TIMEOUT))
+
+    def stream(self, path: str, after: str = "", idle: Seconds | None = None) -> Generator[Message, None, None]:
+        """Yield the events that follow the ID ``after``, until the node closes the stream.
+
+        Raises ``ConnectionLost`` if the connection breaks, and ``TimeoutError`` after ``STREAM_TIMEOUT`` without data.
+        ``idle`` replaces that timeout after the first event.
+        """
+        connection = self.open(NODE_TIMEOUT)
+        headers = self._build_headers("text/event-stream") | ({"Last-Event-ID": after} if after else {})
+        try:
+            # Close explicitly. A close by the garbage collector swallows exceptions, including Ctrl-C.
+            sock, response = self._send(connection, "GET", path, b"", headers)
+            with closing(response):
+                if response.status != http.HTTPStatus.OK:
+                    self._parse_object(response.status, response.read(MAX_RESPONSE_BYTES))
+                    raise NodeError(self._describe_bad_response(response.status))
+                sock.settimeout(STREAM_TIMEOUT)
+                with closing(_parse_events(response)) as messages:
+                    for message in messages:
+                        yield message
+                        if idle is not None:
+                            sock.settimeout(idle)
+        except (ConnectionError, http.client.HTTPException) as error:
+            raise ConnectionLost(f"{self.label}: the connection broke: {error or type(error).__name__}") from None
+        finally:
+            connection.close()
+
+    def _exchange(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        timeout: Seconds = NODE_TIMEOUT,
+        accept: str = "application/json",
+    ) -> tuple[int, bytes]:
+        connection = self.open(timeout)
+        try:
+            _, response = self._send(connection, method, path, body, self._build_headers(accept))
+            with closing(response):
+                return response.status, response.read(MAX_RESPONSE_BYTES)
+        except (OSError, http.client.HTTPException) as error:
+            raise self._explain_failure(error, timeout) from None
+        finally:
+            connection.close()
+
+    def _send(
+        self, connection: http.client.HTTPConnection, method: str, path: str, body: bytes, headers: dict[str, str]
+    ) -> tuple[socket.socket, http.client.HTTPResponse]:
+        try:
+            connection.request(method, self.prefix + path, body=body or None, headers=headers)
+            # Keep the socket. getresponse() detaches it if the response ends the connection, as streams do.
+            sock = connection.sock
+            return sock, connection.getresponse()
+        except (OSError, http.client.HTTPException) as error:
+            raise self._explain_failure(error, connection.timeout) from None
+
+    def _build_headers(self, accept: str) -> dict[str, str]:
+        return {"Accept": accept} | ({} if self.token is None else {"Authorization": f"Bearer {self.token}"})
+
+    def _parse_object(self, status: int, body: bytes) -> dict[str, Json]:
+        document = _parse_json(body)
+        if not isinstance(document, dict):
+            raise NodeError(self._describe_bad_response(status))
+        if status != http.HTTPStatus.OK:
+            hint = "; --token-file names a file with a token" if status == http.HTTPStatus.UNAUTHORIZED else ""
+            raise ApiError(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status)
+        return document
+
+    def _describe_bad_response(self, status: int) -> str:
+        return f"{self.label} answers {status} without a JSON object: is this the API of a cronstable 2?"
+
+    def _explain_failure(self, error: Exception, timeout: Seconds | None) -> ConnectionLost:
+        if isinstance(error, TimeoutError):
+            return ConnectionLost(f"{self.label} does not answer within {timeout:g} s")
+        hint = "; is the daemon running?" if isinstance(error, ConnectionRefusedError | FileNotFoundError) else ""
+        return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
+
+
+def to_rows(value: Json) -> list[dict[str, Json]]:
+    """Return the objects in a JSON list. Any other value gives an empty list."""
+    return [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+
+
+def build_job_path(job: str, rest: str = "") -> str:
+    """Return the API path of a job, with its name URL-encoded and ``rest`` appended."""
+    return f"/jobs/{quote(job, safe='')}{rest}"
+
+
+def _parse_json(body: bytes) -> Json:
+    try:
+        parsed: Json = json.loads(body)
+    except ValueError:
+        return None
+    return parsed
+
+
+def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None, None]:
+    """Parse a stream of server-sent events. The node always sends ``data`` on a single line."""
+    event, data, last = "message", "", ""
+    while line := response.readline(MAX_RESPONSE_BYTES):
+        name, _, value = line.decode("utf-8", "replace").rstrip("\r\n").partition(":")
+        value = value.removeprefix(" ")
+        if name == "event":
+            event = value
+        elif name == "data":
+            data = value
+        elif name == "id":
+            last = value
+        elif not name and not value and data:
+            parsed = _parse_json(data.encode())
+            yield Message(event, parsed if isinstance(parsed, dict) else {}, last)
+            event, data = "message", ""
+
+
+def create_client(address: str, token: str | None = None) -> Node:
+    """Create a client for an ``http://``, ``https://`` or ``unix://`` address, or raise ``ValueError``."""
+    url = urlsplit(address)
+    if url.scheme == "unix" and url.path:
+        return create_socket_client(url.path, token)
+    if url.scheme not in ("http", "https") or not url.hostname:
+        raise ValueError(f"{address!r} is not http://HOST:PORT, https://HOST:PORT or unix:///PATH")
+    host, port = LOOPBACK_FOR_WILDCARD.get(url.hostname, url.hostname), url.port
+
+    def connect(timeout: Seconds) -> http.client.HTTPConnection:
+        if url.scheme == "http":
+            return http.client.HTTPConnection(host, port, timeout=timeout)
+        return http.client.HTTPSConnection(host, port, timeout=timeout, context=ssl.create_default_context())
+
+    return Node(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token)
+
+
+def create_socket_client(path: str, token: str | None = None) -> Node:
+    """Create a client for the node on the Unix socket ``path``."""
+    return Node(path, lambda timeout: _UnixConnection(path, timeout), token=token)
+
+
+def read_token(path: str) -> str:
+    """Read a token from a file. Raise ``NodeError`` unless the file holds one line of printable ASCII."""
+    try:
+        with open(path, "rb") as file:
+            text = file.read(MAX_TOKEN_BYTES).decode("ascii").strip()
+    except OSError as error:
+        raise NodeError(f"the token file {path} cannot be read: {error.strerror or error}") from None
+    except UnicodeDecodeError:
+        raise NodeError(f"the token file {path} holds an invalid token") from None
+    if not text or not text.isprintable():
+        raise NodeError(f"the token file {path} holds {'an invalid token' if text else 'no token'}")
+    return text

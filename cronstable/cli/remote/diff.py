@@ -1,0 +1,186 @@
+"""``cronstable diff``, which compares the jobs of a running node with a configuration."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import click
+from msgspec import Struct
+
+from cronstable.cli.remote.client import Node, to_rows
+from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
+from cronstable.cli.terminal import is_terminal, sanitize, show_json
+from cronstable.model.definition import definitions, seal, sealing_key, usual
+from cronstable.model.fingerprint import REDACTED
+from cronstable.model.job import Job, Json
+
+DIFFERENT: Final = 3
+"""The exit code for a difference."""
+
+
+_Path = tuple[str, ...]
+
+
+class Change(Struct, frozen=True):
+    """A changed key with its old and new value. If ``hidden`` is set, both values are masked."""
+
+    path: _Path
+    old: Json
+    new: Json
+    hidden: bool = False
+
+
+class Difference(Struct, frozen=True):
+    """The added, removed and changed jobs.
+
+    ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
+    differ.
+    """
+
+    added: tuple[Job, ...]
+    removed: tuple[str, ...]
+    changed: tuple[tuple[Job, tuple[Change, ...]], ...]
+    not_compared: Mapping[str, tuple[str, ...]]
+    other: bool
+
+    def __bool__(self) -> bool:
+        return bool(self.added or self.removed or self.changed or self.other)
+
+
+@click.command("diff", epilog=EPILOG)
+@click.argument("path", metavar="CONFIG")
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def diff_command(path: str, node: Node, as_json: bool) -> int:
+    """Show how the jobs of a running node would change if it loaded CONFIG.
+
+    + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
+    and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
+    the scope `control`. Otherwise the output counts the jobs that could not be fully compared.
+
+    \b
+    cronstable diff ./cronstable.yaml --url http://node-a:8080
+
+    Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or CONFIG is invalid, 2 for
+    wrong usage.
+    """
+    config = require_config(path)
+    running, configured = node.get("/definitions"), config.job_set_id
+    difference = compare(running, config.jobs, configured, node.token)
+    if as_json:
+        show_json({"running": running.get("job_set_id"), "configured": configured, **_to_json(difference)})
+    else:
+        _show(difference)
+    return DIFFERENT if difference else 0
+
+
+def compare(running: Mapping[str, Json], wanted: tuple[Job, ...], job_set_id: str, token: str | None) -> Difference:
+    """Compare ``running``, the response to GET /definitions with ``token``, with the ``wanted`` jobs."""
+    nonce, rows = running.get("nonce"), running.get("jobs")
+    key = sealing_key(token.encode(), nonce) if token is not None and isinstance(nonce, str) else None
+    before = {str(row.get("name")): row for row in to_rows(rows)}
+    changed: list[tuple[Job, tuple[Change, ...]]] = []
+    not_compared: dict[str, tuple[str, ...]] = {}
+    for job, definition in definitions(job for job in wanted if job.name in before):
+        old = _to_mapping(before[job.name].get("keys"))
+        seals, unknown = _to_mapping(before[job.name].get("hidden")), []
+        changes = list(_find_changes(old, definition.keys))
+        for name in [name for name in definition.hidden if name in seals]:
+            previous = seals[name]
+            if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
+                unknown.append(name)
+            elif previous != seal(key, job.name, name, definition.hidden[name]):
+                changes.append(Change((name,), REDACTED, REDACTED, hidden=True))
+        if changes:
+            changed.append((job, tuple(changes)))
+        if unknown:
+            not_compared[job.name] = tuple(unknown)
+    names = {job.name for job in wanted}
+    added = tuple(job for job in wanted if job.name not in before)
+    removed = tuple(name for name in before if name not in names)
+    other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
+    return Difference(added, removed, tuple(changed), not_compared, other)
+
+
+def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[Change]:
+    """Yield the values that differ, in the key order of ``new`` and then of ``old``."""
+    previous, current = dict(_flatten(old)), dict(_flatten(new))
+    for path in dict.fromkeys([*current, *previous]):
+        before, after = previous.get(path, usual(path)), current.get(path, usual(path))
+        if before != after:
+            yield Change(path, before, after)
+
+
+def _flatten(value: Json | Mapping[str, Json], path: _Path = ()) -> Iterator[tuple[_Path, Json]]:
+    if isinstance(value, Mapping):
+        for key, below in value.items():
+            yield from _flatten(below, (*path, key))
+    else:
+        yield path, value
+
+
+def _find_masked(keys: Mapping[str, Json], name: str) -> set[_Path]:
+    return {path for path, value in _flatten(keys.get(name)) if value == REDACTED}
+
+
+def _to_mapping(value: Json) -> Mapping[str, Json]:
+    return value if isinstance(value, dict) else {}
+
+
+def _to_json(difference: Difference) -> dict[str, Json]:
+    from cronstable.cli.remote.source_locations import KeyLocator
+
+    locator = KeyLocator()
+    changed: dict[str, Json] = {}
+    for job, changes in difference.changed:
+        rows: dict[str, Json] = {}
+        for change in changes:
+            file, line = locator.locate(job, change.path)
+            rows[".".join(change.path)] = {"old": change.old, "new": change.new, "file": file, "line": line}
+        changed[job.name] = rows
+    return {
+        "added": [job.name for job in difference.added],
+        "removed": list(difference.removed),
+        "changed": changed,
+        "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
+        "other": difference.other,
+    }
+
+
+def _show(difference: Difference) -> None:
+    from cronstable.cli.remote.source_locations import KeyLocator
+
+    colours, locator = is_terminal(), KeyLocator()
+
+    def print_line(text: str, colour: str) -> None:
+        click.secho(text, fg=colour) if colours else click.echo(text)
+
+    for name in difference.removed:
+        print_line(f"- {sanitize(name)}", "red")
+    for job in difference.added:
+        print_line(f"+ {sanitize(job.name)}  [{sanitize(job.source)}]", "green")
+    for job, changes in difference.changed:
+        print_line(f"~ {sanitize(job.name)}", "yellow")
+        for change in changes:
+            file, line = locator.locate(job, change.path)
+            detail = (
+                "a hidden value changes"
+                if change.hidden
+                else f"{_format_value(change.old)} -> {_format_value(change.new)}"
+            )
+            click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
+    if difference.other:
+        click.echo("the job-set IDs differ: something outside the job definitions changes, such as env_file names")
+    elif not difference:
+        click.echo("nothing would change")
+    if difference.not_compared:
+        keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
+        click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")
+
+
+def _format_value(value: Json) -> str:
+    if value is None:
+        return "(none)"
+    return sanitize(value) if isinstance(value, str) else sanitize(json.dumps(value, ensure_ascii=False))

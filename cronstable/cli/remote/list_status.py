@@ -1,0 +1,283 @@
+"""The commands ``list``, ``status`` and ``runs``, which show the jobs and runs of a running node."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+import click
+
+from cronstable.cli.remote.client import Node, build_job_path, to_rows
+from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.terminal import (
+    BAD,
+    BUSY,
+    DIM,
+    GOOD,
+    OUTCOMES,
+    WARNING,
+    Cell,
+    build_table,
+    format_age,
+    format_duration,
+    format_span,
+    format_time,
+    is_terminal,
+    parse_time,
+    sanitize,
+    show_json,
+    show_table,
+)
+from cronstable.model.job import Json
+from cronstable.model.reasons import because
+
+Row = Mapping[str, Json]
+
+_STATES: Final = {
+    "failed": BAD, "retrying": BAD, "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING,
+    "unknown": WARNING, "paused": WARNING, "skipped": DIM, "no run yet": DIM, "disabled": DIM,
+}  # fmt: skip
+"""The colour of each job state, in the order in which ``status`` lists them."""
+_OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
+
+
+@click.command("list", epilog=EPILOG)
+@click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print the entries of GET /jobs as JSON.")
+def list_command(patterns: tuple[str, ...], node: Node, as_json: bool) -> None:
+    """List the jobs of a running node with their schedules and next runs.
+
+    Each PATTERN selects jobs by name and may contain * and ?.
+
+    \b
+    cronstable list --url http://node-a:8080
+    cronstable list 'backup-*' --json
+
+    Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
+    """
+    entries = _fetch_jobs(node, patterns)
+    if as_json:
+        show_json(entries)
+        return
+    headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
+    show_table(
+        headings,
+        [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries],
+    )
+
+
+@click.command("status", epilog=EPILOG)
+@click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
+@node_options
+@click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
+@click.option(
+    "--interval",
+    metavar="SECONDS",
+    type=click.FloatRange(0.5, 3600),
+    default=2.0,
+    show_default=True,
+    help="Time between refreshes.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print GET /summary and GET /jobs as one JSON object.")
+@click.pass_context
+def status_command(
+    context: click.Context, patterns: tuple[str, ...], node: Node, watch: bool, interval: float, as_json: bool
+) -> None:
+    """Show the status of the jobs of a running node, failing jobs first.
+
+    \b
+    cronstable status --url http://node-a:8080
+    cronstable status --watch 'backup-*'
+
+    Exit code: 0 even if jobs fail, 1 if the request fails, 2 for wrong usage, 130 after Ctrl-C.
+    """
+    if watch and not as_json and is_terminal():
+        _watch(context, node, patterns, interval)
+        return
+    while True:
+        summary, entries = node.get("/summary"), _fetch_jobs(node, patterns)
+        if as_json:
+            show_json({"summary": summary, "jobs": entries})
+        else:
+            for cell in _format_summary(summary):
+                click.echo(cell.text)
+            show_table(*_build_status_table(entries, read_clock(context)))
+        if not watch:
+            return
+        threading.Event().wait(interval)
+
+
+def _watch(context: click.Context, node: Node, patterns: Sequence[str], interval: float) -> None:
+    """Refresh a full-screen status display that shows as many jobs as fit."""
+    from rich.console import Console, Group
+    from rich.live import Live
+    from rich.text import Text
+
+    console = Console(highlight=False)
+    with Live(console=console, auto_refresh=False, screen=True) as live:
+        while True:
+            try:
+                summary, entries = node.get("/summary"), _fetch_jobs(node, patterns)
+                lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
+                headings, rows = _build_status_table(entries, read_clock(context))
+                room = max(1, console.height - len(lines) - 3)
+                more = [Text(f"and {len(rows) - room} more", style=DIM)] if len(rows) > room else []
+                table = build_table(headings, rows[:room])
+                live.update(Group(*lines, Text(), table, *more), refresh=True)  # type: ignore[arg-type]  # a renderable
+            except click.ClickException as error:
+                live.update(Text(error.format_message(), style=BAD), refresh=True)
+            threading.Event().wait(interval)
+
+
+@click.command("runs", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@click.option("-n", "count", type=click.IntRange(1, 100_000), default=20, show_default=True, help="Runs to show.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response of GET /jobs/JOB/runs as JSON.")
+def runs_command(job: str, node: Node, count: int, as_json: bool) -> None:
+    """List the last runs and skips of JOB on a running node, newest first.
+
+    \b
+    cronstable runs nightly-backup --url http://node-a:8080
+    cronstable runs nightly-backup -n 3 --json
+
+    Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
+    """
+    document = node.get(build_job_path(job, f"/runs?limit={count}"))
+    if as_json:
+        show_json(document)
+        return
+    runs, stats = to_rows(document.get("runs")), document.get("stats")
+    if isinstance(stats, dict) and stats.get("total"):
+        rate = stats.get("success_rate")
+        rate_text = f", {rate:.0%} successful" if isinstance(rate, int | float) else ""
+        click.echo(f"{stats['total']} runs{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}")
+    show_table(["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs])
+
+
+def _format_run(row: Row) -> list[Cell]:
+    outcome, code = str(row.get("outcome")), row.get("exit_code")
+    attempt = row.get("attempt")
+    by = f"{row.get('trigger') or ''}{f' #{attempt}' if attempt else ''}"
+    skipped, failed = row.get("skip_reason"), row.get("fail_reason")
+    reason = f"{because(str(skipped))} ({skipped})" if skipped else "" if failed == outcome else failed or ""
+    return [
+        Cell(format_time(row.get("started_at")) or format_time(row.get("finished_at"))),
+        Cell(outcome, OUTCOMES.get(outcome, "")),
+        Cell("" if code is None else str(code)),
+        Cell(format_duration(row.get("duration"))),
+        Cell(by),
+        Cell(str(row.get("run_id") or ""), DIM),
+        Cell(sanitize(reason)),
+    ]
+
+
+def _get_state(entry: Row) -> str:
+    """Return the label for the STATE column of a job."""
+    last = entry.get("last_run")
+    if entry.get("running"):
+        return "running"
+    if entry.get("enabled") is False:
+        return "disabled"
+    if entry.get("paused"):
+        return "paused"
+    if entry.get("retry"):
+        return "retrying"
+    if entry.get("queued") or entry.get("rebootPending"):
+        return "waiting"
+    if not isinstance(last, dict):
+        return "no run yet"
+    outcome = str(last.get("outcome"))
+    return _OUTCOME_STATES.get(outcome, outcome)
+
+
+def _fetch_jobs(node: Node, patterns: Sequence[str]) -> list[dict[str, Json]]:
+    entries = node.get_rows("/jobs?words=true")
+    if not patterns:
+        return entries
+    matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
+    if not matches:
+        raise click.ClickException(f"no job is called {' or '.join(map(repr, patterns))}")
+    return matches
+
+
+def _format_job(entry: Row) -> list[Cell]:
+    zone = entry.get("timezone")
+    words = f"{entry.get('schedule_words') or ''}{'' if zone in (None, 'UTC') else f', {zone}'}"
+    return [Cell(sanitize(entry.get("name")), "bold"), Cell(str(entry.get("schedule"))), Cell(words)]
+
+
+def _format_next(entry: Row) -> Cell:
+    left = entry.get("scheduled_in")
+    if entry.get("enabled") is False:
+        return Cell("disabled", DIM)
+    if entry.get("never_fires"):
+        return Cell("never", WARNING)
+    if not isinstance(left, int | float):
+        return Cell("at a start", DIM)
+    return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
+
+
+def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
+    ranks = {state: rank for rank, state in enumerate(_STATES)}
+    unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
+    ordered = sorted(entries, key=lambda entry: (ranks.get(_get_state(entry), unknown_rank), str(entry.get("name"))))
+    return ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"], [_format_status(entry, now) for entry in ordered]
+
+
+def _format_status(entry: Row, now: float) -> list[Cell]:
+    state = _get_state(entry)
+    last = entry.get("last_run")
+    run: Row = last if isinstance(last, dict) else {}
+    code = run.get("exit_code")
+    return [
+        Cell(state, _STATES.get(state, "")),
+        Cell(sanitize(entry.get("name")), "bold"),
+        Cell(format_age(run.get("finished_at"), now)),
+        Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
+        Cell(format_duration(run.get("duration"))),
+        _format_next(entry),
+        Cell(sanitize(_format_note(entry, run)), WARNING),
+    ]
+
+
+def _format_note(entry: Row, run: Row) -> str:
+    paused, sla = entry.get("paused"), entry.get("sla")
+    notes = []
+    if isinstance(paused, dict):
+        until, note = parse_time(paused.get("until")), paused.get("note")
+        notes.append(f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or ""))
+    if isinstance(sla, dict) and sla.get("state") == "late":
+        notes.append("late")
+    if run.get("skip_reason"):
+        notes.append(str(run["skip_reason"]))
+    elif run.get("outcome") == "failure" and run.get("fail_reason"):
+        notes.append(str(run["fail_reason"]))
+    return "; ".join(notes)
+
+
+def _format_summary(summary: Row) -> list[Cell]:
+    jobs, cluster, reload = summary.get("jobs"), summary.get("cluster"), summary.get("reload")
+    counts = jobs if isinstance(jobs, dict) else {}
+    words = ", ".join(f"{counts[key]} {key}" for key in ("running", "failing", "paused", "disabled") if counts.get(key))
+    lines = [Cell(f"{summary.get('node_name')}: {counts.get('total', 0)} jobs{f', {words}' if words else ''}", "bold")]
+    if isinstance(cluster, dict) and cluster.get("enabled"):
+        lines.append(_format_cluster(cluster))
+    if isinstance(reload, dict) and reload.get("ok") is False:
+        lines.append(Cell(f"the configuration could not be read again: {reload.get('error')}", BAD))
+    return lines
+
+
+def _format_cluster(cluster: Row) -> Cell:
+    if not cluster.get("quorate"):
+        return Cell("no quorum: Leader jobs do not run on this node", BAD)
+    if cluster.get("distribution") == "spread":
+        return Cell("quorate; jobs are spread over the nodes", GOOD)
+    if cluster.get("is_leader"):
+        return Cell("this node leads", GOOD)
+    leader = cluster.get("leader")
+    return Cell(f"{sanitize(leader)} leads", GOOD) if leader else Cell("nobody leads", BAD)

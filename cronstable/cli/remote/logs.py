@@ -1,0 +1,167 @@
+"""``cronstable logs``, which prints or follows the output of a run."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+from collections.abc import Generator
+from contextlib import closing
+from typing import Final
+from urllib.parse import quote
+
+import click
+
+from cronstable.cli.remote.client import (
+    MAX_RECONNECTS,
+    RECONNECT_INTERVAL,
+    ConnectionLost,
+    Message,
+    Node,
+    NodeError,
+    build_job_path,
+)
+from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.terminal import format_time, parse_time, sanitize_output
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+
+IDLE_TIMEOUT: Final[Seconds] = 1.0
+"""Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""
+
+
+@click.command("logs", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
+@click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest.")
+@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
+def logs_command(job: str, node: Node, follow: bool, run_id: str | None, times: bool, as_json: bool) -> None:
+    """Show the output of the active or most recent run of JOB.
+
+    Only captured output (captureStdout, captureStderr) is available. With -f, the command reconnects if needed and
+    continues with later runs until Ctrl-C.
+
+    \b
+    cronstable logs nightly-backup --url http://node-a:8080
+    cronstable logs -f charge-cards | grep -i error
+    cronstable logs nightly-backup --run 9cc2b32cda5d5de0 --json
+
+    Exit code: 0 on success, 1 if the request fails, the job is unknown or the output of a finished run times out,
+    2 for wrong usage, 130 after Ctrl-C.
+    """
+    # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
+    cutoff = None if follow else parse_time(node.get("/summary").get("generated_at"))
+    while True:
+        shown = ""
+        with closing(_stream_log(node, job, run_id, follow)) as messages:
+            for message in messages:
+                if message.event == "line":
+                    written = parse_time(message.data.get("at"))
+                    if cutoff is not None and written is not None and written > cutoff:
+                        return
+                    _show(message, times, as_json)
+                elif message.event == "run":
+                    shown = str(message.data.get("run_id") or "")
+                elif message.event == "gap":
+                    _print_notice(f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more")
+                elif message.event == "end":
+                    _explain_end(message.data.get("reason"), shown)
+        if not follow or run_id is not None:
+            return
+        _wait_for_next(node, job, shown)
+
+
+def _show(message: Message, times: bool, as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps(message.data))
+        return
+    when = f"{format_time(message.data.get('at'))}  " if times else ""
+    click.echo(
+        f"{when}{sanitize_output(str(message.data.get('line', '')))}", err=message.data.get("stream") == "stderr"
+    )
+
+
+def _explain_end(reason: Json, shown: str) -> None:
+    """Print why the output is missing or incomplete, if it is."""
+    if reason == "no-output":
+        _print_notice("no run yet" if not shown else f"run {shown}: no output was kept")
+    elif reason == "forgotten":
+        _print_notice(f"run {shown}: what followed is not kept any more")
+
+
+def _print_notice(text: str) -> None:
+    click.echo(f"cronstable: {text}", err=True)
+
+
+def _stream_log(node: Node, job: str, run_id: str | None, follow: bool) -> Generator[Message, None, None]:
+    """Yield the events of a run's log. Without ``follow``, stop once an active run has no more output.
+
+    Close the generator explicitly. A close by the garbage collector would swallow a Ctrl-C.
+    """
+    last, failures, received = "", 0, False
+    idle_timeout = None if follow else IDLE_TIMEOUT
+    while True:
+        query = "" if run_id is None else f"?run={quote(run_id, safe='')}"
+        try:
+            with closing(node.stream(build_job_path(job, f"/logs{query}"), last, idle_timeout)) as stream:
+                for message in stream:
+                    failures, received = 0, True
+                    last = message.id or last
+                    if message.event == "run" and not follow:
+                        run_id = str(message.data.get("run_id") or "") or run_id
+                    yield message
+                    if message.event == "end":
+                        return
+        except TimeoutError:
+            if idle_timeout is not None and received:
+                if not _is_over(node, job, run_id):
+                    return
+                idle_timeout = None  # The run has finished, so the node is only slow. Wait for the "end" event.
+            elif not follow:
+                raise NodeError(f"{node.label} stopped responding before the end of the log") from None
+        except ConnectionLost:
+            failures += 1
+            if not follow or (not last and failures == 1) or failures > MAX_RECONNECTS:
+                raise
+        _pause(RECONNECT_INTERVAL)
+
+
+def _is_over(node: Node, job: str, run_id: str | None) -> bool:
+    """Return True if the run is in the history, or if its job is neither running nor queued."""
+    if any(row.get("run_id") == run_id for row in node.get_runs(job)):
+        return True
+    entry = node.get(build_job_path(job))
+    return not entry.get("running") and not entry.get("queued")
+
+
+def _wait_for_next(node: Node, job: str, shown: str) -> None:
+    """Return once a run other than ``shown`` has begun."""
+    failures = 0
+    while True:
+        try:
+            with closing(node.stream("/events?kinds=started")) as stream:
+                for message in stream:
+                    failures = 0
+                    # The next run may have started before the stream opened.
+                    if message.event in ("hello", "reset"):
+                        if _fetch_newest_run_id(node, job) not in ("", shown):
+                            return
+                    elif message.data.get("job") == job and message.data.get("run_id") != shown:
+                        return
+        except (ConnectionLost, TimeoutError) as error:
+            failures += 1
+            if failures > MAX_RECONNECTS:
+                raise NodeError(str(error)) from None
+        _pause(RECONNECT_INTERVAL)
+
+
+def _fetch_newest_run_id(node: Node, job: str) -> str:
+    rows = node.get_runs(job, "?limit=5")
+    return next((str(row["run_id"]) for row in rows if row.get("run_id")), "")
+
+
+def _pause(seconds: Seconds) -> None:
+    sys.stdout.flush()
+    threading.Event().wait(seconds)

@@ -1,0 +1,120 @@
+"""The options that select a node, and the completion of job names."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+from click.shell_completion import CompletionItem
+
+from cronstable.cli.registry import DEFAULT_CONFIG
+from cronstable.cli.remote.client import Node, NodeError, create_client, create_socket_client, read_token
+
+if TYPE_CHECKING:
+    from cronstable.config import Config
+
+URL_VARIABLE: Final = "CRONSTABLE_URL"
+TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"
+TOKEN_FILE_VARIABLE: Final = "CRONSTABLE_TOKEN_FILE"
+
+_Command = TypeVar("_Command", bound=Callable[..., object])
+
+_OPTIONS: Final = (
+    click.option(
+        "--url", metavar="URL", help="The node's address: http://HOST:PORT, https://HOST:PORT or unix:///PATH."
+    ),
+    click.option("--socket", metavar="PATH", help="The node's Unix socket."),
+    click.option("-c", "--config", metavar="PATH", help="Use the first web.listen address of this configuration."),
+    click.option("--token-file", metavar="FILE", help="A file that holds the API token."),
+)
+
+EPILOG: Final = (
+    f"Without --url, --socket and -c the address comes from {URL_VARIABLE} or else {DEFAULT_CONFIG}. The token comes "
+    f"from --token-file, {TOKEN_FILE_VARIABLE} or {TOKEN_VARIABLE}, never from the command line."
+)
+"""The last paragraph in the help of commands that contact a node."""
+
+
+def node_options(command: _Command) -> _Command:
+    """Add the options that select a node to a click command, and pass it the resulting client as ``node``."""
+
+    @functools.wraps(command)
+    def with_node(*args: Any, **options: Any) -> object:
+        named = {name: options.pop(name) for name in ("url", "socket", "config")}
+        return command(*args, node=select_node(**named, token_file=options.pop("token_file")), **options)
+
+    wrapped: Any = with_node
+    for option in reversed(_OPTIONS):
+        wrapped = option(wrapped)
+    decorated: _Command = wrapped
+    return decorated
+
+
+def select_node(*, url: str | None, socket: str | None, config: str | None, token_file: str | None) -> Node:
+    """Create a client from the options or the environment. Raises ``click.ClickException``."""
+    if sum(given is not None for given in (url, socket, config)) > 1:
+        raise click.UsageError("--url, --socket and -c each name the node: give one of them")
+    if url is None and socket is None and config is None:
+        url = os.environ.get(URL_VARIABLE) or None
+        if url is None and not os.path.exists(DEFAULT_CONFIG):
+            raise click.UsageError(f"which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or {URL_VARIABLE}")
+    token = _find_token(token_file)
+    if socket is not None:
+        return create_socket_client(socket, token)
+    try:
+        return create_client(url if url is not None else _find_first_listener(config or DEFAULT_CONFIG), token)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def _find_token(token_file: str | None) -> str | None:
+    named = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or None
+    return read_token(named) if named is not None else os.environ.get(TOKEN_VARIABLE) or None
+
+
+def require_config(path: str) -> Config:
+    """Load the configuration at ``path``, or fail the command with its findings."""
+    # Imported here, so that a command with --url does not load YAML and the schema.
+    from cronstable.cli.loading import load_once
+    from cronstable.config import format_findings
+
+    result = load_once(path)
+    if result.config is None:
+        raise click.ClickException(f"{path} cannot be used:\n{format_findings(result.findings, 'text')}")
+    return result.config
+
+
+def _find_first_listener(path: str) -> str:
+    listen = require_config(path).sections.get("web", {}).get("listen")
+    first = listen[0] if isinstance(listen, list) and listen else listen
+    if not isinstance(first, str):
+        raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
+    return first
+
+
+class JobName(click.types.StringParamType):
+    """A job name argument. Completions come from the selected node, or else from the configuration."""
+
+    name = "job"
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        """Return the job names that start with ``incomplete``. Errors give an empty list."""
+        given = {key: ctx.params.get(key) for key in ("url", "socket", "config", "token_file")}
+        try:
+            names = [str(row.get("name")) for row in select_node(**given).get_rows("/jobs")]
+        except (click.ClickException, OSError, ValueError):
+            names = _load_job_names(given["config"])
+        return [CompletionItem(name) for name in names if name.startswith(incomplete)]
+
+
+JOB: Final = JobName()
+
+
+def _load_job_names(path: str | None) -> list[str]:
+    from cronstable.cli.loading import loader, plugins_with_warnings
+
+    result = loader(path or DEFAULT_CONFIG, plugins_with_warnings(lambda _: None))()
+    return [] if result.config is None else [job.name for job in result.config.jobs]

@@ -1,0 +1,367 @@
+"""``cronstable why``, which explains why a job ran, was skipped or is waiting."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Final, TypeAlias
+from zoneinfo import ZoneInfo
+
+import click
+from msgspec import Struct
+
+from cronstable.cli.remote.client import Node, NodeError, build_job_path
+from cronstable.cli.remote.node_options import JOB, node_options
+from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due, is_in_dst_gap
+from cronstable.cli.schedule_tools import format_rfc3339, read_clock
+from cronstable.cli.terminal import show_json
+from cronstable.model.job import Json
+from cronstable.model.reasons import VERDICTS, because
+
+FULL_LIMIT: Final = 10_000
+"""The ``limit`` of a request for all decisions or runs. A node remembers this many decisions."""
+FIRST_LIMIT: Final = 100
+"""The ``limit`` of the first request for runs."""
+MAX_TIMES_SHOWN: Final = 10
+"""Maximum number of scheduled times in the text output. One minute can contain sixty."""
+WALL_TIME_KEYS: Final = frozenset({"expiry", "first", "last", "until"})
+"""The evidence keys whose values are Unix times."""
+BOOT_TIME_KEYS: Final = frozenset({"boot", "deadline"})
+"""The evidence keys whose values count from the node's boot. Only ``--json`` shows them."""
+
+DECISION_KEYS: Final = ("node", "scheduled_at", "decided_at", "verdict", "reason", "evidence", "run_id")
+RUN_KEYS: Final = ("run_id", "scheduled_at", "attempt", "outcome", "duration", "fail_reason")
+NODE_KEYS: Final = ("node", "host", "self", "answered", "problem")
+
+Row: TypeAlias = Mapping[str, Json]
+
+
+class Moment(Struct, frozen=True):
+    """The argument T, which is either an instant or a time of day that covers ``length`` seconds."""
+
+    text: str
+    instant: datetime | None = None
+    hour: int = 0
+    minute: int = 0
+    second: int = 0
+    length: int = 1
+
+    def get_spans(self, now: float, zone: tzinfo | None) -> list[tuple[int, int]]:
+        """Return the (start, end) ranges that T covers, in Unix time.
+
+        A time of day means today in ``zone`` (None for local time). It occurs twice when clocks are set back.
+        """
+        if self.instant is not None:
+            at = int((self.instant - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(seconds=1))
+            return [(at, at + 1)]
+        wall = self._resolve_today(now, zone)
+        starts = sorted({int(wall.replace(fold=fold).timestamp()) for fold in (0, 1)})
+        return [(start, start + self.length) for start in starts]
+
+    def is_in_dst_gap(self, now: float, zone: tzinfo | None) -> bool:
+        """Return True if T does not exist in ``zone`` because clocks are set forward."""
+        if self.instant is None:
+            return is_in_dst_gap(self._resolve_today(now, zone))
+        wall = self.instant.replace(tzinfo=zone)
+        return zone is not None and is_in_dst_gap(wall) and wall.utcoffset() == self.instant.utcoffset()
+
+    def _resolve_today(self, now: float, zone: tzinfo | None) -> datetime:
+        today = datetime.fromtimestamp(now, UTC).astimezone(zone)
+        return datetime(today.year, today.month, today.day, self.hour, self.minute, self.second, tzinfo=zone)
+
+
+class Decisions(Struct, frozen=True):
+    """A job's decisions, newest first. ``nodes`` lists the queried nodes and is empty for a single-node response."""
+
+    rows: Sequence[Row]
+    channel: Json
+    nodes: Sequence[Row]
+
+    def filter_local(self, rows: Iterable[Row]) -> list[Row]:
+        """Return the decisions of the contacted node. Its run history covers only these."""
+        local = {node["node"] for node in self.nodes if node["self"] is True}
+        return [row for row in rows if not self.nodes or row["node"] in local]
+
+    @property
+    def fleet(self) -> dict[str, Json]:
+        """The ``--json`` keys about the queried nodes. Empty for a single-node response."""
+        return {"channel": self.channel, "nodes": [dict(node) for node in self.nodes]} if self.nodes else {}
+
+
+@click.command("why")
+@click.argument("job", type=JOB)
+@click.argument("when", metavar="[T]", required=False)
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@click.pass_context
+def why_command(context: click.Context, job: str, when: str | None, node: Node, as_json: bool) -> None:
+    """Explain why JOB ran at T, was skipped or is waiting.
+
+    T is a scheduled time, such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone. It defaults to the
+    latest one. Each node decides for itself, so the node also collects the decisions of its peers. If JOB was not due
+    at T, the output explains its schedule.
+
+    Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
+    """
+    moment = None if when is None else _parse_moment(when)
+    now = read_clock(context)
+    entry = node.get(build_job_path(job))
+    answer = _fetch_decisions(node, job)
+    if moment is None:
+        matches = [row for group in _group_by_time(answer.rows)[:1] for row in group]
+    else:
+        zone = _get_zone(entry)
+        in_gap = moment.is_in_dst_gap(now, zone)
+        matches = [] if in_gap and moment.instant is None else _filter_by_time(answer.rows, moment.get_spans(now, zone))
+        schedule = None if matches else _check_not_due(node, job, moment, now, zone)
+        if schedule is not None:
+            asked = moment.text if in_gap else format_rfc3339(moment.get_spans(now, zone)[0][0])
+            if as_json:
+                show_json({"job": job, "decisions": [], "schedule": dict(schedule), **answer.fleet})
+            else:
+                _print_lines(format_not_due(job, asked, schedule, in_gap=in_gap))
+            return
+    if not matches:
+        raise NodeError(_explain_no_match(node, job, moment, answer, entry, now))
+    history = _fetch_history(node, job, answer.filter_local(matches))
+    if as_json:
+        entries: list[Json] = [
+            {
+                **row,
+                "because": because(str(row["reason"])),
+                "runs": [dict(run) for run in _find_runs(row, history, answer)],
+            }
+            for row in matches
+        ]
+        show_json({"job": job, "decisions": entries, **answer.fleet})
+        return
+    groups = _group_by_time(matches)
+    for group in groups[:MAX_TIMES_SHOWN]:
+        _print_lines(_format_group(job, group, history, answer))
+    if len(groups) > MAX_TIMES_SHOWN:
+        click.echo(f"and {len(groups) - MAX_TIMES_SHOWN} earlier ones; --json shows all")
+    _print_lines(_format_unanswered(answer))
+
+
+def _print_lines(lines: Iterable[str]) -> None:
+    for line in lines:
+        click.echo(line)
+
+
+def _parse_moment(text: str) -> Moment:
+    parts = text.split(":")
+    if len(parts) in (2, 3) and all(len(part) == 2 and part.isascii() and part.isdigit() for part in parts):
+        hour, minute, second = (*map(int, parts), 0)[:3]
+        if hour > 23 or minute > 59 or second > 59:
+            raise click.UsageError(f"{text!r} is not a time of day (hint: 02:30)")
+        return Moment(text, None, hour, minute, second, 60 if len(parts) == 2 else 1)
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise click.UsageError(f"{text!r} is not a time (hint: 2026-01-01T02:30:00Z, or 02:30 for today)") from None
+    if moment.tzinfo is None:
+        raise click.UsageError(f"{text!r} has no offset (hint: {text}Z is UTC)")
+    return Moment(text, moment)
+
+
+def _fetch_decisions(node: Node, job: str) -> Decisions:
+    """Fetch the decisions of a node and its peers. A node that cannot query peers returns only its own."""
+    document = node.get(build_job_path(job, f"/decisions?limit={FULL_LIMIT}&fleet=true"))
+    nodes = _require_rows(document, "nodes", NODE_KEYS) if "nodes" in document else []
+    return Decisions(_require_rows(document, "decisions", DECISION_KEYS), document.get("channel"), nodes)
+
+
+def _fetch_history(node: Node, job: str, matches: Sequence[Row]) -> list[Row]:
+    """Fetch the job's runs, newest first. Fetch all of them only if the first page does not cover ``matches``."""
+    rows = _require_rows(node.get(build_job_path(job, f"/runs?limit={FIRST_LIMIT}")), "runs", RUN_KEYS)
+    ids = {row["run_id"] for row in rows}
+    since = min((_parse_time(row["scheduled_at"]) for row in rows if isinstance(row["scheduled_at"], str)), default=0)
+    enough = len(rows) < FIRST_LIMIT or all(
+        row["run_id"] in ids or (row["run_id"] is None and _get_due_time(row) >= since) for row in matches
+    )
+    return (
+        rows if enough else _require_rows(node.get(build_job_path(job, f"/runs?limit={FULL_LIMIT}")), "runs", RUN_KEYS)
+    )
+
+
+def _check_not_due(node: Node, job: str, moment: Moment, now: float, zone: tzinfo | None) -> Mapping[str, Json] | None:
+    """Fetch the reason why the job was not due at ``moment``.
+
+    Return None if it was due or the time is in the future.
+    """
+    spans = moment.get_spans(now, zone)
+    if spans[0][0] > now:
+        return None
+    if moment.instant is None and moment.is_in_dst_gap(now, zone):
+        # A skipped time maps to an hour earlier and later. Occurrences at those times are irrelevant.
+        return fetch_not_due_reason(node, job, spans[0][0], spans[0][0])
+    matches = [fetch_not_due_reason(node, job, start, end) for start, end in spans]
+    return matches[0] if all(result is not None for result in matches) else None
+
+
+def _require_rows(document: Mapping[str, Json], key: str, needed: Sequence[str]) -> list[Row]:
+    rows = document.get(key)
+    if not isinstance(rows, list):
+        raise NodeError(f"the answer has no {key}: is this the API of a cronstable 2?")
+    matches: list[Row] = [row for row in rows if isinstance(row, dict) and all(name in row for name in needed)]
+    if len(matches) < len(rows):
+        raise NodeError(f"some {key} lack {', '.join(needed)}: is this the API of a cronstable 2?")
+    return matches
+
+
+def _filter_by_time(rows: Iterable[Row], spans: list[tuple[int, int]]) -> list[Row]:
+    """Return the decisions about times within ``spans``, including those that cover several occurrences."""
+    return [
+        row
+        for row in rows
+        for first, last in _get_covered_range(row)
+        if any(first < end and start <= last for start, end in spans)
+    ]
+
+
+def _get_covered_range(row: Row) -> Iterator[tuple[int, int]]:
+    scheduled_at, evidence = row.get("scheduled_at"), row.get("evidence")
+    if not isinstance(scheduled_at, str):
+        return
+    at = _parse_time(scheduled_at)
+    first = evidence.get("first") if isinstance(evidence, dict) else None
+    yield (int(first) if isinstance(first, int | float) and first < at else at), at
+
+
+def _get_due_time(row: Row) -> float:
+    """Return a decision's scheduled time as Unix time, or infinity if it has none."""
+    return _parse_time(row["scheduled_at"]) if isinstance(row["scheduled_at"], str) else float("inf")
+
+
+def _group_by_time(rows: Iterable[Row]) -> list[list[Row]]:
+    """Group consecutive decisions by scheduled time. A decision without one forms its own group."""
+    groups: list[list[Row]] = []
+    for row in rows:
+        same = bool(groups) and row["scheduled_at"] is not None and groups[-1][0]["scheduled_at"] == row["scheduled_at"]
+        if same:
+            groups[-1].append(row)
+        else:
+            groups.append([row])
+    return groups
+
+
+def _find_runs(row: Row, history: list[Row], answer: Decisions) -> list[Row]:
+    """Return the run that a decision started and its retries, oldest first."""
+    if not answer.filter_local([row]):
+        return []
+    due = row["scheduled_at"]
+    local = [
+        run for run in history if run["run_id"] == row["run_id"] or (due is not None and run["scheduled_at"] == due)
+    ]
+    return [run for run in reversed(local) if run["run_id"] is not None]
+
+
+def _get_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+    """Return the job's time zone, or None for local time."""
+    name = entry.get("timezone")
+    try:
+        return ZoneInfo(name) if isinstance(name, str) else None
+    except (KeyError, ValueError, OSError):
+        raise NodeError(f"the job's time zone {name!r} is not known here; give T with an offset") from None
+
+
+def _explain_no_match(
+    node: Node, job: str, moment: Moment | None, answer: Decisions, entry: Mapping[str, Json], now: float
+) -> str:
+    """Return the error message for a query that matched no decision."""
+    rows = answer.filter_local(answer.rows)
+    wait = entry.get("scheduled_in")
+    due = f"; it is due next at {format_rfc3339(round(now + wait))}" if isinstance(wait, int | float) else ""
+    if entry.get("enabled") is False:
+        due = "; the job is disabled"
+    if moment is None:
+        return f"{node.label} has not decided about {job!r} yet{due}"
+    start, _ = moment.get_spans(now, _get_zone(entry))[0]
+    if start > now:
+        return f"{job!r} at {format_rfc3339(start)}: that time has not come{due}"
+    since = (
+        f" (it remembers {len(rows)}, back to {_format_time(rows[-1]['decided_at'])})"
+        if rows
+        else " (it remembers none)"
+    )
+    return f"{node.label} remembers no decision about {job!r} at {format_rfc3339(start)}{since}{due}"
+
+
+def _format_group(job: str, group: Sequence[Row], history: list[Row], answer: Decisions) -> Iterator[str]:
+    """Yield the lines that describe all nodes' decisions about one scheduled time."""
+    due = group[0]["scheduled_at"]
+    yield f"{job}, {'asked for by hand or at boot' if due is None else f'due {_format_time(due)}'}"
+    for row in group:
+        yield from _format_decision(row, _find_runs(row, history, answer), answer)
+    decided = {row["node"] for row in group}
+    for node in answer.nodes if due is not None else ():
+        if node["answered"] is True and node["node"] not in decided:
+            rows = [row for row in answer.rows if row["node"] == node["node"]]
+            since = (
+                f"it reports {len(rows)}, back to {_format_time(rows[-1]['decided_at'])}" if rows else "it reports none"
+            )
+            yield f"  no decision of {node['node']} ({since})"
+
+
+def _format_decision(row: Row, runs: list[Row], answer: Decisions) -> Iterator[str]:
+    verdict, reason = str(row["verdict"]), str(row["reason"])
+    yield f"  {VERDICTS.get(verdict, verdict)} on {row['node']}: {because(reason)} ({reason})"
+    if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
+        here = bool(answer.filter_local([row]))
+        yield f"    run {row['run_id']}: " + (
+            "still running, or older than the node's history" if here else f"ask {row['node']} what came of it"
+        )
+    for run in runs:
+        attempt = f" (attempt {run['attempt']})" if run["attempt"] else ""
+        yield f"    run {run['run_id']}{attempt}: {_format_outcome(run)}"
+    evidence = row.get("evidence")
+    facts = [(k, v) for k, v in evidence.items() if k not in BOOT_TIME_KEYS] if isinstance(evidence, dict) else []
+    if facts:
+        yield f"    {', '.join(f'{name}: {_format_evidence(name, value)}' for name, value in facts)}"
+    yield f"    decided {_format_time(row['decided_at'])}"
+    if verdict == "skip" and isinstance(evidence, dict):
+        other = evidence.get("owner") or evidence.get("leader")
+        answered = {node["node"] for node in answer.nodes if node["answered"] is True}
+        if other and other != row["node"] and other not in answered:
+            yield f"    ask {other} what it did"
+
+
+def _format_unanswered(answer: Decisions) -> Iterator[str]:
+    """Yield a line with the reason for each node that did not answer."""
+    for node in answer.nodes:
+        if node["answered"] is not True:
+            yield f"no answer from {node['node'] or node['host']}: {node['problem']}"
+
+
+def _format_outcome(run: Row) -> str:
+    outcome, duration, reason = run["outcome"], run["duration"], run["fail_reason"]
+    elapsed = f" in {duration:g} s" if isinstance(duration, int | float) else ""
+    return f"{outcome}{elapsed}" + (f": {reason}" if reason and reason != outcome else "")
+
+
+def _format_evidence(name: str, value: Json) -> str:
+    if name in WALL_TIME_KEYS and isinstance(value, int | float):
+        return _format_unix_time(value)
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return "none" if value is None else f"{value:.3f}" if isinstance(value, float) else str(value)
+
+
+def _format_unix_time(seconds: float) -> str:
+    """Format a Unix time. Show the raw number if it is out of range, as can happen with an edited lease file."""
+    try:
+        return format_rfc3339(int(seconds))
+    except (OverflowError, ValueError, OSError):
+        return str(seconds)
+
+
+def _format_time(iso: Json) -> str:
+    """Format an API timestamp in whole seconds."""
+    return format_rfc3339(_parse_time(iso)) if isinstance(iso, str) else str(iso)
+
+
+def _parse_time(iso: str) -> int:
+    try:
+        return int(datetime.fromisoformat(iso).timestamp() // 1)
+    except ValueError:
+        raise NodeError(f"the node sent the invalid time {iso!r}") from None

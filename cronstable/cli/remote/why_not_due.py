@@ -1,0 +1,80 @@
+"""Explains why a job's schedule does not match a given time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import quote
+
+from cronstable.cli.remote.client import ApiError, Node, NodeError
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.model.job import Json
+
+COLUMNS: Final = {"day": "day of the month or week"}
+"""Display names for the schedule columns whose API names are unclear."""
+MARKS: Final = {
+    "moved": "moved to the end of what clocks leave out",
+    "first pass": "clocks go back: the first of two",
+    "second pass": "clocks go back: the second of two",
+}
+
+
+def fetch_not_due_reason(node: Node, job: str, start: int, end: int) -> Mapping[str, Json] | None:
+    """Fetch the node's explanation of why ``job`` is not due at the Unix time ``start``.
+
+    Return None if the job is due in the range [start, end), or if the node lacks this endpoint.
+    """
+    try:
+        response = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(start)}")
+    except ApiError as refusal:
+        if refusal.status == HTTPStatus.NOT_FOUND:
+            return None
+        raise
+    if not isinstance(response.get("fires"), bool):
+        return None
+    following = _parse_time(response.get("next"))
+    due = start < end and (response["fires"] is True or (following is not None and following < end))
+    return None if due else response
+
+
+def is_in_dst_gap(wall: datetime) -> bool:
+    """Return True if this local time does not exist because clocks are set forward."""
+    actual = datetime.fromtimestamp(wall.timestamp(), UTC).astimezone(wall.tzinfo)
+    return actual.replace(tzinfo=None) != wall.replace(tzinfo=None)
+
+
+def format_not_due(job: str, asked: str, response: Mapping[str, Json], *, in_gap: bool) -> Iterator[str]:
+    """Yield lines that name the mismatching columns or the clock change, and the previous and next occurrence."""
+    yield f"{job}, {asked}"
+    yield f"  was not due, by the schedule it has now: {response.get('schedule')} ({response.get('words')})"
+    if in_gap:
+        yield "  clocks are set forward on that day and leave this time out"
+    else:
+        yield f"  that is {response.get('local')} in its time zone, {response.get('timezone')}"
+        columns = response.get("columns")
+        results = columns.items() if isinstance(columns, dict) else ()
+        if mismatches := [COLUMNS.get(name, name) for name, matches in results if matches is False]:
+            yield f"  does not match: {', '.join(mismatches)}"
+    for name, title in (("previous", "before"), ("next", "after")):
+        yield f"  due {title}: {_format_occurrence(response.get(name))}"
+
+
+def _format_occurrence(value: Json) -> str:
+    at = _parse_time(value)
+    if at is None or not isinstance(value, dict):
+        return "never"
+    mark = str(value.get("mark"))
+    note = "" if mark == "none" else f", {MARKS.get(mark, mark)}"
+    return f"{format_rfc3339(at)} ({value.get('local')}{note})"
+
+
+def _parse_time(value: Json) -> int | None:
+    text = value.get("at") if isinstance(value, dict) else None
+    if not isinstance(text, str):
+        return None
+    try:
+        return int(datetime.fromisoformat(text).timestamp())
+    except ValueError:
+        raise NodeError(f"the node sent the invalid time {text!r}") from None

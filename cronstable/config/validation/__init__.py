@@ -1,0 +1,1 @@
+"""Type conversion, schema validation and the wording of schema errors."""

@@ -1,0 +1,124 @@
+"""Validates a file against the composed schema.
+
+jsonschema decides what is valid, so validation always agrees with ``cronstable schema``. It needs milliseconds per job,
+or half a minute for 10,000 jobs. Two shortcuts avoid that cost, and property tests compare both with jsonschema:
+
+- Once a job is valid, other jobs of the same shape (see ``conversion``) are not checked.
+- ``surely_valid`` answers "valid" or "not sure" for schemas with simple keywords. jsonschema is imported only after
+  "not sure". For a valid configuration this saves 3 MiB and a tenth of the startup time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from msgspec import Struct, field
+
+from cronstable.config.document import Document, Map, Seq
+from cronstable.config.model import prefix_paths
+from cronstable.config.schema import ComposedSchema, Schema
+from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
+from cronstable.config.validation.messages import explain_error
+from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.job import Json
+from cronstable.plugin.quick_check import surely_valid
+
+if TYPE_CHECKING:
+    from jsonschema import Draft202012Validator
+    from jsonschema.exceptions import ValidationError
+
+
+class Validation(Struct):
+    """The result of validating one file.
+
+    ``invalid_keys`` maps the index of each invalid job to its invalid keys. ``invalid_paths`` locates errors outside
+    jobs. Only the parts of the file that contain a ``$`` or a file path are marked for interpolation.
+    """
+
+    problems: list[Problem] = field(default_factory=list)
+    invalid_keys: dict[int, set[str]] = field(default_factory=dict)
+    invalid_paths: set[KeyPath] = field(default_factory=set)
+    jobs_to_interpolate: list[int] = field(default_factory=list)
+    interpolate_sections: bool = False
+
+
+class Validator:
+    """Validates files and remembers the job shapes that were valid."""
+
+    def __init__(self, composed: ComposedSchema) -> None:
+        self.composed = composed
+        self.schema = schema = composed.schema
+        self._job_schema = schema["properties"]["jobs"]["items"]
+        self.rule = Rule(schema, schema, True)
+        jobs = self.rule.props["jobs"].items
+        assert jobs is not None
+        self.job_rule = jobs
+        self._job: Draft202012Validator | None = None
+        self._valid_shapes: set[JobShape] = set()
+
+    def check(self, document: Document, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
+        """Convert the document's values in place and validate them.
+
+        For each section in ``overrides``, only the keys listed there are validated.
+        """
+        checked = Validation()
+        root = document.root
+        if root is None:
+            return checked
+        converter = Converter(document.positions)
+        rest: dict[str, object] = {}
+        for i, (key, value) in enumerate(root.items()):
+            if key == "jobs" and isinstance(value, Seq):
+                rest[key] = []
+                self._check_jobs(value, Converter(document.positions), checked)
+                continue
+            child = self.rule.props.get(key)
+            if child is not None:
+                if isinstance(value, str):
+                    root[key] = convert(value, bool(document.positions[root.at + i] & 1), child)
+                else:
+                    converter.convert_node(value, child)
+            section = root[key]
+            if key in overrides and isinstance(section, Map):
+                section = {k: section.get(k, v) for k, v in overrides[key].items()}
+            rest[key] = section
+        checked.interpolate_sections = converter.needs_interpolation or "include" in root
+        if not surely_valid(rest, self.schema):
+            for error in _load_jsonschema(self.schema).iter_errors(rest):
+                checked.problems += explain_error(error)
+                checked.invalid_paths.add(tuple(error.absolute_path))
+        return checked
+
+    def validate_job(self, job: object) -> Iterator[ValidationError]:
+        """Validate one converted job with jsonschema, without shortcuts."""
+        if self._job is None:
+            self._job = _load_jsonschema(self._job_schema)
+        return iter(self._job.iter_errors(job))
+
+    def _check_jobs(self, jobs: Seq, converter: Converter, checked: Validation) -> None:
+        rule, valid_shapes = self.job_rule, self._valid_shapes
+        for i, job in enumerate(jobs):
+            if type(job) is Map:
+                converter.needs_interpolation = False
+                shape = converter.convert_mapping(job, rule)
+                if converter.needs_interpolation:
+                    checked.jobs_to_interpolate.append(i)
+                if shape in valid_shapes:
+                    continue
+                errors = [] if surely_valid(job, self._job_schema) else list(self.validate_job(job))
+                if not errors:
+                    valid_shapes.add(shape)
+                    continue
+            else:
+                errors = list(self.validate_job(job))
+            # The job's other keys get further checks, so that all mistakes are reported at once.
+            checked.invalid_keys[i] = {str(error.absolute_path[0]) for error in errors if error.absolute_path}
+            for error in errors:
+                checked.problems += prefix_paths(("jobs", i), explain_error(error))
+
+
+def _load_jsonschema(schema: Schema) -> Draft202012Validator:
+    from jsonschema import Draft202012Validator
+
+    return Draft202012Validator(schema)
