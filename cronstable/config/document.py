@@ -1,7 +1,8 @@
-"""Parses a YAML file into values and their positions.
+"""Parses a YAML file into values and their positions, using the events of PyYAML's C parser.
 
-Scalars stay text, because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean. Positions are packed into
-one integer array per file, so that they cost only a few bytes per key.
+PyYAML's node tree takes 200 MiB for 10,000 jobs. Its plain loader has no positions and accepts duplicate keys. Here,
+positions are packed into one integer array per file, and duplicate keys and custom tags are errors. Scalars stay text,
+because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean.
 """
 
 from __future__ import annotations

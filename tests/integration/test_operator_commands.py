@@ -134,8 +134,8 @@ def cronstable(
 
     def typed(*words: str) -> tuple[int, str, str]:
         code = run(words)
-        said = capsys.readouterr()
-        return code, said.out, said.err
+        captured = capsys.readouterr()
+        return code, captured.out, captured.err
 
     daemon.until(lambda: typed("status", "--json")[0] == 0)
     return typed
@@ -363,8 +363,8 @@ def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(
         one.process.wait(DEADLINE)
         os.killpg(shell, signal.SIGKILL)
         one.start()
-        _, said = waiting.communicate(timeout=DEADLINE)
-        assert (waiting.returncode, "forgot the run" in said) == (1, True), said
+        _, captured = waiting.communicate(timeout=DEADLINE)
+        assert (waiting.returncode, "forgot the run" in captured) == (1, True), captured
     finally:
         if waiting is not None and waiting.poll() is None:
             waiting.kill()

@@ -63,8 +63,8 @@ def run_cli(config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytes
 
     def run_cli(*words: str) -> tuple[int, str, str]:
         code = run(words)
-        said = capsys.readouterr()
-        return code, said.out, said.err
+        captured = capsys.readouterr()
+        return code, captured.out, captured.err
 
     return run_cli
 

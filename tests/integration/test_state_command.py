@@ -109,9 +109,9 @@ def test_info_shows_the_backend_and_contents(place: StoreDirectory) -> None:
     result = run("info", "-c", place.config)
     assert result.exit_code == 0
     assert f"filesystem at {place.root} (of this machine)" in result.output
-    told = json.loads(run("info", "--json", "-c", place.config).output)
-    assert told["streams"] == {"logs": 1, "runs": 3}
-    assert told["documents"] == 1
+    printed = json.loads(run("info", "--json", "-c", place.config).output)
+    assert printed["streams"] == {"logs": 1, "runs": 3}
+    assert printed["documents"] == 1
 
 
 def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: StoreDirectory) -> None:
@@ -135,11 +135,11 @@ def test_check_finds_each_planted_damage_and_repair_puts_it_aside(place: StoreDi
     half.write_bytes(b"half")
     hour_ago = time.time() - 3600
     os.utime(half, (hour_ago, hour_ago))
-    told = json.loads(run("check", "--json", "-c", place.config).output)
-    text = json.dumps(told)
+    printed = json.loads(run("check", "--json", "-c", place.config).output)
+    text = json.dumps(printed)
     for what in ("runs/new", "'v9'", "not JSON", "no schemaVersion", "Job 0", "foreign.txt", "x.tmp", "its fence is"):
         assert what in text, what
-    assert (len(told["damage"]), told["left"]) == (7, 7)
+    assert (len(printed["damage"]), printed["left"]) == (7, 7)
     assert torn.exists()
     result = run("check", "--repair", "-c", place.config)
     assert "7 found, 1 left" in result.output

@@ -24,7 +24,7 @@ from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 
 LOG = logging.getLogger("test.notify")
-LATEST = 1.0
+MAX_DELAY = 1.0
 """Maximum seconds from a transition to its message."""
 
 
@@ -79,15 +79,15 @@ class Inbox:
 
     messages: list[tuple[float, Message]] = field(default_factory=list)
 
-    def said(self) -> list[str]:
-        return [word(message) for _, message in self.messages]
+    def list_labels(self) -> list[str]:
+        return [get_label(message) for _, message in self.messages]
 
     def latest(self) -> float:
         changes = [(at, received) for at, received in self.messages if isinstance(received, LeaderChange | QuorumLoss)]
         return max((at - received.at for at, received in changes), default=0.0)
 
 
-def word(message: Message) -> str:
+def get_label(message: Message) -> str:
     match message:
         case LeaderChange():
             return "leader" if message.is_leader else "follower"
@@ -99,7 +99,7 @@ def word(message: Message) -> str:
 class Node:
     """A cluster manager and reports, as the daemon has them, with two notifiers that work and one that hangs."""
 
-    def __init__(self, name: str, election: PolledElection) -> None:
+    def __init__(self, name: str, election: PolledElection, tasks) -> None:
         self.clock = VirtualClock.of_loop()
         self.election = election
         self.received = {"one": Inbox(), "two": Inbox()}
@@ -109,6 +109,7 @@ class Node:
             make=self._elect, host=host, bus=bus, clock=self.clock, log=LOG, job_set_id=lambda: "v1:0"
         )
         self.reports = Reports(
+            tasks=tasks,
             notifiers={name: provided(name) for name in ("one", "hangs", "two")},
             make=self._notifier,
             host=host,
@@ -130,13 +131,13 @@ class RecordingNotifier:
 
     def __init__(self, clock: VirtualClock, received: Inbox | None) -> None:
         self._clock = clock
-        self._told = received
+        self._inbox = received
 
     async def send(self, message: Message) -> None:
-        if self._told is None:
+        if self._inbox is None:
             await anyio.sleep_forever()
         else:
-            self._told.messages.append((self._clock.now().wall, message))
+            self._inbox.messages.append((self._clock.now().wall, message))
 
 
 def parse(section: Section) -> object:
@@ -152,20 +153,19 @@ def play_scenario(
     nodes: Mapping[str, Callable[[str], PolledElection]], body: Callable[..., Awaitable[None]]
 ) -> dict[str, Node]:
     async def run() -> dict[str, Node]:
-        made = {name: Node(name, election(name)) for name, election in nodes.items()}
         async with anyio.create_task_group() as tasks:
-            for name, node in made.items():
+            started = {name: Node(name, election(name), tasks) for name, election in nodes.items()}
+            for name, node in started.items():
                 node.manager.bind(tasks)
-                node.reports.bind(tasks)
-                tasks.start_soon(node.reports.follow)
+                tasks.start_soon(node.reports.run)
                 await anyio.lowlevel.checkpoint()
                 await node.manager.reconcile(config(name))
             # Let the observer run before the election changes again.
             await anyio.wait_all_tasks_blocked()
-            await body(*made.values())
-            await made[next(iter(made))].clock.sleep(LATEST)
+            await body(*started.values())
+            await started[next(iter(started))].clock.sleep(MAX_DELAY)
             tasks.cancel_scope.cancel()
-        return made
+        return started
 
     return run_virtual(run)
 
@@ -182,8 +182,8 @@ def test_every_announced_change_is_reported_however_fast(every: float) -> None:
     node = play_scenario({"node-a": AnnouncingElection}, body)["node-a"]
     wanted = ["leader", *["no quorum", "follower", "leader"] * 29, "no quorum", "follower"]
     for received in node.received.values():
-        assert received.said() == wanted
-        assert received.latest() <= LATEST
+        assert received.list_labels() == wanted
+        assert received.latest() <= MAX_DELAY
     assert node.manager.leader_transitions == 60
     assert node.reports.counts["one"].sent == len(wanted)
 
@@ -196,8 +196,8 @@ def test_a_polled_change_is_reported_if_it_lasts_one_poll() -> None:
 
     node = play_scenario({"node-a": PolledElection}, body)["node-a"]
     for received in node.received.values():
-        assert received.said() == ["leader", "follower"] * 10
-        assert received.latest() <= LATEST
+        assert received.list_labels() == ["leader", "follower"] * 10
+        assert received.latest() <= MAX_DELAY
 
 
 def test_a_handover_is_reported_on_both_nodes_and_regained_quorum_is_not() -> None:
@@ -215,9 +215,9 @@ def test_a_handover_is_reported_on_both_nodes_and_regained_quorum_is_not() -> No
 
     nodes = play_scenario({"node-a": AnnouncingElection, "node-b": AnnouncingElection}, body)
     for received in nodes["node-a"].received.values():
-        assert received.said() == ["leader", "follower", "no quorum"]
+        assert received.list_labels() == ["leader", "follower", "no quorum"]
     for received in nodes["node-b"].received.values():
-        assert received.said() == ["leader"]
+        assert received.list_labels() == ["leader"]
         ((_, message),) = received.messages
         assert isinstance(message, LeaderChange)
         assert message.node == "node-b"
@@ -234,5 +234,5 @@ def test_a_reload_that_stops_a_leader_is_reported_once_and_its_next_term_as_well
 
     node = play_scenario({"node-a": AnnouncingElection}, body)["node-a"]
     for received in node.received.values():
-        assert received.said() == ["leader", "no quorum", "follower", "leader", "no quorum", "follower"]
-        assert received.latest() <= LATEST
+        assert received.list_labels() == ["leader", "no quorum", "follower", "leader", "no quorum", "follower"]
+        assert received.latest() <= MAX_DELAY

@@ -113,14 +113,14 @@ def test_a_failed_command_is_logged_with_the_end_of_its_output(daemon: StartDaem
 
 
 def test_queued_reports_are_delivered_before_shutdown(daemon: StartDaemon, tmp_path: Path) -> None:
-    told = tmp_path / "told"
+    report_file = tmp_path / "told"
     job = {
         "name": "bad",
         "command": "exit 1",
         "schedule": "@reboot",
-        "onFailure": {"report": {"shell": {"command": f"sleep 1; touch {told}"}}},
+        "onFailure": {"report": {"shell": {"command": f"sleep 1; touch {report_file}"}}},
     }
     running = daemon(json.dumps({"jobs": [job]}))
     running.wait_for("job bad: failed")
     assert running.stop() == 0
-    assert told.exists()
+    assert report_file.exists()

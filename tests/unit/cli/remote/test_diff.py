@@ -110,8 +110,8 @@ def test_hidden_values_are_compared_only_with_a_token(jobs: Any) -> None:
     old, same, other = (jobs(make_jobs_with_secrets(*given)) for given in (("1234",), ("1234",), ("1235", "sesam")))
     assert not compare(running(old, "t"), same, "old", "t").not_compared
     assert not compare(running(old, "t"), same, "old", "t")
-    told = compare(running(old, "t"), other, "new", "t")
-    assert [(one.path, one.hidden) for _, many in told.changed for one in many] == [
+    compared = compare(running(old, "t"), other, "new", "t")
+    assert [(one.path, one.hidden) for _, many in compared.changed for one in many] == [
         (("environment",), True),
         (("onFailure",), True),
     ]

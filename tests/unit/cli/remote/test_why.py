@@ -484,9 +484,9 @@ def test_decisions_are_grouped_by_time_and_unresponsive_nodes_listed(served: Fak
             "no answer from e:1: not in contact",
         ]
     assert "    ask node-z what it did" in why("backup", "02:00", "--url", served.url).stdout.splitlines()
-    told = json.loads(why("backup", "02:30", "--url", served.url, "--json").stdout)
-    assert [(row["node"], len(row["runs"])) for row in told["decisions"]] == [("node-b", 0), ("node-a", 1)]
-    assert (told["channel"], told["nodes"]) == ("gossip", served.nodes)
+    printed = json.loads(why("backup", "02:30", "--url", served.url, "--json").stdout)
+    assert [(row["node"], len(row["runs"])) for row in printed["decisions"]] == [("node-b", 0), ("node-a", 1)]
+    assert (printed["channel"], printed["nodes"]) == ("gossip", served.nodes)
 
 
 def test_the_history_size_counts_only_the_contacted_node(served: FakeNode) -> None:
@@ -538,8 +538,8 @@ def test_a_time_not_due_shows_mismatches_and_adjacent_occurrences(served: FakeNo
         "  due after: never",
     ]
     assert served.asked[-1] == "/schedule/why?job=a%26b&at=2026-01-01T02:00:00Z"
-    told = json.loads(why("a&b", "02:00", "--url", served.url, "--json").stdout)
-    assert told == {"job": "a&b", "decisions": [], "schedule": served.schedule}
+    printed = json.loads(why("a&b", "02:00", "--url", served.url, "--json").stdout)
+    assert printed == {"job": "a&b", "decisions": [], "schedule": served.schedule}
 
 
 @pytest.mark.parametrize(
