@@ -1,1 +1,1 @@
-"""The cron language: fields, calendar, clock changes, and expressions in words."""
+"""Cron expressions: parsing, the search for occurrences, descriptions and lint."""

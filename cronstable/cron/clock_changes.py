@@ -1,16 +1,15 @@
-"""From wall-clock matches to instants: the Debian rule for clock changes, forwards and backwards.
+"""Converts matching local times to instants, following the Debian rule for clock changes.
 
-A *fixed* schedule (neither minute nor hour starts with ``*``) is owed once for every wall time it names: what falls
-into a gap is run once, at the end of the gap, and a wall time that occurs twice counts in the first pass only. Every
-other schedule follows the wall clock: nothing in a gap, both passes of a fold. The seconds column does not decide; a
-fixed schedule with several seconds inside a gap runs once. Whatever the size of the change, the rule is the same.
+A gap is a range of skipped local times, and a fold is a range that occurs twice. A fixed schedule (neither minute nor
+hour starts with ``*``) runs once at the end of a gap, and only in the first pass of a fold. Other schedules skip a gap
+and run in both passes. See docs/design/schedules.md.
 
-Instants are whole epoch seconds (UTC); wall times are those of ``cronstable.cron.calendar``. All knowledge about the
-zone comes from the ``tzinfo`` passed in (PEP 495).
+Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.calendar``.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 
@@ -21,12 +20,12 @@ from cronstable.cron.calendar import Calendar
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_WALL = datetime(1970, 1, 1)
 EARLIEST = -86_400
-"""No search looks further back than the day before the epoch (a wall clock east of UTC may read 1970 by then)."""
+"""The earliest instant searched: a day before the epoch, because 1970 begins earlier east of UTC."""
 LATEST = 253_000_000_000
-"""No search starts later than this (year 9987)."""
+"""The latest instant at which a search starts (year 9987)."""
 
 
-class Seam(Struct, frozen=True):
+class ClockChange(Struct, frozen=True):
     """A clock change: the first instant with the new offset, and both offsets in seconds east of UTC."""
 
     at: int
@@ -35,12 +34,12 @@ class Seam(Struct, frozen=True):
 
     @property
     def is_gap(self) -> bool:
-        """Whether wall times are missing (otherwise they occur twice)."""
+        """True if the change skips wall times, False if it repeats them."""
         return self.after > self.before
 
     @property
     def wall_low(self) -> int:
-        """The first wall time that is missing or doubled."""
+        """The first wall time that is skipped or repeated."""
         return self.at + min(self.before, self.after)
 
     @property
@@ -49,158 +48,115 @@ class Seam(Struct, frozen=True):
         return self.at + max(self.before, self.after)
 
 
-def offset_at(instant: int, zone: tzinfo) -> int:
-    """Seconds east of UTC at an instant."""
-    return _seconds((_EPOCH + timedelta(seconds=instant)).astimezone(zone).utcoffset())
+def get_offset(instant: int, zone: tzinfo) -> int:
+    """Return the zone's offset at ``instant``, in seconds east of UTC."""
+    return _to_seconds((_EPOCH + timedelta(seconds=instant)).astimezone(zone).utcoffset())
 
 
 @lru_cache(maxsize=256)
-def next_fire(calendar: Calendar, zone: tzinfo, fixed: bool, after: int) -> int | None:
-    """The first instant strictly after ``after`` at which the calendar fires in ``zone``.
-
-    Remembered for a while: jobs that are due together mostly have the same schedule.
-    """
+def find_next(calendar: Calendar, zone: tzinfo, fixed: bool, after: int) -> int | None:
+    """Return the first occurrence strictly after ``after``. Cached, because many jobs share a schedule."""
     after = max(after, EARLIEST)
     if after > LATEST:
         return None
     if isinstance(zone, timezone):
-        offset = _seconds(zone.utcoffset(None))
+        offset = _to_seconds(zone.utcoffset(None))
         found = calendar.next_wall(after + offset)
         return None if found is None else found - offset
-    wall = after + offset_at(after, zone)
-    seam = _seam(wall, zone)
-    inside = seam if isinstance(seam, Seam) and not seam.is_gap else None
-    return (
-        _next_fixed(calendar, zone, wall, after, inside) if fixed else _next_wild(calendar, zone, wall, after, inside)
-    )
+    wall = after + get_offset(after, zone)
+    match = calendar.next_wall(wall)
+    fold = find_change_at(wall, zone)
+    if fold is not None and not fold.is_gap:
+        in_first_pass = after < fold.at
+        if fixed:
+            match = match if in_first_pass else calendar.next_wall(fold.wall_high - 1)
+        elif match is not None and match < fold.wall_high:
+            return match - (fold.before if in_first_pass else fold.after)
+        elif in_first_pass:
+            repeated = calendar.next_wall(fold.wall_low - 1)
+            if repeated is not None and repeated < fold.wall_high:
+                return repeated - fold.after
+    while match is not None:
+        change = _resolve_wall(match, zone)
+        if not isinstance(change, ClockChange):
+            return match - change
+        if not change.is_gap:
+            return match - change.before
+        if fixed:
+            return change.at
+        match = calendar.next_wall(change.wall_high - 1)
+    return None
 
 
-def prev_fire(calendar: Calendar, zone: tzinfo, fixed: bool, before: int) -> int | None:
-    """The last instant strictly before ``before`` at which the calendar fires in ``zone``."""
+def find_previous(calendar: Calendar, zone: tzinfo, fixed: bool, before: int) -> int | None:
+    """Return the last occurrence strictly before ``before``."""
     before = min(before, LATEST)
     if before < EARLIEST:
         return None
     if isinstance(zone, timezone):
-        offset = _seconds(zone.utcoffset(None))
+        offset = _to_seconds(zone.utcoffset(None))
         found = calendar.prev_wall(before + offset)
         return None if found is None else found - offset
-    wall = before + offset_at(before, zone)
-    seam = _seam(wall, zone)
-    inside = seam if isinstance(seam, Seam) and not seam.is_gap else None
-    return (
-        _prev_fixed(calendar, zone, wall, before, inside) if fixed else _prev_wild(calendar, zone, wall, before, inside)
-    )
+    wall = before + get_offset(before, zone)
+    match = calendar.prev_wall(wall)
+    fold = find_change_at(wall, zone)
+    if fold is not None and not fold.is_gap:
+        in_first_pass = before < fold.at
+        if fixed:
+            match = match if in_first_pass else calendar.prev_wall(fold.wall_high)
+        elif match is not None and match >= fold.wall_low:
+            return match - (fold.before if in_first_pass else fold.after)
+        elif not in_first_pass:
+            earlier = calendar.prev_wall(fold.wall_high)
+            if earlier is not None and earlier >= fold.wall_low:
+                return earlier - fold.before
+    while match is not None:
+        change = _resolve_wall(match, zone)
+        if not isinstance(change, ClockChange):
+            return match - change
+        if not change.is_gap:
+            return match - (change.before if fixed else change.after)
+        if fixed and change.at < before:
+            return change.at
+        match = calendar.prev_wall(change.wall_low)
+    return None
 
 
 @lru_cache(maxsize=64)
-def seams_between(zone: tzinfo, start: int, end: int) -> tuple[Seam, ...]:
-    """The clock changes of a zone in (start, end], found by looking at every sixth hour."""
+def find_changes(zone: tzinfo, start: int, end: int) -> tuple[ClockChange, ...]:
+    """Return the zone's clock changes in (start, end]. The offset is sampled every six hours."""
     found = []
-    low, old = start, offset_at(start, zone)
+    low, old = start, get_offset(start, zone)
     while low < end:
         high = min(low + 21_600, end)
-        new = offset_at(high, zone)
+        new = get_offset(high, zone)
         if new != old:
-            found.append(Seam(_change(low, high, old, zone), old, new))
+            found.append(ClockChange(_bisect_change(low, high, old, zone), old, new))
         low, old = high, new
     return tuple(found)
 
 
-def seam_of_wall(wall: int, zone: tzinfo) -> Seam | None:
-    """The clock change that makes a wall time missing or doubled, if one does."""
-    seam = _seam(wall, zone)
-    return seam if isinstance(seam, Seam) else None
+def find_change_at(wall: int, zone: tzinfo) -> ClockChange | None:
+    """Return the clock change that skips or repeats the wall time, or None."""
+    change = _resolve_wall(wall, zone)
+    return change if isinstance(change, ClockChange) else None
 
 
-def _next_fixed(calendar: Calendar, zone: tzinfo, wall: int, after: int, fold: Seam | None) -> int | None:
-    if fold is not None and after >= fold.at:
-        wall = fold.wall_high - 1
-    found = calendar.next_wall(wall)
-    if found is None:
-        return None
-    seam = _seam(found, zone)
-    if not isinstance(seam, Seam):
-        return found - seam
-    return seam.at if seam.is_gap else found - seam.before
-
-
-def _prev_fixed(calendar: Calendar, zone: tzinfo, wall: int, before: int, fold: Seam | None) -> int | None:
-    if fold is not None and before >= fold.at:
-        wall = fold.wall_high
-    found = calendar.prev_wall(wall)
-    while found is not None:
-        seam = _seam(found, zone)
-        if not isinstance(seam, Seam):
-            return found - seam
-        if not seam.is_gap:
-            return found - seam.before
-        if seam.at < before:
-            return seam.at
-        found = calendar.prev_wall(seam.wall_low)
-    return None
-
-
-def _next_wild(calendar: Calendar, zone: tzinfo, wall: int, after: int, fold: Seam | None) -> int | None:
-    found = calendar.next_wall(wall)
-    if fold is not None:
-        in_first_pass = after < fold.at
-        if found is not None and found < fold.wall_high:
-            return found - (fold.before if in_first_pass else fold.after)
-        if in_first_pass:
-            again = calendar.next_wall(fold.wall_low - 1)
-            if again is not None and again < fold.wall_high:
-                return again - fold.after
-    while found is not None:
-        seam = _seam(found, zone)
-        if not isinstance(seam, Seam):
-            return found - seam
-        if not seam.is_gap:
-            return found - seam.before
-        found = calendar.next_wall(seam.wall_high - 1)
-    return None
-
-
-def _prev_wild(calendar: Calendar, zone: tzinfo, wall: int, before: int, fold: Seam | None) -> int | None:
-    found = calendar.prev_wall(wall)
-    if fold is not None:
-        in_first_pass = before < fold.at
-        if found is not None and found >= fold.wall_low:
-            return found - (fold.before if in_first_pass else fold.after)
-        if not in_first_pass:
-            earlier = calendar.prev_wall(fold.wall_high)
-            if earlier is not None and earlier >= fold.wall_low:
-                return earlier - fold.before
-    while found is not None:
-        seam = _seam(found, zone)
-        if not isinstance(seam, Seam):
-            return found - seam
-        if not seam.is_gap:
-            return found - seam.after
-        found = calendar.prev_wall(seam.wall_low)
-    return None
-
-
-def _seam(wall: int, zone: tzinfo) -> Seam | int:
-    """The offset of a wall time that occurs once, or the clock change around one that does not."""
+def _resolve_wall(wall: int, zone: tzinfo) -> ClockChange | int:
+    """Return the UTC offset of a wall time, or the clock change if that time is skipped or repeated."""
     naive = _EPOCH_WALL + timedelta(seconds=wall)
-    before = _seconds(zone.utcoffset(naive))
-    after = _seconds(zone.utcoffset(naive.replace(fold=1)))
+    before = _to_seconds(zone.utcoffset(naive))
+    after = _to_seconds(zone.utcoffset(naive.replace(fold=1)))
     if before == after:
         return before
     low, high = sorted((wall - before, wall - after))
-    return Seam(_change(low, high, before, zone), before, after)
+    return ClockChange(_bisect_change(low, high, before, zone), before, after)
 
 
-def _change(low: int, high: int, old: int, zone: tzinfo) -> int:
-    """The first instant in (low, high] whose offset is no longer ``old``."""
-    while high - low > 1:
-        middle = (low + high) // 2
-        if offset_at(middle, zone) == old:
-            low = middle
-        else:
-            high = middle
-    return high
+def _bisect_change(low: int, high: int, old: int, zone: tzinfo) -> int:
+    """Return the first instant in (low, high] whose offset differs from ``old``."""
+    return low + 1 + bisect_left(range(low + 1, high), True, key=lambda instant: get_offset(instant, zone) != old)
 
 
-def _seconds(offset: timedelta | None) -> int:
+def _to_seconds(offset: timedelta | None) -> int:
     return 0 if offset is None else offset.days * 86_400 + offset.seconds

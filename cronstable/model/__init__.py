@@ -1,1 +1,1 @@
-"""The values that all parts share."""
+"""Value types and pure helpers that all other packages share."""

@@ -1,4 +1,4 @@
-"""Time as the core sees it: two readings, taken by somebody else."""
+"""Time types and the injectable clock."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ Seconds: TypeAlias = float
 """A duration in seconds."""
 
 EpochSeconds: TypeAlias = int
-"""A scheduled time T: whole seconds since the Unix epoch, UTC."""
+"""A scheduled time in whole seconds since the Unix epoch."""
 
 
 class Instant(NamedTuple):
-    """One reading of both clocks of a node. Taken some ten times a run, so it is the cheapest value there is.
+    """A reading of a node's two clocks.
 
-    ``wall``: seconds since the Unix epoch, UTC; it may step in either direction.
-    ``boot``: seconds on a clock that never steps and counts suspend (CLOCK_BOOTTIME where there is one);
-    its origin means nothing, and readings of two hosts cannot be compared.
+    ``wall``: seconds since the Unix epoch. This clock can jump in either direction.
+    ``boot``: seconds on a monotonic clock that includes suspend (CLOCK_BOOTTIME where available). Its origin is
+    arbitrary, so readings from different hosts cannot be compared.
     """
 
     wall: float
@@ -24,9 +24,9 @@ class Instant(NamedTuple):
 
 
 def until_next(every: Seconds, now: Instant) -> Seconds:
-    """Seconds to the next whole multiple of ``every`` on the boot clock: more than 0, at most ``every``.
+    """Return the seconds until the boot clock reaches the next multiple of ``every``. The result is never 0.
 
-    For looks that have no time of their own. All of them fall together, so that an idle daemon wakes up once for all.
+    Periodic polls use this to align with each other, so that an idle daemon wakes once for all of them.
     """
     return every - now.boot % every
 
@@ -36,8 +36,6 @@ class Clock(Protocol):
 
     def now(self) -> Instant:
         """Read both clocks at once."""
-        ...
 
     async def sleep(self, seconds: Seconds) -> None:
-        """Return after at least ``seconds`` have passed on the boot clock (negative: at once)."""
-        ...
+        """Wait at least ``seconds`` on the boot clock. A negative value returns at once."""

@@ -1,4 +1,4 @@
-"""What a node believes about its cluster at one instant: an immutable snapshot, no I/O behind it."""
+"""Immutable snapshots of the cluster as one node sees it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 
 class PeerStatus(StrEnum):
-    """The status of one gossip peer (reference 12.1)."""
+    """The status of a gossip peer."""
 
     UNKNOWN = "unknown"
     AGREED = "agreed"
@@ -36,10 +36,9 @@ SPREAD: Final = "spread"
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """One configured peer as last observed; the fields of ``peers[]`` in GET /cluster (reference 7.4).
+    """A configured peer as last observed: an entry of ``peers`` in GET /cluster.
 
-    ``last_seen``: wall seconds of the last successful exchange. ``node_stats``: how loaded the node said it is, None
-    when it does not share that.
+    ``last_seen``: wall time of the last successful exchange. ``node_stats``: the peer's load, None if not shared.
     """
 
     host: str
@@ -54,10 +53,10 @@ class PeerView:
 
 @dataclass(frozen=True, slots=True)
 class LeaseView:
-    """The ``lease`` block of GET /cluster. ``fields``: the backend's own constant entries, such as ``path``.
+    """The ``lease`` block of GET /cluster.
 
-    ``identity`` and ``holder``: display names, ours and the holder's, without the token that only the store needs
-    (reference 3.5). ``expiry``: wall seconds, where known.
+    ``identity``, ``holder``: display names of this node and of the lease holder, without their tokens.
+    ``expiry``: wall seconds, if known. ``fields``: constant entries added by the backend, such as ``path``.
     """
 
     identity: str
@@ -69,21 +68,21 @@ class LeaseView:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """A node's view of its cluster; everything the gate and GET /cluster need.
+    """A node's view of its cluster. It decides whether jobs may run here, and GET /cluster shows it.
 
-    ``leader``: display name of the elected leader, None when not quorate or under spread.
-    ``available``: the never-skip answer for PreferLeader in single-leader mode (reference 3.5, 6.6).
-    ``settled``: False while a fresh gossip view converges (6.9); lease views are always settled.
-    ``owners``: under spread, the names whose rendezvous winner owns a Leader job; empty without quorum.
-    ``available_owners``: the same for PreferLeader, quorum ignored.
-    ``deadline``: boot seconds until which ``is_leader`` may be acted on; None when no deadline applies.
-    ``stale``: the node doubts what it knows and asks again right now; it then claims neither leadership nor quorum,
-    and what is due waits for one refresh (DESIGN 4, the end).
-    ``since``: boot seconds since when the leader or the owners are these; an occurrence that came due before was
-    another's, or nobody's. None: no such rule, a lease log decides.
-    ``owners_before``, ``since_before``: under spread, the owners until ``since``, and since when they were these: a job
-    that this node owned under both did not move. None: nothing is known of before.
-    ``twins``: for each node of our own name that goes first on the never-skip path, the names it agrees with (6.8).
+    ``leader``: the leader's display name. None without quorum or in spread mode.
+    ``available``: whether this node runs PreferLeader jobs in single-leader mode.
+    ``settled``: False while a new gossip view converges. Lease views are always settled.
+    ``owners``: in spread mode, the nodes among which Leader jobs are distributed. Empty without quorum.
+    ``available_owners``: the same for PreferLeader jobs, regardless of quorum.
+    ``deadline``: the boot time until which ``is_leader`` is valid, or None for no deadline.
+    ``stale``: the view is being refreshed. It reports neither leadership nor quorum, and due jobs wait for one refresh.
+    ``since``: the boot time at which the leader or the owners last changed. This node does not run occurrences that
+    were due earlier. None if a claim log decides instead.
+    ``owners_before``, ``since_before``: the previous ``owners`` and ``since`` (None if unknown). A job that this node
+    owns under both sets did not move.
+    ``twins``: one entry per node that shares this node's name and takes precedence for PreferLeader jobs. Each entry
+    lists the nodes which that node agrees with.
     """
 
     backend: str
@@ -115,5 +114,5 @@ class ClusterView:
 
     @property
     def conflict(self) -> bool:
-        """True when any of the three conflicts closes the Leader gate."""
+        """True if nodes conflict over names, cluster size or policy. Leader jobs do not run then."""
         return bool(self.conflict_names or self.conflicting_sizes or self.conflicting_policies)

@@ -1,4 +1,4 @@
-"""The decision record: why a job ran, was skipped or waits, for one scheduled time on one node (DESIGN 4, 'Why')."""
+"""Decision records, which explain why a node ran, skipped or deferred an occurrence."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Evidence: TypeAlias = Mapping[str, "str | int | float | bool | None"]
 
 
 class Verdict(StrEnum):
-    """What was decided for one occurrence on one node."""
+    """A node's verdict on one occurrence."""
 
     RUN = "run"
     SKIP = "skip"
@@ -23,7 +23,7 @@ class Verdict(StrEnum):
 
 
 class Reason(StrEnum):
-    """Why. The values are public: they appear in the API, in metrics and in ``cronstable why``."""
+    """The reason for a verdict. These codes are public: the API, the metrics and ``cronstable why`` show them."""
 
     NO_ELECTION = "no-election"
     EVERY_NODE = "every-node"
@@ -78,10 +78,10 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class DecisionRecord:
-    """The decision of ``node`` about ``job`` at scheduled time ``scheduled_at`` (None: a manual or @reboot run).
+    """The decision of ``node`` about one occurrence. ``scheduled_at`` is None for a manual or @reboot run.
 
-    ``provisional``: may be replaced by a later record for the same occurrence (a DEFER always is).
-    ``run_id``: the run that was started, for verdict RUN.
+    ``provisional``: a later record for the same occurrence may replace this one. A DEFER is always provisional.
+    ``run_id``: the run that was started, if the verdict is RUN.
     """
 
     node: str
@@ -94,9 +94,9 @@ class DecisionRecord:
 
 
 def settled(record: DecisionRecord, wall: float, window: Seconds) -> DecisionRecord:
-    """``record`` as it is to be told at ``wall``: a skip is final once its T is older than the catch-up ``window``.
+    """Return ``record``, marked final if it is a skip whose scheduled time is more than ``window`` before ``wall``.
 
-    Until then whoever leads may start the occurrence late, and the word of that may reach this node (invariant O1).
+    Within the catch-up window, a leader may still start the occurrence late.
     """
     waits = record.decision.verdict is not Verdict.SKIP or record.scheduled_at is None
     if not record.provisional or waits or wall - (record.scheduled_at or 0) <= window:
@@ -105,14 +105,14 @@ def settled(record: DecisionRecord, wall: float, window: Seconds) -> DecisionRec
 
 
 _Key: TypeAlias = tuple[str, EpochSeconds | None, int]
-"""Job, scheduled time, and a serial number where there is none."""
+"""(job, scheduled time, serial number). The serial number distinguishes records without a scheduled time."""
 
 
 class DecisionRing:
-    """A bounded memory of decision records, oldest dropped first.
+    """A bounded buffer of decision records that drops the oldest first.
 
-    One terminal record per (job, T): adding a second replaces a provisional one and is ignored otherwise
-    (invariant O1). Records without a T are all kept.
+    It keeps one record per occurrence. A second record replaces a provisional one and is otherwise ignored. Records
+    without a scheduled time never replace each other.
     """
 
     def __init__(self, capacity: int = 10_000) -> None:
@@ -120,11 +120,11 @@ class DecisionRing:
             raise ValueError("a decision ring needs a capacity of at least 1")
         self._capacity = capacity
         self._records: OrderedDict[_Key, DecisionRecord] = OrderedDict()
-        self._of_job: dict[str, list[_Key]] = {}
+        self._keys_by_job: dict[str, list[_Key]] = {}
         self._serial = 0
 
     def add(self, record: DecisionRecord) -> bool:
-        """Remember ``record``; False when a terminal record for the occurrence is already there."""
+        """Store ``record``. Return False instead if its occurrence already has a final record."""
         if record.scheduled_at is None:
             self._serial += 1
             key: _Key = (record.job, None, self._serial)
@@ -134,31 +134,27 @@ class DecisionRing:
             if old is not None and not old.provisional:
                 return False
         if key not in self._records:
-            self._of_job.setdefault(record.job, []).append(key)
+            self._keys_by_job.setdefault(record.job, []).append(key)
         self._records[key] = record
         if len(self._records) > self._capacity:
             self._drop_oldest()
         return True
 
     def get(self, job: str, scheduled_at: EpochSeconds) -> DecisionRecord | None:
-        """The record of one occurrence, if it is still remembered."""
+        """Return the record of an occurrence, if it is still in the buffer."""
         return self._records.get((job, scheduled_at, 0))
 
     def for_job(self, job: str) -> Iterator[DecisionRecord]:
-        """All remembered records of ``job``, newest first; costs no more than what is taken of them."""
-        return (self._records[key] for key in reversed(self._of_job.get(job, ())))
+        """Iterate lazily over the records of ``job``, newest first."""
+        return (self._records[key] for key in reversed(self._keys_by_job.get(job, ())))
 
     def _drop_oldest(self) -> None:
-        """The oldest of all is also the first of its job: both orders are those of the first addition.
-
-        Lists, although their head is taken off: thousands of jobs have one each, mostly short, and moving even
-        10,000 pointers takes microseconds, while a deque or another ordered dict would take a multiple of the memory.
-        """
+        # The oldest record is also first in its job's list. A deque per job would use several times the memory.
         (job, _, _), _ = self._records.popitem(last=False)
-        keys = self._of_job[job]
+        keys = self._keys_by_job[job]
         del keys[0]
         if not keys:
-            del self._of_job[job]
+            del self._keys_by_job[job]
 
     def __len__(self) -> int:
         return len(self._records)

@@ -1,8 +1,7 @@
-"""What a job is, for whoever compares two of it: its keys without the defaults, and without a secret (DESIGN 6, S8).
+"""Job definitions for comparison between nodes: the non-default keys, with secrets masked.
 
-Values of variables are masked, and all that may be a secret: rather too much than too little. Whether they are equal
-can still be told by who holds a key that both sides have: a seal is a keyed digest of the masked values (HMAC, RFC
-2104), and says nothing without the key.
+Environment values and anything that might be a secret are masked. A seal is an HMAC of the masked values. Two parties
+that share a key can compare seals to find out whether those values are equal.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, RETRY_DEFAULTS
+from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, RETRY_DEFAULTS, drop_defaults, dump_canonical
 from cronstable.model.job import FailsWhen, Job, JobOptions, Json
 from cronstable.model.redaction import SOURCES, is_secret_place, looks_secret, tells_secret
 
@@ -43,7 +42,7 @@ KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(
         "timezone": "timezone",
     }
 )
-"""The keys of a configuration by the fields of ``JobOptions`` that hold them as they are."""
+"""The configuration key for each ``JobOptions`` field that holds its value unchanged."""
 _FAILS_WHEN: Final[Mapping[str, str]] = MappingProxyType(
     {
         "produces_stdout": "producesStdout",
@@ -53,19 +52,19 @@ _FAILS_WHEN: Final[Mapping[str, str]] = MappingProxyType(
     }
 )
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate")
-_USUAL: Final = JobOptions()
+_DEFAULTS: Final = JobOptions()
 _FREE_TEXT: Final = re.compile(r"(body|payload|templates?)$|^extra$", re.IGNORECASE)
-"""What is sent to others: many take their key in it, and variables have their values in it already."""
+"""Matches keys that hold message bodies. These often contain API keys or interpolated variables."""
 _TEMPLATE: Final = re.compile(r"\{[{%]")
-_NAMES: Final = ("name", "key")
-"""The keys of a pair that say what its other one is."""
+_NAME_KEYS: Final = ("name", "key")
+"""The keys that hold the name in a name/value pair."""
 
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """``keys`` by their names in a configuration, what is the default left out.
+    """A job's non-default settings. ``keys`` holds them under their configuration names, with secrets masked.
 
-    ``hidden``: the masked values, as bytes to be sealed, by the first key of their paths.
+    ``hidden`` holds the masked values per top-level key, as input for ``seal``.
     """
 
     keys: Mapping[str, Json]
@@ -73,14 +72,14 @@ class Definition:
 
 
 def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
-    """Each job with its definition. Options that jobs share are looked at once."""
-    known: dict[int, tuple[JobOptions, Definition]] = {}
+    """Yield each job with its definition. Options shared by several jobs are processed once."""
+    cache: dict[int, tuple[JobOptions, Definition]] = {}
     for job in jobs:
         options = job.options
-        # The options are kept next to what was made of them, or their id could come to mean another object.
-        entry = known.get(id(options))
+        # Keep a reference to the options, so that their id is not reused.
+        entry = cache.get(id(options))
         if entry is None:
-            entry = known[id(options)] = (options, _of_options(options))
+            entry = cache[id(options)] = (options, _define_options(options))
         schedule: Json = job.schedule.text
         if job.schedule.day_match != "any":
             schedule = {"line": job.schedule.text, "dayMatch": job.schedule.day_match}
@@ -90,104 +89,103 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
 
 
 def usual(path: tuple[str, ...]) -> Json:
-    """The value of a key that a definition leaves out, None when it is nothing."""
+    """Return the default value of the key at ``path``, or None if it has none."""
     if len(path) == 2 and path[0] == "failsWhen":
         return next((getattr(FailsWhen(), field) for field, key in _FAILS_WHEN.items() if key == path[1]), None)
-    found = next((getattr(_USUAL, field) for field, key in KEY_OF_FIELD.items() if (key,) == path), None)
-    return _plain(found)
+    found = next((getattr(_DEFAULTS, field) for field, key in KEY_OF_FIELD.items() if (key,) == path), None)
+    return _to_json(found)
 
 
 def sealing_key(secret: bytes, nonce: str) -> bytes:
-    """The key of one answer's seals, from a secret that both sides have and what the answer says beside."""
+    """Derive the key for the seals of one response from a shared secret and the response's nonce."""
     return hmac.digest(secret, b"cronstable definition " + nonce.encode(), "sha256")
 
 
 def seal(key: bytes, job: str, name: str, hidden: bytes) -> str:
-    """A digest of the masked values under the key ``name`` of ``job``: 32 hex digits, equal for nobody else's."""
-    said = json.dumps([job, name]).encode("ascii")
-    return hmac.digest(key, said + hashlib.sha256(hidden).digest(), "sha256").hex()[:32]
+    """Return an HMAC (32 hex digits) of the masked values ``hidden``, bound to ``job`` and the setting ``name``."""
+    message = json.dumps([job, name]).encode("ascii") + hashlib.sha256(hidden).digest()
+    return hmac.digest(key, message, "sha256").hex()[:32]
 
 
-def _of_options(options: JobOptions) -> Definition:
+def _define_options(options: JobOptions) -> Definition:
     keys: dict[str, Json] = {}
     for name, key in KEY_OF_FIELD.items():
         value = getattr(options, name)
-        if value != getattr(_USUAL, name):
-            keys[key] = _plain(value)
+        if value != getattr(_DEFAULTS, name):
+            keys[key] = _to_json(value)
     fails: dict[str, Json] = {
         key: getattr(options.fails_when, name)
         for name, key in _FAILS_WHEN.items()
-        if getattr(options.fails_when, name) != getattr(_USUAL.fails_when, name)
+        if getattr(options.fails_when, name) != getattr(_DEFAULTS.fails_when, name)
     }
     if fails:
         keys["failsWhen"] = fails
     hidden: dict[str, bytes] = {}
     if options.environment:
         keys["environment"] = dict.fromkeys(sorted(name for name, _ in options.environment), REDACTED)
-        hidden["environment"] = _canonical([[name, value] for name, value in sorted(options.environment)])
+        hidden["environment"] = dump_canonical(sorted(options.environment)).encode()
     for key, value in options.raw.items():
-        said = _hook(value) if key in _HOOKS and isinstance(value, Mapping) else value
-        if said in (None, {}, []):
+        explicit = _drop_hook_defaults(value) if key in _HOOKS and isinstance(value, Mapping) else value
+        if explicit in (None, {}, []):
             continue
         masked: list[tuple[str, Json]] = []
-        keys[key] = _masked((key,), said, masked)
+        keys[key] = _mask((key,), explicit, masked)
         if masked:
-            hidden[key] = _canonical([[path, one] for path, one in sorted(masked, key=lambda pair: pair[0])])
+            hidden[key] = dump_canonical(sorted(masked, key=lambda pair: pair[0])).encode()
     return Definition(MappingProxyType(keys), MappingProxyType(hidden))
 
 
-def _hook(hook: Mapping[str, Json]) -> dict[str, Json]:
-    """A hook without what is there by default."""
+def _drop_hook_defaults(hook: Mapping[str, Json]) -> dict[str, Json]:
     found: dict[str, Json] = {}
     for key, value in hook.items():
         if key == "report" and isinstance(value, Mapping):
-            said = {name: _without(block, REPORTER_DEFAULTS.get(name, {})) for name, block in value.items()}
-            value = {name: block for name, block in said.items() if block}
+            explicit = {
+                name: _drop_block_defaults(block, REPORTER_DEFAULTS.get(name, {})) for name, block in value.items()
+            }
+            value = {name: block for name, block in explicit.items() if block}
         elif key == "retry":
-            value = _without(value, RETRY_DEFAULTS)
+            value = _drop_block_defaults(value, RETRY_DEFAULTS)
         if value not in (None, {}, []):
             found[key] = value
     return found
 
 
-def _without(block: Json, defaults: Mapping[str, Json]) -> Json:
-    if not isinstance(block, Mapping):
-        return block
-    return {key: value for key, value in block.items() if value is not None and value != defaults.get(key)}
+def _drop_block_defaults(block: Json, defaults: Mapping[str, Json]) -> Json:
+    return drop_defaults(block, defaults) if isinstance(block, Mapping) else block
 
 
-def _masked(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, below: bool = False) -> Json:
-    """``value`` with every secret replaced; what was replaced goes to ``masked`` with its path.
+def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, in_secret: bool = False) -> Json:
+    """Return ``value`` with its secrets masked, and append each (path, secret) to ``masked``.
 
-    A secret is every leaf with a name on its path that sounds like one, and what tells one by its form; so are bodies
-    and templates, and the other half of a pair whose name sounds like a secret. ``below``: a secret by what is above.
-    Where a secret comes from (a file, a variable) is none, and neither is true or false.
+    A value is secret if a key on its path, the name in its name/value pair, or its own form suggests so. Message bodies
+    and templates are secret too. Booleans and the names of secret files and variables are not. ``in_secret`` is True if
+    an enclosing value is already secret.
     """
-    below = below or _FREE_TEXT.search(path[-1]) is not None
+    in_secret = in_secret or _FREE_TEXT.search(path[-1]) is not None
     if isinstance(value, Mapping):
         if value and value.keys() <= SOURCES:
-            return {k: _leaf((*path, k), v, masked, hide=k == "value") for k, v in value.items()}
-        names = [name for key in _NAMES if isinstance(name := value.get(key), str)]
-        below = below or any(map(looks_secret, names))
-        return {k: _masked((*path, k), v, masked, below=below) for k, v in value.items()}
+            return {k: _mask_leaf((*path, k), v, masked, hide=k == "value") for k, v in value.items()}
+        names = [name for key in _NAME_KEYS if isinstance(name := value.get(key), str)]
+        in_secret = in_secret or any(map(looks_secret, names))
+        return {k: _mask((*path, k), v, masked, in_secret=in_secret) for k, v in value.items()}
     if isinstance(value, list):
-        return [_masked((*path, str(i)), one, masked, below=below) for i, one in enumerate(value)]
-    return _leaf(path, value, masked, hide=below or is_secret_place(path))
+        return [_mask((*path, str(i)), item, masked, in_secret=in_secret) for i, item in enumerate(value)]
+    return _mask_leaf(path, value, masked, hide=in_secret or is_secret_place(path))
 
 
-def _leaf(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, hide: bool) -> Json:
+def _mask_leaf(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, hide: bool) -> Json:
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, str):
         hide = hide or _TEMPLATE.search(value) is not None or tells_secret(value)
     if not hide and not isinstance(value, Mapping | list):
-        return _plain(value)
+        return _to_json(value)
     masked.append((".".join(path), value))
     return REDACTED
 
 
-def _plain(value: object) -> Json:
-    """A value as JSON has it, with one spelling for each number."""
+def _to_json(value: object) -> Json:
+    """Convert a scalar or enum to a JSON value. Whole floats become integers."""
     if isinstance(value, Enum):
         return str(value.value)
     if isinstance(value, float) and value.is_integer():
@@ -195,7 +193,3 @@ def _plain(value: object) -> Json:
     if value is None or isinstance(value, bool | int | float | str):
         return value
     raise TypeError(f"a definition holds no {type(value).__name__}")
-
-
-def _canonical(value: Json) -> bytes:
-    return json.dumps(value, sort_keys=True, separators=(",", ":")).encode("ascii")

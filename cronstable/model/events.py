@@ -1,4 +1,4 @@
-"""What happened, as values on the event bus."""
+"""The events published on the daemon's event bus."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class RunStarted:
 
 @dataclass(frozen=True, slots=True)
 class RunFinished:
-    """A run is over and its record final."""
+    """A run has finished, and its record is final."""
 
     record: RunRecord
 
@@ -32,10 +32,9 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
-    """This node gained or lost leadership.
+    """This node gained or lost leadership at wall time ``at``.
 
-    ``at``: wall seconds; ``leader``: display name, if known; ``node``: the name it took part under, which a reload may
-    have changed since.
+    ``leader``: the leader's display name, if known. ``node``: this node's name at the time; a reload can change it.
     """
 
     is_leader: bool
@@ -47,7 +46,7 @@ class LeaderChanged:
 
 @dataclass(frozen=True, slots=True)
 class QuorumChanged:
-    """This node became or ceased to be quorate. ``at``: wall seconds; ``node``: as above."""
+    """This node, then named ``node``, gained or lost quorum at wall time ``at``."""
 
     quorate: bool
     reason: str
@@ -57,7 +56,7 @@ class QuorumChanged:
 
 @dataclass(frozen=True, slots=True)
 class Reloaded:
-    """The configuration was read again. ``error``: the findings as text when the old set was kept."""
+    """The configuration was reloaded. If it was rejected, ``error`` explains why and the old jobs stay active."""
 
     ok: bool
     error: str | None

@@ -1,4 +1,4 @@
-"""Something wrong, or worth saying, about a configuration."""
+"""Errors and advisories about a configuration."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
+from msgspec import Struct
+
 KeyPath: TypeAlias = tuple[str | int, ...]
-"""Where in a document: ``("jobs", 1, "schedule")`` is ``jobs[1].schedule``."""
+"""The path to a value in a document: ``("jobs", 1, "schedule")`` means ``jobs[1].schedule``."""
 
 
 class Severity(StrEnum):
-    """An error refuses the configuration, an advisory is said once and does not."""
+    """The severity of a problem. An error rejects the configuration; an advisory is only reported, once."""
 
     ERROR = "error"
     ADVISORY = "advisory"
@@ -19,9 +21,9 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A finding without its place in a file: the config layer adds file, line and column from ``path``.
+    """A configuration problem at ``path``. The loader adds the file, line and column.
 
-    ``message`` says what is wrong; ``allowed`` what would be right; ``hint`` what to do about it.
+    ``message`` describes the problem, ``allowed`` lists valid values, and ``hint`` suggests a fix.
     """
 
     path: KeyPath
@@ -31,11 +33,10 @@ class Problem:
     hint: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A problem with its place. ``line`` and ``column`` count from 1; 0 when there is none.
+class Finding(Struct, frozen=True):
+    """A configuration problem with its location. ``line`` and ``column`` count from 1 and are 0 if unknown.
 
-    ``owner``: whose schema or check said so, such as ``cronstable`` or ``cronstable-fs``.
+    ``owner``: the distribution whose schema or check found the problem, such as ``cronstable-fs``.
     """
 
     file: str
@@ -50,7 +51,7 @@ class Finding:
 
 
 def key_path(path: KeyPath) -> str:
-    """``("jobs", 1, "name")`` as ``jobs[1].name``; the root is the empty string."""
+    """Format ``("jobs", 1, "name")`` as ``jobs[1].name``. The root is the empty string."""
     out = ""
     for part in path:
         if isinstance(part, int):

@@ -1,11 +1,7 @@
-"""The job-set ID: one value that is equal on two nodes exactly when they agree about their jobs (reference 5).
+"""Computes the job-set ID, a hash that is equal on two nodes if they have the same jobs.
 
-Each job becomes a canonical document of what is in its identity; its digest is the SHA-256 of that document as JSON
-with sorted keys, no spaces and ASCII only. The ID hashes the sorted digests, so that neither the order of jobs nor
-their distribution over files matters. Values of secrets and of environment variables never enter.
-
-A document holds a key that was added after version 1 of the scheme only when its value is not the default, so that
-configurations which do not use it keep their ID.
+A job's digest is the SHA-256 of its settings as canonical JSON. The ID hashes the sorted digests, so the order of jobs
+and their division into files do not matter. Secrets and the values of environment variables are excluded.
 """
 
 from __future__ import annotations
@@ -17,12 +13,13 @@ from types import MappingProxyType
 from typing import TypeAlias
 
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.redaction import SOURCES
 
 SCHEME = "v1"
 REDACTED = "<redacted>"
 
 EnvNames: TypeAlias = Callable[[Job], Iterable[str]]
-"""The names of the variables that a job's ``env_file`` defines."""
+"""A function that returns the variable names in a job's ``env_file``."""
 
 RETRY_DEFAULTS: Mapping[str, Json] = MappingProxyType(
     {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
@@ -40,33 +37,32 @@ REPORTER_DEFAULTS: Mapping[str, Mapping[str, Json]] = MappingProxyType(
     }
 )
 _SECRETS = frozenset({("sentry", "dsn"), ("mail", "password"), ("webhook", "url")})
-_SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 
 
 def job_digest(job: Job, env_names: EnvNames | None = None) -> str:
-    """64 hex digits for what one job is; also used to notice that a stored retry belongs to an older definition."""
-    return _digest(job, _options_json(job.options, _names(job, env_names)))
+    """Return the SHA-256 of a job's definition in hex. Stored records use it to detect that the job has changed."""
+    return _hash_document(job, _dump_options(job.options, _list_env_names(job, env_names)))
 
 
 def job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -> str:
-    """``v1:`` and 64 hex digits for a whole set of jobs. An empty set has an ID too."""
-    known: dict[int, tuple[JobOptions, str]] = {}
+    """Return the ID of a job set, which may be empty: ``v1:`` followed by 64 hex digits."""
+    cache: dict[int, tuple[JobOptions, str]] = {}
     digests = []
     for job in jobs:
         options = job.options
         if env_names is not None and options.env_file is not None:
-            digests.append(_digest(job, _options_json(options, _names(job, env_names))))
+            digests.append(job_digest(job, env_names))
             continue
-        # The options object is kept next to its text, or its id could come to mean another object.
-        entry = known.get(id(options))
+        # Keep a reference to the options, so that their id is not reused.
+        entry = cache.get(id(options))
         if entry is None:
-            entry = known[id(options)] = (options, _options_json(options, _names(job, None)))
-        digests.append(_digest(job, entry[1]))
+            entry = cache[id(options)] = (options, _dump_options(options, _list_env_names(job, None)))
+        digests.append(_hash_document(job, entry[1]))
     total = hashlib.sha256("\n".join([SCHEME, *sorted(digests)]).encode("ascii"))
     return f"{SCHEME}:{total.hexdigest()}"
 
 
-def _digest(job: Job, options: str) -> str:
+def _hash_document(job: Job, options: str) -> str:
     """Hash the document {command, name, options, schedule}; the options are JSON already."""
     command: Json = (
         {"shell_command": job.command}
@@ -76,30 +72,25 @@ def _digest(job: Job, options: str) -> str:
     schedule: Json = job.schedule.text
     if job.schedule.day_match != "any":
         schedule = {"dayMatch": job.schedule.day_match, "line": job.schedule.text}
-    document = (
-        f'{{"command":{_json(command)},"name":{_json(job.name)},"options":{options},"schedule":{_json(schedule)}}}'
-    )
+    document = f'{{"command":{dump_canonical(command)},"name":{dump_canonical(job.name)},'
+    document += f'"options":{options},"schedule":{dump_canonical(schedule)}}}'
     return hashlib.sha256(document.encode("ascii")).hexdigest()
 
 
 _LATER_KEYS: Mapping[str, Json] = MappingProxyType(
-    {
-        "concurrencyScope": "node",
-        "onLeaseLost": "continue",
-        "onUnfinishedClaim": "skip",
-    }
+    {"concurrencyScope": "node", "onLeaseLost": "continue", "onUnfinishedClaim": "skip"}
 )
-"""Keys that came after version 1 of the scheme, with their defaults (reference 5)."""
+"""Defaults of keys added after version 1. Only other values are hashed, so that older configurations keep their ID."""
 
 
-def _names(job: Job, env_names: EnvNames | None) -> list[str]:
+def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
     names = {name for name, _ in job.options.environment}
     if env_names is not None and job.options.env_file is not None:
         names.update(env_names(job))
     return sorted(names)
 
 
-def _options_json(options: JobOptions, env: list[str]) -> str:
+def _dump_options(options: JobOptions, env: list[str]) -> str:
     fails = options.fails_when
     document: dict[str, Json] = {
         "shell": options.shell,
@@ -127,80 +118,75 @@ def _options_json(options: JobOptions, env: list[str]) -> str:
         "group": options.group,
     }
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):
-        if canonical := _hook(options.raw.get(hook)):
+        if canonical := _normalise_hook(options.raw.get(hook)):
             document[hook] = canonical
     for key, default in _LATER_KEYS.items():
         if (value := options.raw.get(key, default)) != default:
             document[key] = value
     if options.priority != "normal":
         document["priority"] = options.priority
-    return _json(_normal(document))
+    return dump_canonical(_normalise_numbers(document))
 
 
-def _hook(hook: Json) -> dict[str, Json]:
-    """A hook without what is there by default."""
+def _normalise_hook(hook: Json) -> dict[str, Json]:
+    """Return a hook's settings with defaults dropped and secrets redacted."""
     if not isinstance(hook, Mapping):
         return {}
     found: dict[str, Json] = {}
     for key, value in hook.items():
         if key == "report" and isinstance(value, Mapping):
-            reporters: dict[str, Json] = {name: _reporter(name, block) for name, block in value.items()}
+            reporters: dict[str, Json] = {name: _normalise_reporter(name, block) for name, block in value.items()}
             if any(block for block in reporters.values()):
                 found["report"] = {name: block for name, block in reporters.items() if block}
         elif key == "retry" and isinstance(value, Mapping):
-            if retry := _without_defaults(value, RETRY_DEFAULTS):
+            if retry := drop_defaults(value, RETRY_DEFAULTS):
                 found["retry"] = {**RETRY_DEFAULTS, **retry}
         elif value is not None:
             found[key] = _redact_sources(value)
     return found
 
 
-def _reporter(name: str, block: Json) -> Json:
+def _normalise_reporter(name: str, block: Json) -> Json:
     if not isinstance(block, Mapping):
         return block
-    kept = _without_defaults(block, REPORTER_DEFAULTS.get(name, {}))
+    kept = drop_defaults(block, REPORTER_DEFAULTS.get(name, {}))
     for key, value in kept.items():
         if (name, key) in _SECRETS and not isinstance(value, Mapping):
             kept[key] = REDACTED
         elif (name, key) == ("webhook", "headers"):
-            kept[key] = _redact_headers(value)
+            kept[key] = dict.fromkeys(value, REDACTED) if isinstance(value, Mapping) else REDACTED
         else:
             kept[key] = _redact_sources(value)
     return kept
 
 
-def _without_defaults(block: Mapping[str, Json], defaults: Mapping[str, Json]) -> dict[str, Json]:
+def drop_defaults(block: Mapping[str, Json], defaults: Mapping[str, Json]) -> dict[str, Json]:
+    """Return the entries of ``block`` that are neither None nor equal to their default."""
     return {key: value for key, value in block.items() if value is not None and value != defaults.get(key)}
 
 
-def _redact_headers(headers: Json) -> Json:
-    """Only the names of headers: a value may be a token."""
-    if isinstance(headers, Mapping):
-        return dict.fromkeys(headers, REDACTED)
-    return REDACTED
-
-
 def _redact_sources(value: Json) -> Json:
-    """Replace the literal of each secret source; where a secret comes from stays visible."""
+    """Redact literal secrets. The names of the files and variables that hold secrets are kept."""
     if isinstance(value, Mapping):
-        if value and _SECRET_SOURCES.issuperset(value):
-            return {key: REDACTED if key == "value" else each for key, each in value.items() if each is not None}
-        return {key: _redact_sources(each) for key, each in value.items()}
+        if value and SOURCES.issuperset(value):
+            return {key: REDACTED if key == "value" else item for key, item in value.items() if item is not None}
+        return {key: _redact_sources(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [_redact_sources(each) for each in value]
+        return [_redact_sources(item) for item in value]
     return value
 
 
-def _normal(value: Json) -> Json:
-    """The same value with one spelling for each number: 30.0 is 30; booleans stay what they are."""
+def _normalise_numbers(value: Json) -> Json:
+    """Convert whole floats to integers recursively, so that 30.0 and 30 hash alike."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, Mapping):
-        return {key: _normal(each) for key, each in value.items()}
+        return {key: _normalise_numbers(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [_normal(each) for each in value]
+        return [_normalise_numbers(item) for item in value]
     return value
 
 
-def _json(value: Json) -> str:
+def dump_canonical(value: object) -> str:
+    """Serialise ``value`` as JSON with sorted keys, no spaces and only ASCII."""
     return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=True)

@@ -1,4 +1,4 @@
-"""Which hooks of a job follow from the end of a run (reference 2.3), and what an ``onLate`` report says."""
+"""Job hooks: which ones fire when a run ends, and the data of an ``onLate`` report."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ from cronstable.model.clock import Seconds
 from cronstable.model.runs import Outcome
 
 JobEvent: TypeAlias = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
-"""The hooks of a job, under their names in the configuration."""
+"""The name of a job hook, as written in the configuration."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lateness:
-    """What a check of ``sla`` found. ``check``: which one, such as ``lateAfter``.
+    """A breached ``sla`` check, such as ``lateAfter``. ``threshold`` and ``observed`` are seconds.
 
-    ``threshold`` and ``observed`` in seconds; ``last_success_at``: wall seconds, None when no success is known;
-    ``since``: wall seconds at which it was found first.
+    ``last_success_at``: wall time of the last known success. ``since``: wall time at which the breach was first seen.
     """
 
     check: str
@@ -28,11 +27,10 @@ class Lateness:
 
 
 def hooks_of(outcome: Outcome, *, will_retry: bool, stopping: bool = False) -> tuple[JobEvent, ...]:
-    """The hooks that fire when a run has ended, in order.
+    """Return the hooks to fire for a finished run, in order.
 
-    ``will_retry``: another attempt follows; without one the failure is permanent. ``stopping``: the daemon is on its
-    way out, and what fails then most likely fails because of that. A run of unknown outcome counts as failed: nobody
-    can say that it succeeded. Cancelled, replaced and skipped runs are nobody's news.
+    An unknown outcome counts as a failure. A failure is permanent unless ``will_retry``. Failures are not reported
+    while the daemon is ``stopping``, because the shutdown probably caused them.
     """
     match outcome:
         case Outcome.SUCCESS:

@@ -1,4 +1,4 @@
-"""A job as the user described it, after defaults, includes and interpolation."""
+"""A configured job, after defaults, includes and interpolation are applied."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import TypeAlias
 from cronstable.cron.expression import Schedule
 
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
-"""What a validated YAML document consists of."""
+"""Any JSON value, such as a part of a validated configuration."""
 
 
 class ClusterPolicy(StrEnum):
-    """Who runs a job once election is configured (seed, 'Per-job policy')."""
+    """Selects the nodes that run a job when an election is configured."""
 
     LEADER = "Leader"
     PREFER_LEADER = "PreferLeader"
@@ -23,7 +23,7 @@ class ClusterPolicy(StrEnum):
 
 
 class ConcurrencyPolicy(StrEnum):
-    """What happens when a run is due while one of the same job still lives."""
+    """Selects what happens when a job is due while it is still running."""
 
     ALLOW = "Allow"
     FORBID = "Forbid"
@@ -33,7 +33,7 @@ class ConcurrencyPolicy(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FailsWhen:
-    """Which facts about an ended process make its run a failure (reference 2.3)."""
+    """The conditions under which a finished run counts as a failure."""
 
     produces_stdout: bool = False
     produces_stderr: bool = True
@@ -43,11 +43,10 @@ class FailsWhen:
 
 @dataclass(frozen=True, slots=True)
 class JobOptions:
-    """All of a job but its name, command and schedule. Shared between jobs that say the same.
+    """All settings of a job except its name, command and schedule. Jobs with equal settings share one instance.
 
-    ``raw`` is the merged and validated mapping of the remaining job keys, under their YAML names, with secrets still
-    as references (``{"fromEnvVar": ...}``); features that own a key without a field here read it from there.
-    Durations are in seconds.
+    Durations are in seconds. ``raw`` holds the validated keys that have no field here, under their YAML names. Secrets
+    in it are still references, such as ``{"fromEnvVar": ...}``.
     """
 
     enabled: bool = True

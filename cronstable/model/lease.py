@@ -1,4 +1,4 @@
-"""What passes between the host and a lease store: holders, grants, observations, claim outcomes. Values only."""
+"""The values exchanged with a lease store: holders, grants, observations and append results."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from cronstable.model.clock import Seconds
 
 
 class StoreUnavailable(Exception):
-    """The store could not be asked, or gave no usable answer. The only exception that may leave a store.
+    """The store was unreachable or gave no usable answer. This is the only exception that a store may raise.
 
-    ``ambiguous``: True when a write may have been committed although no answer came.
+    ``ambiguous`` is True if a write may have been committed anyway.
     """
 
     def __init__(self, message: str, *, ambiguous: bool = False) -> None:
@@ -22,7 +22,7 @@ class StoreUnavailable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Who holds or wants a lease: a display name and a token that only this process has (never a host name)."""
+    """A process that holds or wants a lease: a display name, and a token unique to the process (never a host name)."""
 
     name: str
     token: str
@@ -32,19 +32,19 @@ class Holder:
 
     @classmethod
     def parse(cls, text: str) -> Holder:
-        """Split ``name#token`` at the last ``#``; text without one is a foreign holder with an empty token."""
+        """Split ``name#token`` at the last ``#``. Text without ``#`` gives an empty token."""
         name, sep, token = text.rpartition("#")
         return cls(name, token) if sep else cls(text, "")
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """A lease as it stands in the store.
+    """A lease as read from the store.
 
-    ``nonce`` is the mark of the last write: each write of a holder leaves one that only its process can have made.
-    ``ttl`` is the one the holder STORED, in seconds; a challenger honours it, not its own.
-    ``expires_at``: wall seconds by the holder's clock, where the store keeps one.
-    ``mark`` stands for the exact bytes: equal marks mean that nothing was written in between.
+    ``nonce`` identifies the last write. Only the holder's process can have generated it.
+    ``ttl``: the seconds that the holder stored. A challenger uses this value instead of its own setting.
+    ``expires_at``: wall seconds by the holder's clock, if the store keeps an expiry.
+    ``mark`` identifies the stored bytes. Equal marks mean that nothing was written in between.
     """
 
     holder: Holder
@@ -57,11 +57,11 @@ class LeaseRecord:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """One term of leadership as this process knows it. Immutable; a renewal gives a new one.
+    """A lease granted to this process. Each renewal returns a new grant.
 
-    ``fence`` grows with every term. ``nonce`` is the mark of the last write that is known to have landed;
-    ``tried`` are the marks of later writes whose fate is unknown. ``ttl`` is what the store granted, in seconds.
-    ``data`` belongs to the store (a lease id, a revision); the host hands it back untouched.
+    ``fence`` increases with every term. ``nonce`` identifies the last confirmed write, and ``tried`` holds the nonces
+    of later unconfirmed writes. ``ttl``: the seconds that the store granted.
+    ``data`` is private to the store, such as a lease id or revision. The host passes it back unchanged.
     """
 
     holder: Holder
@@ -73,7 +73,7 @@ class Grant:
     data: object = None
 
     def owns(self, record: LeaseRecord) -> bool:
-        """True when ``record`` is this term's and its last write was made by this process."""
+        """Return True if ``record`` belongs to this term and this process wrote it last."""
         return (
             record.holder.token == self.holder.token
             and record.fence == self.fence
@@ -83,9 +83,9 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class HeldTerm:
-    """The term that this process holds. ``fence``: the lease's own, which tells terms apart.
+    """The term that this process holds, identified by the lease's ``fence``.
 
-    ``returned``: run ids that the holder before claimed, did not start, and gave back when it let go.
+    ``returned``: ids of runs that the previous holder claimed but had not started when it released the lease.
     """
 
     fence: int
@@ -94,23 +94,23 @@ class HeldTerm:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Our write landed and the lease is ours."""
+    """The write succeeded, and this process holds the lease."""
 
     grant: Grant
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The store holds this record. A read alone never makes a leader, whoever's name it bears."""
+    """The store contains this lease record. Reading a record never grants leadership, even if it names this node."""
 
     record: LeaseRecord
 
 
 @dataclass(frozen=True, slots=True)
 class Vacant:
-    """Nobody holds the lease: there is none, or it was released. ``fence``: the last one known to the store.
+    """The lease does not exist or was released. ``fence`` is the last fence known to the store.
 
-    ``returned``: run ids that the last holder claimed but did not start (claims.md, rule 7).
+    ``returned``: ids of runs that the last holder claimed but did not start.
     """
 
     fence: int | None = None
@@ -119,7 +119,7 @@ class Vacant:
 
 @dataclass(frozen=True, slots=True)
 class Unreadable:
-    """The store answered, but not with a lease (torn, garbage, another version). Never free, never contact."""
+    """The stored lease is corrupt or of another version. This counts neither as vacant nor as contact for quorum."""
 
     detail: str
 
@@ -129,43 +129,42 @@ Observation: TypeAlias = Held | Seen | Vacant | Unreadable
 
 @dataclass(frozen=True, slots=True)
 class Won:
-    """The append landed under this term. ``at``: the store's own clock then, wall seconds, None where it has none."""
+    """The append succeeded within this term. ``at``: wall seconds by the store's clock, if it has one."""
 
     at: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """That number exists already; ``record`` is what stands there, byte for byte, empty when it was trimmed away."""
+    """The record number is already used. ``record`` holds the stored bytes, and is empty if they were trimmed."""
 
     record: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Fenced:
-    """The term is over: nothing was written."""
+    """The append was rejected because the term has ended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Full:
-    """The log has no room without dropping what must be kept: nothing was written. ``at``: see ``Won``."""
+    """The append was rejected because the log is full of records that must be kept. ``at``: as in ``Won``."""
 
     at: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """No answer came: the write may have landed, or may land still."""
+    """The store did not answer. The append may have taken effect, or may do so later."""
 
     detail: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Where a claim log begins and ends, as far as the store can tell: a hint, since a listing may lag.
+    """The numbers of the first and last record in a claim log, both 0 if there is no log.
 
-    ``first``, ``last``: numbers of the first record that was not trimmed away and of the last one, 0 for no log.
-    ``at``: the store's own clock, wall seconds, None where it has none.
+    This is only a hint, because a listing can lag. ``at``: wall seconds by the store's clock, if it has one.
     """
 
     first: int
@@ -177,10 +176,9 @@ Appended: TypeAlias = Won | Taken | Fenced | Full | Unknown
 
 
 def may_be_record(data: bytes) -> bool:
-    """Whether these bytes may be a record of this version or of a later one; whatever may be, is never put aside.
+    """Return True if ``data`` could be a claim log record of this or a later version. Never set such data aside.
 
-    What no version ever gives up, so that an older one can tell: a record is an object of JSON that says its version,
-    and stands as it is where the store keeps one value for each record.
+    In every version, a record is a JSON object with the key ``v``. Stores with one value per record keep it unwrapped.
     """
     try:
         document = json.loads(data)

@@ -1,4 +1,4 @@
-"""Who leads and who owns: quorum, the elected leader, rendezvous ownership. Pure functions of what a node sees."""
+"""Pure functions for quorum size, leader election and job ownership by rendezvous hashing."""
 
 from __future__ import annotations
 
@@ -7,32 +7,31 @@ from collections.abc import Collection, Iterable
 
 
 def quorum_size(n: int) -> int:
-    """The strict majority of a cluster of ``n`` nodes (reference 6.6). ``ValueError`` below 1."""
+    """Return the strict majority of ``n`` nodes. Raise ValueError if ``n`` is below 1."""
     if n < 1:
         raise ValueError(f"a cluster has at least one node, not {n}")
     return n // 2 + 1
 
 
 def elect_leader(me: str, live: Collection[str], eligible: Iterable[str], cluster_size: int) -> str | None:
-    """The leader as node ``me`` elects it, None without a quorum (reference 6.6).
+    """Return the leader that node ``me`` elects: the lowest candidate name, or None without quorum.
 
-    ``live``: names of the mutually agreeing nodes, ``me`` included or not. ``eligible``: those that are known to be
-    quorate themselves, reachable directly or vouched for; only they and ``me`` can be elected, so that a healthy
-    majority never defers to a node which would itself stand down.
+    ``live``: the nodes that agree with each other, with or without ``me``. The candidates are ``me`` and ``eligible``,
+    the nodes known to have quorum themselves. This keeps a majority from electing a node that would refuse to lead.
     """
     if len({me, *live}) < quorum_size(cluster_size):
         return None
     return min({me, *eligible})
 
 
-def hrw_weight(job: str, node: str) -> int:
-    """The rendezvous weight of ``node`` for ``job``: the first 8 bytes of SHA-256 over ``job NUL node``."""
+def _weigh(job: str, node: str) -> int:
+    """Return the rendezvous weight of ``node`` for ``job``: the first 8 bytes of SHA-256 over ``job NUL node``."""
     return int.from_bytes(hashlib.sha256(f"{job}\0{node}".encode()).digest()[:8], "big")
 
 
 def hrw_owner(job: str, nodes: Iterable[str]) -> str | None:
-    """The node that owns ``job``: the highest weight, ties to the greater name; None when there are no nodes.
+    """Return the node that owns ``job`` by rendezvous hashing, or None if there are no nodes.
 
-    Independent of the order of ``nodes``; a node that leaves moves only the jobs it owned.
+    The highest weight wins, then the greatest name. When a node leaves, only its own jobs move.
     """
-    return max(nodes, key=lambda node: (hrw_weight(job, node), node), default=None)
+    return max(nodes, key=lambda node: (_weigh(job, node), node), default=None)

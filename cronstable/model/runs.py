@@ -1,4 +1,4 @@
-"""Runs: what is asked to start, what lives, and what came out of it."""
+"""Values that describe a run: its identity, resource usage, output and result."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from enum import StrEnum
 from cronstable.model.clock import EpochSeconds, Seconds
 
 LAUNCH_FAILED = 127
-"""The synthetic exit code of a command that could not be started (reference 2)."""
+"""The exit code recorded for a command that could not be started."""
 EXECUTION_TIMEOUT = -100
-"""The synthetic exit code of a run ended by ``executionTimeout`` (reference 2)."""
+"""The exit code recorded for a run ended by ``executionTimeout``."""
 
 
 class Outcome(StrEnum):
@@ -25,7 +25,7 @@ class Outcome(StrEnum):
 
 
 class Trigger(StrEnum):
-    """What asked for a run."""
+    """The cause of a run."""
 
     SCHEDULE = "schedule"
     REBOOT = "reboot"
@@ -36,9 +36,9 @@ class Trigger(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class RunKey:
-    """Which run this is: one attempt at one occurrence of one job.
+    """The identity of a run, which is one attempt at one occurrence of a job.
 
-    ``run_id`` is unique; ``scheduled_at`` is None for manual and @reboot runs; ``attempt`` counts from 0.
+    ``run_id`` is unique. ``scheduled_at`` is None for manual and @reboot runs. ``attempt`` counts from 0.
     """
 
     run_id: str
@@ -50,7 +50,7 @@ class RunKey:
 
 @dataclass(frozen=True, slots=True)
 class LiveRun:
-    """A run whose process lives. ``started_at``: wall seconds."""
+    """A run whose process is still running. ``started_at`` is in wall seconds."""
 
     key: RunKey
     pid: int
@@ -59,7 +59,7 @@ class LiveRun:
 
 @dataclass(frozen=True, slots=True)
 class ResourceSample:
-    """A run at one instant. ``at``: wall seconds; ``cpu``: processor seconds so far; ``rss``: bytes of memory then."""
+    """A run's resource usage at wall time ``at``: ``cpu`` seconds so far, and ``rss`` bytes of memory."""
 
     at: float
     cpu: Seconds
@@ -68,10 +68,10 @@ class ResourceSample:
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """What a run used, as far as samples can tell: processor seconds, and bytes of memory at most and at last.
+    """A run's sampled resource usage: CPU seconds, and peak and latest memory in bytes.
 
-    ``cpu_percent``: of one processor, between the last two samples. ``taken``: how many samples there were, of which
-    ``samples`` are the last.
+    ``cpu_percent``: use of one core between the last two samples. ``taken`` counts all samples; ``samples`` holds only
+    the latest ones.
     """
 
     cpu_user: Seconds = 0.0
@@ -84,17 +84,16 @@ class Resources:
 
     @property
     def cpu(self) -> Seconds:
-        """Processor seconds of both kinds."""
+        """The sum of user and system CPU seconds."""
         return self.cpu_user + self.cpu_system
 
 
 @dataclass(frozen=True, slots=True)
 class RunRecord:
-    """A run that is over, or an occurrence that was skipped (then only ``skip_reason`` and the times are set).
+    """A finished run or a skipped occurrence. A skip sets only ``skip_reason`` and the times.
 
-    ``stdout``/``stderr``: what was kept of the captured output (``saveLimit``), None when not captured.
-    ``resources``: what it used, None when that was not sampled (``monitorResources``).
-    ``node``: where it ran or was skipped, as far as the record says.
+    ``stdout``, ``stderr``: the saved output (``saveLimit``), None if not captured.
+    ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.
     """
 
     key: RunKey
@@ -113,7 +112,7 @@ class RunRecord:
 
 @dataclass(frozen=True, slots=True)
 class PendingRetry:
-    """The next attempt at a run that failed. ``at``: wall seconds, as foreseen; ``maximum``: None for no limit."""
+    """A retry planned for wall time ``at``. ``maximum`` is the number of retries allowed, None if unlimited."""
 
     attempt: int
     maximum: int | None
@@ -132,23 +131,22 @@ class Line:
 
 
 def which_row(record: RunRecord) -> tuple[str, int | None, float]:
-    """What two rows of a job about the same run or skip have in common."""
+    """Return a key that is equal for two records of the same run or skip of a job."""
     key = record.key
     return (key.run_id, None, 0.0) if key.run_id else ("", key.scheduled_at, record.finished_at)
 
 
 def merge_rows(limit: int, *sources: Iterable[RunRecord]) -> tuple[RunRecord, ...]:
-    """The last ``limit`` rows of all sources by the time they ended, oldest first, each run once.
+    """Merge run records without duplicates and return the newest ``limit`` by finish time, oldest first.
 
-    By their times and not by their places: a run that took long is written after a shorter one that began later, and
-    records of several nodes, or written twice after a lost answer, stand in any order. Who ran it knows how it ended
-    better than who took it for dead.
+    Stored order is unreliable: several nodes write records, and a write may be repeated. If a run has two records, a
+    real outcome wins over "unknown".
     """
-    found: dict[tuple[str, int | None, float], RunRecord] = {}
+    merged: dict[tuple[str, int | None, float], RunRecord] = {}
     for source in sources:
         for record in source:
-            same = which_row(record)
-            before = found.get(same)
+            key = which_row(record)
+            before = merged.get(key)
             if before is None or (before.outcome is Outcome.UNKNOWN and record.outcome is not Outcome.UNKNOWN):
-                found[same] = record
-    return tuple(sorted(found.values(), key=lambda record: record.finished_at))[max(0, len(found) - limit) :]
+                merged[key] = record
+    return tuple(sorted(merged.values(), key=lambda record: record.finished_at))[max(0, len(merged) - limit) :]

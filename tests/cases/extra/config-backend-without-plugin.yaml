@@ -21,4 +21,4 @@ expected:
   - pip install cronstable cronstable-etcd
   never_says:
   - unknown key
-why: What is missing is a plugin, not a key.
+why: The error names the missing plugin instead of an unknown key.

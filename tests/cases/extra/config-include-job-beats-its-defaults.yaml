@@ -21,4 +21,4 @@ expected:
   jobs:
     a:
       timezone: Europe/Berlin
-why: What a job says itself counts.
+why: A job's own setting overrides the defaults.

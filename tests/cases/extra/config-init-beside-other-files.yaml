@@ -20,4 +20,4 @@ expected:
   - 1
   untouched:
   - conf/mine.yaml
-why: What is there stays and is still loaded.
+why: Existing files are kept and still loaded.

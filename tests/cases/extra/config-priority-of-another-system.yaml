@@ -23,4 +23,4 @@ expected:
   - normal
   - above-normal
   - high
-why: Whoever knows it from elsewhere sees what there is.
+why: The error lists the allowed priorities.

@@ -24,4 +24,4 @@ expected:
   - nightly.yaml:5:5
   - '`schedule` is missing'
   hint_contains_close_match: schedule
-why: The place is that of the included file, and the key that is now missing is said as well.
+why: The error points into the included file and also names the missing key.

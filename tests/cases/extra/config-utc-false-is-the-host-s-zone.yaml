@@ -16,4 +16,4 @@ input:
 expected:
   accepted: true
   effective_timezone: Asia/Tokyo
-why: Whoever asks for local time gets it.
+why: With utc off, the host's time zone applies.

@@ -19,4 +19,4 @@ expected:
     file: true
     key_path: web.listen[0]
     line: 7
-why: What it cannot speak it does not listen for.
+why: An unsupported scheme is rejected.

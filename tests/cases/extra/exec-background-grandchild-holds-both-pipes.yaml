@@ -13,4 +13,4 @@ expected:
   stdout: 'done
 
     '
-why: A grandchild holds stderr as well, and nobody waits for it.
+why: The run ends although a grandchild holds both pipes.

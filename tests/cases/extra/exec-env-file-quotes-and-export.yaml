@@ -17,4 +17,4 @@ input:
 expected:
   outcome: success
   stdout: 1|two words|single $A||
-why: As it stands in the file, and nothing is expanded.
+why: Values are taken literally, without expansion.

@@ -21,4 +21,4 @@ expected:
   stdout: 'real
 
     '
-why: What a run is said to be is not for its configuration to say.
+why: The configuration cannot override the variables that identify a run.

@@ -13,4 +13,4 @@ input:
 expected:
   outcome: success
   exit_code: 9
-why: Whoever says that nothing is a failure is believed.
+why: With all rules off, the run succeeds.

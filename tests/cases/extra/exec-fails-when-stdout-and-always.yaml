@@ -13,4 +13,4 @@ input:
 expected:
   outcome: failure
   reason_names: failsWhen=always
-why: The first reason that matches is the one that is told.
+why: The first matching rule gives the failure reason.

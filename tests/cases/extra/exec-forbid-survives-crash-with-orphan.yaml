@@ -20,4 +20,4 @@ input:
   - log: '[tick stdout] in'
     times: 2
 expected: {}
-why: What a dead daemon left behind does not count as a run of the new one.
+why: A process left by a crashed daemon does not count as a run of the new one.

@@ -24,4 +24,4 @@ input:
     - one
     - success
 expected: {}
-why: A queue is not kept over a crash, and blocks nobody.
+why: A run queued before a crash does not block later runs.

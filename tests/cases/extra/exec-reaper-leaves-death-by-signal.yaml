@@ -10,4 +10,4 @@ input:
   orphans: 'true'
 expected:
   all_exit_codes: -9
-why: A death by signal is told as one.
+why: The exit code still shows the signal.

@@ -9,4 +9,4 @@ input:
     captureStderr: false
 expected:
   outcome: success
-why: What is not captured cannot count.
+why: Uncaptured output cannot fail a run.

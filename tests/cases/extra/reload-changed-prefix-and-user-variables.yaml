@@ -30,4 +30,4 @@ expected:
   log_lacks:
   - old> 2
   - new> 1
-why: What belongs together changes together.
+why: A reload applies all changed settings together.

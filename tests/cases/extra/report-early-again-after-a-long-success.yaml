@@ -17,4 +17,4 @@ input:
     - success
 expected:
   alerts: 2
-why: It is told once until a success took long enough, and then anew.
+why: A short run is reported again only after a success of normal length.

@@ -13,4 +13,4 @@ input:
     - failure
 expected:
   alerts: 0
-why: A failure is told as one already; only a success can be too early.
+why: Only a successful run can be reported as too short.

@@ -9,4 +9,4 @@ expected:
   mails: 0
   logins: 0
   password_never_logged: true
-why: A password is given to the server that was meant, or to nobody.
+why: The password is sent only to a verified server.

@@ -1,5 +1,5 @@
 id: notify-once-per-transition
-source: reference 9
+source: house rule
 kind: report
 like: webhook-on-failure-only
 input:
@@ -8,4 +8,4 @@ expected:
   subjects:
   - became the leader
   - is no longer the leader
-why: Two transitions are two messages, whoever else is watching.
+why: Each transition sends exactly one message.

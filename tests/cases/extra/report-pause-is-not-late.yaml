@@ -10,4 +10,4 @@ input:
   action: the job is paused for an hour
 expected:
   alerts: 0
-why: Whoever paused a job knows that it does not run.
+why: A paused job is not reported as late.

@@ -1,5 +1,5 @@
 id: webhook-on-each-attempt
-source: reference 2.3
+source: house rule
 kind: report
 like: webhook-on-failure-only
 input:
@@ -10,4 +10,4 @@ input:
 expected:
   failures: 2
   permanent: 1
-why: Every attempt that fails is told, and its permanence once.
+why: Each failed attempt is reported, and the permanent failure once.

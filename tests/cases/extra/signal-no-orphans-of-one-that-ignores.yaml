@@ -18,4 +18,4 @@ input:
 expected:
   exit_code: 0
   processes_left: 0
-why: Whoever ignores SIGTERM is killed.
+why: A job that ignores SIGTERM is killed.

@@ -23,4 +23,4 @@ expected:
   exit_code: 0
   log_count:
     '[one stdout] in': 1
-why: What waits is not started any more.
+why: A queued run is not started during shutdown.

@@ -19,4 +19,4 @@ input:
 expected:
   log_has:
   - '[pipe stdout] up'
-why: Every part of a pipeline is told.
+why: Every process of a pipeline gets the signal.

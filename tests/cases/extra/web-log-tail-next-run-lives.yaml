@@ -11,4 +11,4 @@ input:
 expected:
   no_line_lost_or_doubled: true
   works_behind_path_prefix_proxy: true
-why: The id of a line says which run it is of.
+why: The id of a line identifies its run.

@@ -8,4 +8,4 @@ input:
 expected:
   scheduled_in_only_counts_down: true
   actual_fire_unchanged: true
-why: No document computes a schedule anew.
+why: Reading a job does not recompute its schedule.

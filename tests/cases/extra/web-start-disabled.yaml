@@ -10,4 +10,4 @@ input:
   - {request: POST /jobs/JOB/cancel, status: 409}
   - {request: POST /jobs/nope/start, status: 404}
 expected: {}
-why: A disabled job is not started, and the answer says which of the two it is.
+why: A disabled job is not started, and the response gives the reason.

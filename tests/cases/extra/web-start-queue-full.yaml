@@ -11,4 +11,4 @@ input:
   - {request: POST /jobs/JOB/start, status: 409}
   - {request: POST /jobs/JOB/cancel, status: 200}
 expected: {}
-why: One waits; the next is told so instead of being forgotten.
+why: One run is queued, and the next request is refused.

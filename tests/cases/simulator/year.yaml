@@ -1,4 +1,4 @@
-# What a small shop runs: the cluster of the simulated years.
+# The jobs of a small shop, used for the simulated years.
 cluster:
   backend: filesystem
   filesystem: {path: /mnt/shared/cronstable}

@@ -61,7 +61,7 @@ def test_no_case_is_left_out() -> None:
 
 
 @pytest.mark.parametrize("case", FIRING, ids=named)
-def test_a_schedule_fires_exactly_when_the_case_says(case: dict[str, Any]) -> None:
+def test_occurrences_match_the_case(case: dict[str, Any]) -> None:
     given, expected = case["input"], case["expected"]
     schedule = parsed(given)
     step = schedule.prev_before if given.get("direction") == "prev" else schedule.next_after

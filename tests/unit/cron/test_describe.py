@@ -1,4 +1,4 @@
-"""Plain words and remarks, as golden text."""
+"""The exact text of schedule descriptions and lint warnings."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from cronstable.cron.describe import describe, joined, ordinal, spans
+from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule
+from cronstable.cron.phrases import format_ordinal, join_ranges, join_words
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -54,24 +55,24 @@ WORDS = {
 
 
 @pytest.mark.parametrize("line", WORDS)
-def test_a_schedule_in_plain_words(line: str) -> None:
+def test_schedule_description(line: str) -> None:
     assert describe(parse(line)) == WORDS[line]
 
 
-def test_both_days_are_said_to_be_needed_when_they_are() -> None:
+def test_description_shows_when_both_day_columns_must_match() -> None:
     assert describe(parse("0 0 13 * 5", both=True)) == "at 00:00 on day 13 of the month, provided it is Friday"
 
 
-def test_a_schedule_without_a_calendar_is_never() -> None:
+def test_schedule_without_a_calendar_is_described_as_never() -> None:
     assert describe(Schedule("", UTC)) == "never"
 
 
-def test_lists_are_joined_as_people_do() -> None:
-    assert joined([]) == ""
-    assert joined(["a"]) == "a"
-    assert joined(["a", "b", "c"], "or") == "a, b or c"
-    assert spans(["1", "2", "4", "5", "6"], [1, 2, 4, 5, 6]) == "1, 2 and 4 to 6"
-    assert [ordinal(n) for n in (1, 2, 3, 4, 11, 12, 13, 21, 22, 31)] == (
+def test_list_and_ordinal_formatting() -> None:
+    assert join_words([]) == ""
+    assert join_words(["a"]) == "a"
+    assert join_words(["a", "b", "c"], "or") == "a, b or c"
+    assert join_ranges(["1", "2", "4", "5", "6"], [1, 2, 4, 5, 6]) == "1, 2 and 4 to 6"
+    assert [format_ordinal(n) for n in (1, 2, 3, 4, 11, 12, 13, 21, 22, 31)] == (
         ["1st", "2nd", "3rd", "4th", "11th", "12th", "13th", "21st", "22nd", "31st"]
     )
 
@@ -91,7 +92,7 @@ REMARKS = [
 
 
 @pytest.mark.parametrize(("line", "remark"), REMARKS)
-def test_what_may_not_have_been_meant_is_remarked(line: str, remark: str) -> None:
+def test_likely_mistake_gets_a_warning(line: str, remark: str) -> None:
     assert any(remark in text for text in parse(line).findings()), parse(line).findings()
 
 
@@ -99,11 +100,11 @@ def test_what_may_not_have_been_meant_is_remarked(line: str, remark: str) -> Non
     "line",
     ["* * * * *", "*/15 * * * *", "0 2 * * *", "30 4 * * 1-5", "0 0 L * *", "0 0 1 1 *", "@hourly", "0 */6 * * *"],
 )
-def test_an_ordinary_schedule_has_no_remarks(line: str) -> None:
+def test_ordinary_schedule_has_no_warnings(line: str) -> None:
     assert parse(line).findings() == ()
 
 
-def test_a_schedule_whose_years_are_over_is_remarked_when_the_time_is_known() -> None:
+def test_expired_schedule_gets_a_warning_if_now_is_given() -> None:
     schedule = parse("0 0 1 1 * 2020")
     assert schedule.findings() == ()
     assert schedule.findings(1_800_000_000) == ("never fires again: every occurrence lies in the past",)
@@ -126,6 +127,6 @@ DST: dict[str, tuple[str, ...]] = {
 
 
 @pytest.mark.parametrize("line", DST)
-def test_what_a_clock_change_does_is_remarked(line: str) -> None:
+def test_clock_change_gets_a_warning(line: str) -> None:
     assert parse(line, BERLIN).findings() == DST[line]
     assert parse(line, UTC).findings() == ()

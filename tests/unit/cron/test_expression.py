@@ -1,4 +1,4 @@
-"""The public surface of the schedule language, and what the dialect refuses and accepts in detail."""
+"""The public API of Schedule, and the expressions that it accepts and rejects."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import cronstable.cron
-from cronstable.cron.clock_changes import EARLIEST, LATEST, seams_between
-from cronstable.cron.expression import NICKNAMES, ClockMark, Schedule, ScheduleError, schedule_from_map
+from cronstable.cron.clock_changes import EARLIEST, LATEST, find_changes
+from cronstable.cron.expression import NICKNAMES, ClockMark, Schedule, ScheduleError
 
 BERLIN = ZoneInfo("Europe/Berlin")
 LINE_NICKNAMES = sorted(NICKNAMES)
@@ -48,7 +48,7 @@ def test_a_nickname_is_its_five_columns(nickname: str) -> None:
     assert short.fires(0, 400 * 86_400, 100) == spelled.fires(0, 400 * 86_400, 100) != ()
 
 
-def test_reboot_has_no_occurrence_and_is_not_one_that_never_fires() -> None:
+def test_reboot_has_no_occurrences_and_no_warning() -> None:
     schedule = parse("@reboot")
     assert schedule.reboot
     assert schedule.next_after(0) is None
@@ -64,7 +64,7 @@ def test_a_schedule_built_by_hand_without_a_calendar_never_fires() -> None:
     assert Schedule("* * * * *", UTC).never_fires
 
 
-def test_fires_are_after_the_start_up_to_and_with_the_end_and_limited() -> None:
+def test_fires_excludes_start_includes_end_and_obeys_limit() -> None:
     hourly = parse("0 * * * *")
     assert hourly.fires(0, 7200, 10) == (3600, 7200)
     assert hourly.fires(0, 7199, 10) == (3600,)
@@ -91,7 +91,7 @@ def test_no_search_looks_before_1970_or_past_the_calendar() -> None:
 
 
 @pytest.mark.parametrize("day_match", ["any", "all"])
-def test_the_line_that_makes_other_searches_hang_is_answered(day_match: str) -> None:
+def test_very_sparse_schedule_is_found(day_match: str) -> None:
     schedule = Schedule.parse("* * 29 2 1", job_name="job", zone=UTC, day_match="all" if day_match == "all" else "any")
     found = schedule.next_after(at("2026-03-01T00:00:00Z"))
     assert found == at("2044-02-29T00:00:00Z" if day_match == "all" else "2027-02-01T00:00:00Z")
@@ -104,7 +104,7 @@ def test_the_year_column_bounds_the_search_and_a_free_one_does_not() -> None:
 
 
 def test_a_change_of_offset_is_found_to_the_second() -> None:
-    (spring, autumn) = seams_between(BERLIN, at("2026-01-01T00:00:00Z"), at("2027-01-01T00:00:00Z"))
+    (spring, autumn) = find_changes(BERLIN, at("2026-01-01T00:00:00Z"), at("2027-01-01T00:00:00Z"))
     assert (spring.at, spring.is_gap) == (at("2026-03-29T01:00:00Z"), True)
     assert (autumn.at, autumn.is_gap) == (at("2026-10-25T01:00:00Z"), False)
     assert (autumn.wall_high - autumn.wall_low) == 3600
@@ -120,14 +120,14 @@ def test_a_change_of_offset_is_found_to_the_second() -> None:
         ("*/30 2 * * *", "2026-10-25T01:30:00Z", ClockMark.SECOND_PASS),
     ],
 )
-def test_an_occurrence_says_how_a_clock_change_touches_it(line: str, time: str, mark: ClockMark) -> None:
+def test_mark_at_reports_clock_changes(line: str, time: str, mark: ClockMark) -> None:
     schedule = parse(line, BERLIN)
     assert schedule.next_after(at(time) - 1) == at(time)
     assert schedule.mark_at(at(time)) is mark
 
 
 class TestHash:
-    def test_known_names_draw_known_values_in_every_process(self) -> None:
+    def test_hash_values_are_stable(self) -> None:
         assert parse("H H H H H", name="backup").resolved == GOLDEN_HASHES["backup"]
         assert parse("H H H H H", name="näher").resolved == GOLDEN_HASHES["näher"]
 
@@ -139,7 +139,7 @@ class TestHash:
         assert not parse("@daily").is_hashed
 
     @pytest.mark.parametrize("n", range(50))
-    def test_a_range_and_a_step_bound_what_is_drawn(self, n: int) -> None:
+    def test_hash_respects_range_and_step(self, n: int) -> None:
         name = f"job{n}"
         minute, hour, dom, month, dow = parse("H(10-20) H/6 H(29-31) H(jun-aug) H(1-5)", name=name).resolved.split()
         assert 10 <= int(minute) <= 20
@@ -154,46 +154,13 @@ class TestHash:
         drawn = {parse("H(0-9)/50 * * * *", name=f"job{n}").resolved.split()[0] for n in range(200)}
         assert drawn == {str(value) for value in range(10)}
 
-    def test_a_list_may_hold_a_hash_and_the_second_has_its_own(self) -> None:
+    def test_hash_works_in_lists_and_seconds(self) -> None:
         second, minute, *_ = parse("H H,H(0-5) * * * * *", name="backup").resolved.split()
         assert second != minute.split(",")[0]
         assert 0 <= int(minute.split(",")[1]) <= 5
 
 
 GOLDEN_HASHES = {"backup": "52 16 22 3 4", "näher": "22 15 5 8 3"}
-
-
-class TestMapForm:
-    @pytest.mark.parametrize(
-        ("mapping", "line"),
-        [
-            ({}, "* * * * *"),
-            ({"minute": "5"}, "5 * * * *"),
-            ({"minute": "0", "hour": "2", "dayOfMonth": "1", "month": "jan", "dayOfWeek": "?"}, "0 2 1 jan ?"),
-            ({"minute": "0", "year": "2030"}, "0 * * * * 2030"),
-            ({"second": "*/10"}, "*/10 * * * * * *"),
-            ({"second": "5", "year": "2030", "hour": "H"}, "5 * H * * * 2030"),
-            ({"minute": " 7 ", "dayMatch": "all"}, "7 * * * *"),
-        ],
-    )
-    def test_it_becomes_a_line_with_as_many_columns_as_are_used(self, mapping: dict[str, str], line: str) -> None:
-        assert schedule_from_map(mapping) == line
-        assert parse(line).text == line
-
-    @pytest.mark.parametrize(
-        ("mapping", "field"),
-        [
-            ({"minute": "1 2"}, "minute"),
-            ({"hour": ""}, "hour"),
-            ({"hour": 5}, "hour"),
-            ({"hours": "5"}, "hours"),
-            ({"dayMatch": "both"}, "dayMatch"),
-        ],
-    )
-    def test_each_value_is_exactly_one_column(self, mapping: dict[str, object], field: str) -> None:
-        with pytest.raises(ScheduleError, match=field) as caught:
-            schedule_from_map(mapping)
-        assert caught.value.field == field
 
 
 @pytest.mark.parametrize(
@@ -203,14 +170,14 @@ class TestMapForm:
         ("0 0 * * friL", "write Lfri"),
         ("R * * * *", "write H, which is drawn from the job's name, the same everywhere"),
         ("0 0 W15 * *", "write 15W"),
-        ("10-5 * * * *", "write 10-59,0-5 if it should wrap around, 5-10 if it was turned"),
+        ("10-5 * * * *", "write 10-59,0-5 if it should wrap around, otherwise 5-10"),
         ("0 0 * * 7-3", "write 0-3"),
         ("0 0 * * 7/2", "write 0/2, or 7 alone"),
         ("@every 5m", "for an interval write a step: */5 * * * * is every five minutes"),
         ("0 0 ? ? *", "write *"),
     ],
 )
-def test_a_refusal_says_what_to_write_instead(line: str, hint: str) -> None:
+def test_error_has_a_correction_hint(line: str, hint: str) -> None:
     with pytest.raises(ScheduleError) as caught:
         parse(line)
     assert caught.value.hint == hint
@@ -237,7 +204,7 @@ def test_a_refusal_says_what_to_write_instead(line: str, hint: str) -> None:
         "\x00 * * * *",
     ],
 )
-def test_what_is_not_of_the_dialect_is_refused(line: str) -> None:
+def test_invalid_expression_is_rejected(line: str) -> None:
     with pytest.raises(ScheduleError, match="job 'job'"):
         parse(line)
 

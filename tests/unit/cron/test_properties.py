@@ -1,4 +1,4 @@
-"""The search against an oracle that looks at every minute, written from the rules alone."""
+"""Compares the search with an independent oracle that checks every minute."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from cronstable.cron.calendar import DayMatch
-from cronstable.cron.clock_changes import Seam, seams_between
+from cronstable.cron.clock_changes import ClockChange, find_changes
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
 
@@ -40,7 +40,7 @@ END = int(datetime(2028, 1, 1, tzinfo=UTC).timestamp())
 
 @dataclass(frozen=True)
 class Field:
-    """A column's text beside the values it stands for, which the parser under test did not compute."""
+    """A column's text and its values, computed without the parser under test."""
 
     text: str
     values: frozenset[int]
@@ -155,23 +155,23 @@ def parse(line: Line, zone: tzinfo) -> Schedule:
     return Schedule.parse(line.text, job_name="job", zone=zone)
 
 
-SEAMS: dict[str, tuple[Seam, ...]] = {name: seams_between(zone, START, END) for name, zone in ZONES.items()}
-CHANGES = [(name, seam) for name, seams in SEAMS.items() for seam in seams]
+CHANGES: dict[str, tuple[ClockChange, ...]] = {name: find_changes(zone, START, END) for name, zone in ZONES.items()}
+CHANGES = [(name, change) for name, changes in CHANGES.items() for change in changes]
 
 
 def test_the_zones_have_gaps_and_folds_to_test_with() -> None:
-    assert {seam.is_gap for _, seam in CHANGES} == {True, False}
+    assert {change.is_gap for _, change in CHANGES} == {True, False}
     assert len(CHANGES) >= 30
-    assert SEAMS["UTC"] == ()
+    assert CHANGES["UTC"] == ()
 
 
 @settings(max_examples=250, deadline=None)
 @given(line=NIGHTLY, change=st.sampled_from(CHANGES), shift=st.integers(-3 * 3600, 3 * 3600))
 def test_around_a_clock_change_both_directions_agree_with_the_oracle(
-    line: Line, change: tuple[str, Seam], shift: int
+    line: Line, change: tuple[str, ClockChange], shift: int
 ) -> None:
-    name, seam = change
-    start, end = seam.at + shift, seam.at + 5 * 3600
+    name, change = change
+    start, end = change.at + shift, change.at + 5 * 3600
     schedule = parse(line, ZONES[name])
     expected = oracle(line, ZONES[name], start, end)
     assert list(walk(schedule, start, end)) == expected
@@ -213,11 +213,11 @@ def test_the_next_occurrence_is_the_first_matching_day_of_the_calendar(line: Lin
     shift=st.integers(-600, 600),
 )
 def test_second_by_second_around_a_clock_change(
-    second: Field, line: Line, change: tuple[str, Seam], shift: int
+    second: Field, line: Line, change: tuple[str, ClockChange], shift: int
 ) -> None:
-    name, seam = change
+    name, change = change
     zone = ZONES[name]
-    start, end = seam.at + shift, seam.at + shift + 400
+    start, end = change.at + shift, change.at + shift + 400
     schedule = Schedule.parse(f"{second.text} {line.text} *", job_name="job", zone=zone)
     expected = []
     for t in range(start + 1, end + 1):
@@ -225,9 +225,9 @@ def test_second_by_second_around_a_clock_change(
         due = wall.second in second.values and line.matches(wall.replace(second=0, tzinfo=None))
         if line.fixed:
             due = due and wall.fold == 0
-            if t == seam.at and seam.is_gap:
+            if t == change.at and change.is_gap:
                 top = wall.replace(tzinfo=None)
-                minutes = (seam.after - seam.before) // 60
+                minutes = (change.after - change.before) // 60
                 due = due or any(line.matches(top - timedelta(minutes=back)) for back in range(1, minutes + 1))
         if due:
             expected.append(t)
@@ -273,8 +273,8 @@ ITEMS = st.sampled_from(
 )
 
 
-def parsed_or_refused(text: str, zone: tzinfo, day_match: DayMatch = "any") -> Schedule | None:
-    """The schedule, or None when it was refused as it should be."""
+def try_parse(text: str, zone: tzinfo, day_match: DayMatch = "any") -> Schedule | None:
+    """Return the schedule, or None if it is rejected with a proper error."""
     refused: ScheduleError | None = None
     try:
         return Schedule.parse(text, job_name="the-job", zone=zone, day_match=day_match)
@@ -296,7 +296,7 @@ def parsed_or_refused(text: str, zone: tzinfo, day_match: DayMatch = "any") -> S
 def test_no_expression_hangs_or_fails_with_anything_but_a_schedule_error(
     columns: list[str], name: str, t: int, all_days: bool
 ) -> None:
-    schedule = parsed_or_refused(" ".join(columns), ZONES[name], "all" if all_days else "any")
+    schedule = try_parse(" ".join(columns), ZONES[name], "all" if all_days else "any")
     if schedule is None:
         return
     following, earlier = schedule.next_after(t), schedule.prev_before(t)
@@ -312,7 +312,7 @@ def test_no_expression_hangs_or_fails_with_anything_but_a_schedule_error(
 @settings(max_examples=500, deadline=None)
 @given(text=st.text(max_size=40))
 def test_any_text_is_read_or_refused(text: str) -> None:
-    schedule = parsed_or_refused(text, UTC)
+    schedule = try_parse(text, UTC)
     if schedule is None:
         return
     assert schedule.text == " ".join(text.split())
@@ -329,13 +329,13 @@ def test_a_fixed_offset_is_a_zone_without_changes(line: Line, hours: int, t: int
 @settings(max_examples=60, deadline=None)
 @given(line=NIGHTLY, change=st.sampled_from(CHANGES), flips=st.lists(st.integers(-DAY, DAY), min_size=1, max_size=20))
 def test_nodes_that_take_over_at_any_moment_compute_the_same_occurrences(
-    line: Line, change: tuple[str, Seam], flips: list[int]
+    line: Line, change: tuple[str, ClockChange], flips: list[int]
 ) -> None:
-    name, seam = change
-    start, end = seam.at - DAY, seam.at + DAY
+    name, change = change
+    start, end = change.at - DAY, change.at + DAY
     whole = parse(line, ZONES[name]).fires(start, end, 10_000)
     pieces: list[int] = []
-    edges = [start, *sorted(seam.at + flip for flip in flips), end]
+    edges = [start, *sorted(change.at + flip for flip in flips), end]
     for low, high in pairwise(edges):
         pieces.extend(parse(line, ZONES[name]).fires(low, high, 10_000))
     assert tuple(pieces) == whole

@@ -23,7 +23,7 @@ def workdays(days: list[date]) -> list[date]:
 
 
 def nearest(days: list[date], number: int) -> list[date]:
-    """The work day of the month with the least distance; a Saturday's Friday wins over its Monday, and so on."""
+    """Return the nearest Monday to Friday within the month."""
     if number > len(days):
         return []
     wanted = days[number - 1]
@@ -58,7 +58,7 @@ def expected(rule: Rule) -> Iterator[date]:
 
 
 @pytest.mark.parametrize("columns", RULES)
-def test_a_special_day_is_that_day_in_every_month(columns: str) -> None:
+def test_special_day_matches_the_standard_calendar(columns: str) -> None:
     schedule = Schedule.parse(f"0 0 {columns}", job_name="job", zone=UTC)
     start = int(datetime(YEARS[0], 1, 1, tzinfo=UTC).timestamp()) - 1
     end = int(datetime(YEARS[-1] + 1, 1, 1, tzinfo=UTC).timestamp()) - 1

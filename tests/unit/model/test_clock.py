@@ -1,4 +1,4 @@
-"""Instants at which looks without a time of their own fall together."""
+"""Alignment of periodic polls."""
 
 from __future__ import annotations
 

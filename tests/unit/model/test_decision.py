@@ -1,4 +1,4 @@
-"""The memory of decisions: bounded, one final record for each occurrence, found by job."""
+"""The decision buffer: capacity, one final record per occurrence, and lookup by job."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_the_decisions_of_a_job_come_newest_first_and_without_those_of_others() 
     assert [*ring.for_job("nobody")] == []
 
 
-def test_a_provisional_decision_is_replaced_in_its_place_and_a_final_one_stands() -> None:
+def test_only_provisional_decisions_are_replaced() -> None:
     ring = DecisionRing()
     assert ring.add(record("a", 10, decision=SKIP, provisional=True))
     assert ring.add(record("a", 20))
@@ -50,7 +50,7 @@ def test_every_manual_run_has_a_decision_of_its_own() -> None:
     assert [r.decided_at for r in ring.for_job("a")] == [2.0, 1.0]
 
 
-def test_the_oldest_of_all_jobs_makes_room() -> None:
+def test_oldest_record_is_dropped_when_full() -> None:
     ring = DecisionRing(3)
     for job, t in (("a", 1), ("b", 2), ("a", 3), ("a", 4)):
         ring.add(record(job, t))
@@ -61,7 +61,7 @@ def test_the_oldest_of_all_jobs_makes_room() -> None:
     assert len(ring) == 3
 
 
-def test_taking_one_decision_of_a_job_does_not_look_at_ten_thousand() -> None:
+def test_lookup_by_job_does_not_scan_all_records() -> None:
     ring = DecisionRing(10_000)
     ring.add(record("rare", 0))
     for t in range(9_999):
@@ -88,9 +88,7 @@ ADDITIONS = st.lists(
 
 
 @given(st.integers(1, 12), ADDITIONS)
-def test_the_index_by_job_says_what_a_search_through_all_would(
-    capacity: int, additions: list[tuple[str, int | None, bool]]
-) -> None:
+def test_job_index_matches_a_full_scan(capacity: int, additions: list[tuple[str, int | None, bool]]) -> None:
     ring = DecisionRing(capacity)
     for number, (job, t, provisional) in enumerate(additions):
         ring.add(record(job, t, at=float(number), provisional=provisional))
@@ -99,7 +97,7 @@ def test_the_index_by_job_says_what_a_search_through_all_would(
             assert [*ring.for_job(name)] == [r for r in ring if r.job == name]
 
 
-def test_a_skip_is_told_as_final_once_its_time_has_left_the_window() -> None:
+def test_skip_becomes_final_after_the_catch_up_window() -> None:
     skip = record("a", 100, decision=SKIP, provisional=True)
     assert [settled(skip, wall, 60.0).provisional for wall in (100.0, 160.0, 160.5)] == [True, True, False]
     assert settled(skip, 100.25, 0.0) == record("a", 100, decision=SKIP), "nobody catches up on it"

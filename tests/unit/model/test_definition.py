@@ -1,4 +1,4 @@
-"""A job's definition: everything it is, nothing that is secret."""
+"""Job definitions contain every non-default setting and no secrets."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_every_option_has_its_key() -> None:
     assert fields - KEY_OF_FIELD.keys() == {"fails_when", "environment", "raw"}
 
 
-def test_what_is_usual_is_left_out() -> None:
+def test_defaults_are_omitted() -> None:
     assert (define().keys, define().hidden) == ({"command": "true", "schedule": "0 3 * * *"}, {})
 
 
@@ -46,7 +46,7 @@ def test_what_is_usual_is_left_out() -> None:
         ({"raw": {"onFailure": {"retry": {"maximumRetries": 0}, "report": {"mail": {"smtpPort": 25}}}}}, None, None),
     ],
 )
-def test_what_is_not_usual_is_there_by_its_key(given: dict[str, Any], key: str | None, value: Any) -> None:
+def test_non_default_value_appears_under_its_key(given: dict[str, Any], key: str | None, value: Any) -> None:
     assert define(**given).keys == {"command": "true", "schedule": "0 3 * * *", **({key: value} if key else {})}
 
 
@@ -56,7 +56,7 @@ def test_command_and_schedule_keep_their_form() -> None:
     assert found.keys == {"command": ["a", "b c"], "schedule": {"line": "0 3 1 * 1", "dayMatch": "all"}}
 
 
-def test_what_a_left_out_key_means_is_known() -> None:
+def test_default_of_an_omitted_key_can_be_looked_up() -> None:
     assert [usual((key,)) for key in ("enabled", "killTimeout", "timezone", "clusterPolicy")] == [
         True,
         30,
@@ -81,7 +81,7 @@ HIDERS: list[dict[str, Any]] = [
     {"raw": {"monitor": {"address": f"https://me:{SECRET}@example"}}},
     {"raw": {"plugin": [{"api_key": SECRET}, {"tokens": [SECRET]}]}},
     {"raw": {"plugin": {"passphrase": 12345}}},
-    # A name that stands above.
+    # A secret name on a parent key.
     {"raw": {"plugin": {"secrets": {"db": SECRET}}}},
     {"raw": {"plugin": {"credentials": ["a", SECRET]}}},
     {"raw": {"plugin": {"auth": {"user": "u", "pin": 12345}}}},
@@ -89,7 +89,7 @@ HIDERS: list[dict[str, Any]] = [
     {"raw": {"password": {"deep": {"fromFile": {"deeper": SECRET}}}}},
     {"raw": {"onFailure": {"report": {"webhook": [SECRET]}}}},
     {"raw": {"onFailure": {"report": {"webhook": SECRET}}}},
-    # Pairs.
+    # Name/value pairs.
     {"raw": {"plugin": {"headers": [{"name": "Authorization", "value": f"Bearer {SECRET}"}]}}},
     {"raw": {"plugin": {"headers": [{"name": "X-Any", "content": SECRET}]}}},
     {"raw": {"plugin": {"deep": {"headers": {"a": [SECRET]}}}}},
@@ -109,12 +109,12 @@ HIDERS: list[dict[str, Any]] = [
         f"https://h/{SECRET}", f"see https://u:{SECRET}@h", f"redis://:{SECRET}@h", "amqp://12345@h",
         "u:12345@h", "//u:12345@h", "h/x?sig=12345",
     )),
-    # Something secret is set in a text.
+    # Assignments inside text.
     *({"raw": {"plugin": {"text": text}}} for text in (
         f"host=h password={SECRET}", f"a: token={SECRET}", f"Authorization: Bearer {SECRET}",
         f'{{\\"routing_key\\": \\"{SECRET}\\"}}', f"curl -H 'X-Api-Key: {SECRET}' h", f"--password={SECRET}",
     )),
-    # What is sent.
+    # Message bodies.
     {"raw": {"onFailure": {"report": {"webhook": {"url": {"fromFile": "/f"}, "body": SECRET}}}}},
     {"raw": {"onFailure": {"report": {"mail": {"body": SECRET, "to": "x"}}}}},
     {"raw": {"onLate": {"report": {"sentry": {"extra": {"note": SECRET}, "level": "info"}}}}},
@@ -133,7 +133,7 @@ def test_no_secret_is_in_a_definition_or_its_repr(given: dict[str, Any]) -> None
     assert found.hidden
 
 
-def test_where_a_secret_comes_from_is_none() -> None:
+def test_secret_source_is_not_masked() -> None:
     headers = {"Authorization": {"fromFile": "/secret/hook"}}
     report = {
         "mail": {"password": {"fromFile": "/secret/mail"}},
@@ -143,7 +143,7 @@ def test_where_a_secret_comes_from_is_none() -> None:
     assert (found.keys["onFailure"], found.hidden) == ({"report": report}, {})
 
 
-def test_what_is_no_secret_is_shown() -> None:
+def test_ordinary_values_are_not_masked() -> None:
     plugin = {
         "maxKeys": 3,
         "author": "ops",
@@ -160,18 +160,18 @@ def test_what_is_no_secret_is_shown() -> None:
 
 
 @pytest.mark.parametrize("key", ["body", "extra"])
-def test_a_hidden_text_that_changes_has_another_seal(key: str) -> None:
+def test_seal_changes_with_the_masked_text(key: str) -> None:
     one, same, other = (define(raw={"onFailure": {"report": {"sentry": {key: text}}}}) for text in ("a", "a", "b"))
     assert one.keys == other.keys
     assert one.hidden == same.hidden != other.hidden
 
 
-def test_a_long_text_is_looked_through_once() -> None:
+def test_long_text_is_scanned_once() -> None:
     texts = ["x" * 400_000, ":x" * 200_000, "x:" * 200_000, "a://b/ " * 60_000, "@" * 400_000, " " * 400_000 + "x"]
     assert define(raw={"plugin": texts}).keys["plugin"] == texts
 
 
-def test_a_seal_is_equal_for_equal_values_under_one_key_and_nowhere_else() -> None:
+def test_seals_match_only_for_the_same_value_and_key() -> None:
     hidden = define(environment=(("PIN", "1"), ("B", "2"))).hidden["environment"]
     again = define(environment=(("B", "2"), ("PIN", "1"))).hidden["environment"]
     other = define(environment=(("PIN", "2"), ("B", "1"))).hidden["environment"]

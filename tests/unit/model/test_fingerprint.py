@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.cron.expression import Schedule, schedule_from_map
+from cronstable.cron.expression import Schedule
 from cronstable.model.fingerprint import job_digest, job_set_id
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions
 
@@ -133,7 +133,7 @@ CHANGES: dict[str, Job] = {
 
 
 @pytest.mark.parametrize("what", CHANGES)
-def test_what_is_in_the_identity_changes_the_id(what: str) -> None:
+def test_included_setting_changes_the_id(what: str) -> None:
     others = [job(), *(each for key, each in CHANGES.items() if key != what)]
     assert job_digest(CHANGES[what]) not in {job_digest(other) for other in others}
 
@@ -152,7 +152,7 @@ EXCLUDED = {
 
 
 @pytest.mark.parametrize("key", EXCLUDED)
-def test_what_is_not_in_the_identity_does_not_change_the_id(key: str) -> None:
+def test_excluded_setting_does_not_change_the_id(key: str) -> None:
     assert job_digest(job(raw={key: EXCLUDED[key]})) == job_digest(job())
 
 
@@ -183,7 +183,7 @@ def test_defaults_written_out_equal_defaults_left_out() -> None:
 
 
 @given(number=st.integers(1, 10**6))
-def test_a_number_has_one_spelling(number: int) -> None:
+def test_whole_floats_hash_like_integers(number: int) -> None:
     def spelled(value: float) -> str:
         retry = {"maximumRetries": 5, "initialDelay": value, "maximumDelay": 9, "backoffMultiplier": 2}
         return job_digest(job(execution_timeout=value, kill_timeout=value, raw={"onFailure": {"retry": retry}}))
@@ -219,17 +219,16 @@ def test_the_names_in_an_env_file_count_and_their_order_does_not() -> None:
     assert job_digest(plain) == job_digest(job(environment=(("A", "2"), ("B", "3"))))
 
 
-def test_the_map_form_of_a_schedule_equals_its_line_and_white_space_is_no_difference() -> None:
-    line = schedule_from_map({"minute": "30", "hour": "2"})
-    assert job_digest(job(line=line)) == job_digest(job(line="  30\t2 *  * * "))
+def test_white_space_in_a_schedule_is_ignored() -> None:
+    assert job_digest(job(line="30 2 * * *")) == job_digest(job(line="  30\t2 *  * * "))
 
 
-def test_a_hash_counts_as_written() -> None:
+def test_h_is_hashed_unresolved() -> None:
     hashed, drawn = job(line="H 2 * * *"), job(line="H 2 * * *").schedule.resolved
     assert job_digest(hashed) != job_digest(job(line=drawn))
 
 
-def test_ten_thousand_jobs_ask_for_their_shared_options_once() -> None:
+def test_shared_options_are_serialised_once() -> None:
     class Counted(dict[str, Any]):
         reads = 0
 

@@ -1,4 +1,4 @@
-"""What is known of the last run does not depend on how many skips follow it, nor on the order in which it is learnt."""
+"""The last run of a job is independent of skips and of the order in which records arrive."""
 
 from __future__ import annotations
 
@@ -24,9 +24,7 @@ ROWS = st.lists(
 
 
 @given(rows=ROWS, order=st.randoms(use_true_random=False))
-def test_the_last_run_is_the_newest_in_whatever_pieces_and_order_it_is_learnt(
-    rows: list[RunRecord], order: random.Random
-) -> None:
+def test_newest_run_wins_in_any_order(rows: list[RunRecord], order: random.Random) -> None:
     runs = sorted((one for one in rows if one.outcome is not Outcome.SKIPPED), key=lambda one: one.finished_at)
     judged = [one for one in runs if one.outcome in (Outcome.SUCCESS, Outcome.FAILURE)]
     expected = LastRun(runs[-1], judged[-1] if judged else None) if runs else None
@@ -38,12 +36,12 @@ def test_the_last_run_is_the_newest_in_whatever_pieces_and_order_it_is_learnt(
 
 
 @given(rows=ROWS, skips=st.lists(st.integers(0, 2 * 10**6), max_size=40))
-def test_skips_say_nothing_and_make_no_new_value(rows: list[RunRecord], skips: list[int]) -> None:
+def test_skips_change_nothing(rows: list[RunRecord], skips: list[int]) -> None:
     known = last_run(None, rows)
     assert last_run(known, [row(at, Outcome.SKIPPED) for at in skips]) is known
 
 
-def test_cancelled_and_unknown_runs_leave_the_verdict() -> None:
+def test_cancelled_and_unknown_runs_do_not_change_failing() -> None:
     known = last_run(None, [row(1, Outcome.FAILURE), row(2, Outcome.CANCELLED), row(3, Outcome.UNKNOWN)])
     assert known is not None
     assert known.run.outcome is Outcome.UNKNOWN
@@ -58,12 +56,12 @@ def test_after_a_step_back_of_the_clock_the_newest_run_is_the_one_that_ended_las
     assert (after.run.finished_at, after.failing) == (3600, False)
 
 
-def test_a_run_of_before_that_is_told_late_does_not_replace_a_newer_one() -> None:
+def test_late_record_does_not_replace_a_newer_run() -> None:
     before = last_run(None, [row(7200, Outcome.FAILURE)])
     assert last_run(before, [row(3600, Outcome.SUCCESS)], now=7300) is before
 
 
-def test_who_ran_it_knows_better_than_who_took_it_for_dead() -> None:
+def test_real_outcome_wins_over_unknown() -> None:
     told, guessed = row(10, Outcome.FAILURE, "x"), row(50, Outcome.UNKNOWN, "x")
     assert last_run(last_run(None, [told]), [guessed]) == LastRun(told, told)
     assert last_run(last_run(None, [guessed]), [told]) == LastRun(told, told)

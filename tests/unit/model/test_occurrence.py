@@ -1,4 +1,4 @@
-"""What a job is told about its occurrence (DESIGN 4, 'The job can fence itself')."""
+"""The environment variables that identify a run's occurrence."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.occurrence import occurrence_env, occurrence_id, scheduled_at_text
+from cronstable.model.occurrence import make_occurrence_id, occurrence_env, scheduled_at_text
 from cronstable.model.runs import RunKey, Trigger
 
 KEY = RunKey("r1", "backup", 1767225600)
@@ -18,7 +18,7 @@ def test_every_run_gets_the_promised_variables() -> None:
     assert env == {
         "CRONSTABLE_JOB_NAME": "backup",
         "CRONSTABLE_SCHEDULED_AT": "2026-01-01T00:00:00Z",
-        "CRONSTABLE_OCCURRENCE_ID": occurrence_id("prod", "backup", 1767225600),
+        "CRONSTABLE_OCCURRENCE_ID": make_occurrence_id("prod", "backup", 1767225600),
         "CRONSTABLE_ATTEMPT": "0",
         "CRONSTABLE_RUN_ID": "r1",
         "CRONSTABLE_NODE": "node-a",
@@ -27,11 +27,11 @@ def test_every_run_gets_the_promised_variables() -> None:
     }
 
 
-def test_a_fence_that_cannot_be_promised_is_left_out() -> None:
+def test_fence_variable_is_omitted_without_a_fence() -> None:
     assert "CRONSTABLE_FENCE" not in occurrence_env(KEY, "n", "d", catchup=True)
 
 
-def test_a_late_start_says_so() -> None:
+def test_late_start_sets_the_catchup_variable() -> None:
     assert occurrence_env(KEY, "n", "d", catchup=True)["CRONSTABLE_CATCHUP"] == "1"
 
 
@@ -57,7 +57,7 @@ def test_a_retry_of_a_manual_run_keeps_the_occurrence_of_its_first_attempt() -> 
 
 @given(st.tuples(st.text(), st.text()), st.tuples(st.text(), st.text()))
 def test_different_deployments_and_jobs_never_share_an_occurrence(one: tuple[str, str], two: tuple[str, str]) -> None:
-    assert (occurrence_id(*one, 60) == occurrence_id(*two, 60)) == (one == two)
+    assert (make_occurrence_id(*one, 60) == make_occurrence_id(*two, 60)) == (one == two)
 
 
 def test_the_time_is_written_with_whole_seconds_in_utc() -> None:

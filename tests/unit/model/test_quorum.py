@@ -1,4 +1,4 @@
-"""Quorum, election and rendezvous ownership (reference 6.6, 12.6, 12.8)."""
+"""Quorum, election and rendezvous ownership."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_the_documented_spread_example_comes_out_as_documented() -> None:
     assert hrw_owner("tick-prefer-leader", nodes) == "cronstable-c"
 
 
-def test_the_lowest_eligible_name_leads_a_quorate_node() -> None:
+def test_lowest_eligible_name_is_elected() -> None:
     assert elect_leader("b", {"a", "b", "c"}, {"a", "c"}, 3) == "a"
 
 
@@ -35,12 +35,12 @@ def test_a_node_that_is_not_known_to_be_quorate_is_not_elected() -> None:
     assert elect_leader("b", {"a", "b", "c"}, {"c"}, 3) == "b"
 
 
-def test_without_a_quorum_nobody_is_elected() -> None:
+def test_no_leader_without_quorum() -> None:
     assert elect_leader("a", {"a"}, set(), 3) is None
     assert elect_leader("a", {"b"}, {"b"}, 4) is None
 
 
-def test_nobody_owns_a_job_of_no_nodes() -> None:
+def test_no_owner_without_nodes() -> None:
     assert hrw_owner("job", []) is None
 
 
