@@ -1,1 +1,1 @@
-"""Processes of this machine: starting, ending and reaping them."""
+"""Starts, signals and reaps local processes. See docs/design/processes.md."""

@@ -1,16 +1,17 @@
-"""Becomes another user, then the job's command: ``python -I -S exec_helper.py PLAN STATUS``, a script of its own.
+"""A standalone script that switches user and executes a job: ``python -I -S exec_helper.py PLAN STATUS``.
 
-``subprocess`` gives up vfork when it has to switch users, and a fork of a large daemon is slow; this script costs a
-start of the interpreter (some 10 ms), and only for jobs with ``user`` or ``group``. PLAN is a descriptor with JSON: the
-job's environment comes through it and is not this process's own, because a variable such as LD_PRELOAD out of a
-file that the user owns would otherwise be obeyed by root. STATUS is a descriptor for the answer: ``ok`` before the
-exec, which closes it, and then, or instead, what went wrong. Imports nothing of cronstable.
+``subprocess`` cannot switch users with vfork, and forking a large daemon is slow. This script costs about 10 ms.
+
+PLAN is a descriptor that holds a ``Plan`` as JSON. The job's environment is passed there, so that variables such as
+LD_PRELOAD cannot affect this script while it is root. The script writes ``ok`` to the descriptor STATUS just before the
+exec, and an error message if any step fails.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import signal
 import sys
 from typing import TypedDict
 
@@ -18,7 +19,7 @@ LAUNCH_FAILED = 127
 
 
 class Plan(TypedDict):
-    """What to become and to execute; ``uid`` None: the user stays, ``cwd`` None: the directory stays."""
+    """The command to execute and the ids to switch to. A ``uid`` or ``cwd`` of None is left unchanged."""
 
     argv: list[str]
     env: dict[str, str]
@@ -29,7 +30,7 @@ class Plan(TypedDict):
 
 
 def switch(plan: Plan, step: list[str]) -> None:
-    """Groups, gid, uid, directory: in this order, because each step takes the right to do an earlier one."""
+    """Set groups, gid, uid and directory, noting each step in ``step[0]``. Only root can set the first two."""
     step[0] = "set the groups of the job's user"
     os.setgroups(plan["groups"])
     step[0] = f"switch to gid {plan['gid']}"
@@ -43,26 +44,29 @@ def switch(plan: Plan, step: list[str]) -> None:
 
 
 def execute(argv: list[str], env: dict[str, str], directories: list[str]) -> None:
-    """Exec the first ``argv[0]`` of the search path that can be; raises what the most telling attempt raised."""
-    telling: OSError | None = None
+    """Execute the first usable ``argv[0]`` in ``directories``. If none works, raise the most informative error."""
+    best_error: OSError | None = None
     for candidate in [argv[0]] if "/" in argv[0] else [f"{directory}/{argv[0]}" for directory in directories]:
         try:
             os.execve(candidate, argv, env)
         except (FileNotFoundError, NotADirectoryError) as error:
-            telling = telling or error
+            best_error = best_error or error
         except PermissionError as error:
-            # Found and forbidden says more than not found, and a later directory may still have another.
-            telling = error
-    raise telling or FileNotFoundError(2, "No such file or directory")
+            # Prefer this error to "not found", but keep searching.
+            best_error = error
+    raise best_error or FileNotFoundError(2, "No such file or directory")
 
 
 def main(plan_fd: int, status_fd: int) -> None:
-    """Switch and exec; comes back only when something failed."""
+    """Switch user and execute the command. Return only on failure."""
+    # Python ignores these signals at startup, and the job would inherit that.
+    for signum in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(signum, signal.SIG_DFL)
     os.set_inheritable(status_fd, False)
     with os.fdopen(plan_fd, "rb") as file:
         file.seek(0)
         plan: Plan = json.load(file)
-    # Before the switch: the standard library imports on demand, and the job's user may not be able to read it.
+    # This call imports a module, which the job's user may not be allowed to read. Make it before the switch.
     directories = os.get_exec_path(plan["env"])
     step = [""]
     try:
@@ -70,7 +74,7 @@ def main(plan_fd: int, status_fd: int) -> None:
         step[0] = f"execute {plan['argv'][0]!r}"
         os.write(status_fd, b"ok")
         execute(plan["argv"], plan["env"], directories)
-    except Exception as error:  # noqa: BLE001 - whatever it is, it must not look like the exit code of the job
+    except Exception as error:  # noqa: BLE001 - no error here may be mistaken for the job's exit code
         reason = getattr(error, "strerror", None) or str(error)
         os.write(status_fd, f"cannot {step[0]}: {reason}".encode("utf-8", "replace")[:4000])
 

@@ -1,4 +1,4 @@
-"""Processes for plugins: the seam to processes, behind the one call that the host offers (decision 0016)."""
+"""Runs programs for plugins, using the same spawner as jobs."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
 
-OUTPUT_KEPT = 4096
-"""Bytes of the end of what the program wrote."""
+OUTPUT_TAIL_BYTES = 4096
+"""The number of trailing output bytes that are kept."""
 OUTPUT_GRACE: Seconds = 1.0
-"""How long output is waited for that a process left behind may still write."""
+"""Seconds to wait for more output after the program exits. Its children may still hold the pipes."""
 KILL_TIMEOUT: Seconds = 2.0
-"""Between SIGTERM and SIGKILL of a program that had its time."""
-DEATH_WATCH: Seconds = 5.0
+"""Seconds between SIGTERM and SIGKILL."""
+EXIT_TIMEOUT: Seconds = 5.0
 POLL_INTERVAL: Seconds = 0.02
 
 _STREAMS: tuple[Stream, ...] = ("stdout", "stderr")
@@ -35,26 +35,24 @@ class HostProcesses:
     async def run(
         self, argv: Sequence[str], *, env: Mapping[str, str] = MappingProxyType({}), timeout: Seconds
     ) -> ProcessEnd:
-        """Run ``argv`` to its end or for ``timeout`` seconds; ``OSError`` when it cannot be started."""
+        """Run ``argv`` for at most ``timeout`` seconds. Raise OSError if it cannot be started."""
         spec = SpawnSpec(tuple(argv), {**self._environ, **env}, capture_stdout=True, capture_stderr=True)
         try:
             process = self._spawner.spawn(spec)
         except SpawnFailed as error:
             raise OSError(str(error)) from error
-        over = False
         try:
-            end = await self._accompany(process, timeout)
-            over = True
+            return await self._supervise(process, timeout)
+        except BaseException:
+            # The shield cannot hang, because _end_group has timeouts.
+            with anyio.CancelScope(shield=True):
+                await self._end_group(process)
+            raise
         finally:
-            if not over:
-                # Bounded: both waits in it have a deadline.
-                with anyio.CancelScope(shield=True):
-                    await self._end_group(process)
             process.release()
-        return end
 
-    async def _accompany(self, process: Process, timeout: Seconds) -> ProcessEnd:
-        output = _Output()
+    async def _supervise(self, process: Process, timeout: Seconds) -> ProcessEnd:
+        output = _OutputTail()
         code: int | None = None
         async with anyio.create_task_group() as tasks:
             for stream in _STREAMS:
@@ -63,41 +61,36 @@ class HostProcesses:
                 code = await process.wait()
             if limit.cancelled_caught:
                 await self._end_group(process)
-                # At once, unless it is stuck in the kernel.
-                with anyio.move_on_after(DEATH_WATCH):
+                # This returns at once, unless the process is stuck in the kernel.
+                with anyio.move_on_after(EXIT_TIMEOUT):
                     code = await process.wait()
             with anyio.move_on_after(OUTPUT_GRACE):
-                await output.over.wait()
+                await output.closed.wait()
             process.end_output()
         return ProcessEnd(code, timed_out=limit.cancelled_caught, output=bytes(output.tail))
 
     async def _end_group(self, process: Process) -> None:
-        """SIGTERM to the group, then SIGKILL to what is left of it."""
-        process.signal_group(signal.SIGTERM)
-        with anyio.move_on_after(KILL_TIMEOUT):
-            await self._group_gone(process)
-        process.signal_group(signal.SIGKILL)
-        with anyio.move_on_after(DEATH_WATCH):
-            await self._group_gone(process)
-
-    async def _group_gone(self, process: Process) -> None:
-        while process.group_alive():
-            await self._clock.sleep(POLL_INTERVAL)
+        """Send SIGTERM and then SIGKILL to the process group, waiting a limited time after each."""
+        for signum, timeout in ((signal.SIGTERM, KILL_TIMEOUT), (signal.SIGKILL, EXIT_TIMEOUT)):
+            process.signal_group(signum)
+            with anyio.move_on_after(timeout):
+                while process.group_alive():
+                    await self._clock.sleep(POLL_INTERVAL)
 
 
-class _Output:
-    """The end of what a program writes to both streams."""
+class _OutputTail:
+    """The last bytes of a program's combined stdout and stderr."""
 
     def __init__(self) -> None:
         self.tail = bytearray()
-        self.over = anyio.Event()
+        self.closed = anyio.Event()
         self._streams = len(_STREAMS)
 
     async def collect(self, process: Process, stream: Stream) -> None:
         """Read one stream to its end."""
         while data := await process.read(stream):
             self.tail += data
-            del self.tail[:-OUTPUT_KEPT]
+            del self.tail[:-OUTPUT_TAIL_BYTES]
         self._streams -= 1
         if self._streams == 0:
-            self.over.set()
+            self.closed.set()

@@ -1,7 +1,6 @@
-"""Starting a program: ``posix_spawn`` where it can do what is asked, ``subprocess.Popen`` for the rest.
+"""Starts a program with ``posix_spawn`` where possible, and otherwise with ``subprocess.Popen``.
 
-Both share the daemon's memory with the child until the exec (vfork), and both tell why an exec failed. What a Popen
-adds, an error pipe and an object of its own, is a fifth of what a run costs the daemon (decision 0006).
+Both use vfork and report exec errors. Avoiding Popen saves a fifth of the daemon's CPU time per run.
 """
 
 from __future__ import annotations
@@ -10,27 +9,13 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-_DEFAULT_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ) if sys.platform != "win32" else ()
-"""What Python ignores for itself and a program must not inherit."""
+_SIGNALS = frozenset(signal.valid_signals()) - {signal.SIGKILL, signal.SIGSTOP}
 _CAN_SPAWN = sys.platform == "linux" and hasattr(os, "posix_spawn")
-
-
-class StartedProcess:
-    """A program that was started. ``pid`` is also its session and its group."""
-
-    __slots__ = ("_popen", "pid")
-
-    def __init__(self, pid: int, popen: subprocess.Popen[bytes] | None = None) -> None:
-        self.pid = pid
-        self._popen = popen
-
-    def collected(self, code: int | None) -> None:
-        """Its status was taken: nobody must look for this number again, which may be another's from now on."""
-        if self._popen is not None:
-            self._popen.returncode = code if code is not None else 0
 
 
 def start_process(
@@ -41,43 +26,53 @@ def start_process(
     stdout: int | None = None,
     stderr: int | None = None,
     keep: Sequence[int] = (),
-) -> StartedProcess:
-    """Start ``argv`` in a session of its own, stdin empty; ``stdout``, ``stderr`` None: the daemon's own.
+) -> int:
+    """Start ``argv`` in a new session and return its pid. The caller must reap it.
 
-    Of the daemon's other descriptors it gets those in ``keep``. Raises ``OSError``, ``ValueError`` or
-    ``subprocess.SubprocessError``.
+    The child has an empty stdin, default signal dispositions and no blocked signals. It inherits the descriptors in
+    ``keep``, and the daemon's stdout and stderr unless others are given. Raise OSError, ValueError or SubprocessError.
     """
     if _CAN_SPAWN and cwd is None and not keep and "/" in argv[0]:
-        return StartedProcess(_posix_spawn(argv, env, stdout, stderr))
-    popen = subprocess.Popen(
-        argv,
-        stdin=subprocess.DEVNULL,
-        stdout=stdout,
-        stderr=stderr,
-        env=env,
-        cwd=cwd,
-        pass_fds=keep,
-        start_new_session=True,
-    )
-    return StartedProcess(popen.pid, popen)
+        actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
+        actions += [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in ((stdout, 1), (stderr, 2)) if fd is not None]
+        return os.posix_spawn(
+            argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
+        )
+    with _reset_signals_on_exec():
+        popen = subprocess.Popen(
+            argv,
+            stdin=subprocess.DEVNULL,
+            stdout=stdout,
+            stderr=stderr,
+            env=env,
+            cwd=cwd,
+            pass_fds=keep,
+            start_new_session=True,
+        )
+    # Without a return code, a discarded Popen would reap the child and take its exit status.
+    popen.returncode = 0
+    return popen.pid
 
 
-def _posix_spawn(argv: Sequence[str], env: Mapping[str, str], stdout: int | None, stderr: int | None) -> int:
-    actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
-    actions += [(os.POSIX_SPAWN_DUP2, fd, at) for fd, at in ((stdout, 1), (stderr, 2)) if fd is not None]
-    return os.posix_spawn(argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_DEFAULT_SIGNALS)
+@contextmanager
+def _reset_signals_on_exec() -> Iterator[None]:
+    """Temporarily unblock all signals and give the ignored ones a handler that does nothing.
+
+    exec resets a handled signal to its default, but keeps an ignored one. Popen resets only SIGPIPE and SIGXFSZ, and a
+    ``preexec_fn`` would disable vfork. Only the main thread can set handlers; the daemon's event loop runs there.
+    """
+    with ExitStack() as undo:
+        if threading.current_thread() is threading.main_thread():
+            for signum in _SIGNALS - {signal.SIGPIPE, signal.SIGXFSZ}:
+                if signal.getsignal(signum) is signal.SIG_IGN:
+                    undo.callback(signal.signal, signum, signal.signal(signum, lambda *_: None))
+        undo.callback(signal.pthread_sigmask, signal.SIG_SETMASK, signal.pthread_sigmask(signal.SIG_SETMASK, ()))
+        yield
 
 
 def keep_descriptors_from_children() -> None:
-    """Mark what the daemon was started with, beyond the three standard ones, as its own. Main thread, once, at start.
-
-    Python opens everything so; only what whoever started us left open would reach the jobs.
-    """
+    """Mark inherited descriptors above 2 as close-on-exec, so that jobs do not get them. Call once at startup."""
     for name in os.listdir("/dev/fd") if Path("/dev/fd").is_dir() else ():
-        fd = int(name)
-        if fd > 2:
-            try:
-                os.set_inheritable(fd, False)
-            except OSError:
-                # The descriptor of this very listing.
-                continue
+        if int(name) > 2:
+            with suppress(OSError):  # The descriptor used for the listing is already closed.
+                os.set_inheritable(int(name), False)

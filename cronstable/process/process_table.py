@@ -1,62 +1,62 @@
-"""Processes that are not our children: which one a process id means, whether it still lives, and signals to it."""
+"""Identifies and signals processes that are not children of this daemon."""
 
 from __future__ import annotations
 
 import os
+from contextlib import suppress
+from pathlib import Path
 from typing import Protocol
 
 
 class ProcessTable(Protocol):
-    """The machine's processes, as a daemon sees them that started none of them."""
+    """Access to processes that an earlier daemon started."""
 
     def mark(self, pid: int) -> str | None:
-        """What tells this process from a later one of the same id: its start; None when it is gone."""
-        ...
+        """Return a token that distinguishes this process from later ones with the same pid, or None if it exited."""
 
     def signal_group(self, pid: int, number: int) -> None:
-        """A signal to the process group that this process leads; nothing when there is none."""
-        ...
+        """Send a signal to the process group ``pid``. Do nothing if the group does not exist."""
 
     def group_lives(self, pid: int) -> bool:
-        """Whether anything of the process group is there that this process leads, or led."""
-        ...
+        """Return True if the process group ``pid`` still has a member."""
 
 
 class ProcTable:
-    """Linux, by /proc: the boot id of the machine and the tick at which the process started."""
+    """A ``ProcessTable`` for Linux. It identifies a process by the machine's boot id and the process's start tick."""
 
     def __init__(self, root: str = "/proc") -> None:
         self._root = root
         self._boot_id: str | None = None
 
     def mark(self, pid: int) -> str | None:
-        """See ``ProcessTable.mark``. A zombie is gone: it runs nothing any more."""
-        try:
-            with open(f"{self._root}/{pid}/stat", "rb") as file:
-                # The name of the program, in parentheses, may have anything in it, parentheses too.
-                fields = file.read().rpartition(b")")[2].split()
-            if self._boot_id is None:
-                with open(f"{self._root}/sys/kernel/random/boot_id", "rb") as file:
-                    self._boot_id = file.read().decode("ascii", "replace").strip()
-        except OSError:
-            return None
+        fields = read_stat(pid, self._root)
         if len(fields) < 20 or fields[0] in (b"Z", b"X"):
             return None
+        if self._boot_id is None:
+            try:
+                self._boot_id = Path(self._root, "sys/kernel/random/boot_id").read_text("ascii", "replace").strip()
+            except OSError:
+                return None
         return f"{self._boot_id}:{fields[19].decode('ascii', 'replace')}"
 
     def signal_group(self, pid: int, number: int) -> None:
-        """See ``ProcessTable.signal_group``."""
-        try:
+        with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, number)
-        except (ProcessLookupError, PermissionError):
-            return
 
     def group_lives(self, pid: int) -> bool:
-        """See ``ProcessTable.group_lives``. As long as somebody is in a group its id means no other."""
         try:
-            os.killpg(pid, 0)
+            with suppress(PermissionError):
+                os.killpg(pid, 0)
         except ProcessLookupError:
             return False
-        except PermissionError:
-            return True
         return True
+
+
+def read_stat(pid: int, root: str = "/proc") -> list[bytes]:
+    """Return the fields of /proc/PID/stat after the program name (state, parent, ...), or [] if it is unreadable."""
+    try:
+        with open(f"{root}/{pid}/stat", "rb") as file:
+            # The program name is in parentheses and can itself contain parentheses.
+            return file.read().rpartition(b")")[2].split()
+    except OSError:
+        return []

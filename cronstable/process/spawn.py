@@ -1,8 +1,7 @@
-"""The seam to processes: spawn, read, wait, signal (DESIGN 3).
+"""Spawns processes, reads their output, waits for them and signals them.
 
-A vfork (``posix_spawn.py``), a pidfd for the exit (``exit_watcher.py``), and reader callbacks of the event loop for the
-pipes: no thread per child and no child watcher. A process that ended stays a zombie until ``release``: so long,
-the kernel gives neither its number nor that of its group to anybody else, and a late signal cannot hit a stranger.
+The event loop watches a pidfd and the pipes of each child, so no threads are needed. An exited process stays a zombie
+until ``release``. The kernel cannot reuse its pid before then, so a late signal cannot hit another process.
 """
 
 from __future__ import annotations
@@ -23,16 +22,16 @@ from typing import Literal, Protocol, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.process.exit_watcher import ExitWatcher
-from cronstable.process.posix_spawn import StartedProcess, start_process
+from cronstable.process.posix_spawn import start_process
+from cronstable.process.process_table import read_stat
 from cronstable.process.user import ProcessUser
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
 
-CHUNK = 256 * 1024
-"""Bytes read at once: large enough that lines, not system calls, cost the time."""
-LAST_DRAIN = 2 * 1024 * 1024
-"""Bytes still read of a stream after ``end_output``: all that a pipe holds, and not what a survivor keeps writing."""
+READ_BYTES = 256 * 1024
+"""Bytes per read. This is large enough to make the cost of system calls negligible."""
+MAX_DRAIN_BYTES = 2 * 1024 * 1024
+"""The most bytes read from a stream after ``end_output``. This empties a pipe but cuts off an endless writer."""
 
 PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
 HAS_PROC = sys.platform == "linux"
@@ -41,13 +40,13 @@ _HELPER = str(Path(__file__).with_name("exec_helper.py"))
 
 
 class SpawnFailed(Exception):
-    """The command could not be started; the message says why, in words for the run's record."""
+    """The command could not be started. The message goes into the run record."""
 
 
 class SpawnSpec(Struct, frozen=True):
-    """What to start. ``env`` is the whole environment. A stream that is not captured goes where the daemon's own goes.
+    """A command to start, with its complete environment.
 
-    ``cwd`` None: the daemon's directory. ``identity`` None: the daemon's own user.
+    The process inherits the daemon's streams unless captured, and its ``cwd`` and ``identity`` if those are None.
     """
 
     argv: tuple[str, ...]
@@ -59,77 +58,63 @@ class SpawnSpec(Struct, frozen=True):
 
 
 class Process(Protocol):
-    """A spawned process, leader of a session and of a process group of its own."""
+    """A spawned process that leads its own session and process group."""
 
     @property
     def pid(self) -> int:
-        """Number of the process and of its group."""
-        ...
+        """The id of the process and of its group."""
 
     @property
     def direct(self) -> bool:
-        """The command itself runs already; else ``started`` tells when it does."""
-        ...
+        """True if the command is already running, so that there is no need to await ``started``."""
 
     async def started(self) -> None:
-        """Return once the command itself runs. Raises ``SpawnFailed`` when it does not come to that."""
-        ...
+        """Wait until the exec helper has executed the command. Raise SpawnFailed if it could not."""
 
     def when_over(self, call: Callable[[], None]) -> None:
-        """Call ``call`` when it ended; at once when it has."""
-        ...
+        """Invoke ``call`` when the process exits, or at once if it already has."""
 
     async def wait(self) -> int | None:
-        """Wait for the end: the exit code, -N after signal N; None when somebody else has taken the status."""
-        ...
+        """Wait for the exit code. Return -N after signal N, and None if other code reaped the process."""
 
     async def read(self, stream: Stream) -> bytes:
-        """The next bytes of a captured stream; empty at its end. One reader per stream."""
-        ...
+        """Read the next bytes of a captured stream, or empty bytes at its end. Use one reader per stream."""
 
     def end_output(self) -> None:
-        """Give what is in the pipes to the readers, then end the streams, whoever else still holds them."""
-        ...
+        """End the streams once their buffered output is read, even if other processes keep them open."""
 
     def signal_group(self, signum: int) -> None:
-        """Send a signal to every process of the group; nothing happens when there is none left."""
-        ...
+        """Send a signal to the process group. Do nothing if the group is empty."""
 
     def group_alive(self) -> bool:
-        """Whether any process of the group, the leader included, still runs."""
-        ...
+        """Return True if any process of the group is still running. Zombies do not count."""
 
     def renice(self, nice: int) -> None:
-        """Set the nice value of the whole group. Raises ``OSError`` when that is not allowed."""
-        ...
+        """Set the nice value of the process group. Raise OSError if that is not permitted."""
 
     def release(self) -> None:
-        """Close everything and collect the zombie, now or when the process ends. No calls after this one."""
-        ...
+        """Close the pipes and reap the process once it has exited. This must be the last call."""
 
 
 class Spawner(Protocol):
     """Starts processes."""
 
     def spawn(self, spec: SpawnSpec) -> Process:
-        """Start a process without waiting for anything. Raises ``SpawnFailed``."""
-        ...
+        """Start a process without waiting for it. Raise SpawnFailed on failure."""
 
 
 class PosixSpawner:
-    """Starts real processes. ``pidfd_open`` None: there is none, a waiter thread per process stands in."""
+    """Starts real processes. If ``pidfd_open`` is None, one thread per process waits for its exit."""
 
     def __init__(self, pidfd_open: Callable[[int], int] | None = PIDFD_OPEN) -> None:
         self._pidfd_open = pidfd_open
-        self._exits = ExitWatcher()
-        self._living: dict[int, PosixProcess] = {}
+        self._unreaped: dict[int, PosixProcess] = {}
 
     def owned(self) -> frozenset[int]:
-        """Numbers of the processes whose status belongs to this spawner: the reaper leaves them alone."""
-        return frozenset(self._living)
+        """Return the pids that this spawner will reap itself."""
+        return frozenset(self._unreaped)
 
     def spawn(self, spec: SpawnSpec) -> PosixProcess:
-        """Start a process in its own session, stdin empty, with no other descriptor of the daemon."""
         pipes: dict[Stream, tuple[int, int]] = {}
         status: tuple[int, int] | None = None
         plan: int | None = None
@@ -145,7 +130,7 @@ class PosixSpawner:
                 status = os.pipe()
                 argv = (sys.executable, "-I", "-S", _HELPER, str(plan), str(status[1]))
                 env, cwd, extra = {}, None, (plan, status[1])
-            child = start_process(
+            pid = start_process(
                 argv,
                 stdout=pipes["stdout"][1] if "stdout" in pipes else None,
                 stderr=pipes["stderr"][1] if "stderr" in pipes else None,
@@ -156,24 +141,22 @@ class PosixSpawner:
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             for reading, _ in [*pipes.values(), *([status] if status else [])]:
                 os.close(reading)
-            raise SpawnFailed(_why(error, spec)) from error
+            raise SpawnFailed(_explain_failure(error, spec)) from error
         finally:
             for _, writing in [*pipes.values(), *([status] if status else [])]:
                 os.close(writing)
             if plan is not None:
                 os.close(plan)
         ends = {stream: reading for stream, (reading, _) in pipes.items()}
-        process = PosixProcess(child, ends, status[0] if status else None, self._living)
-        self._living[child.pid] = process
-        process.watch(self._pidfd_open, self._exits)
+        process = self._unreaped[pid] = PosixProcess(pid, ends, status[0] if status else None, self._unreaped)
+        process.watch(self._pidfd_open)
         return process
 
 
 def clean_signal_state() -> None:
-    """Undo what whoever started the daemon may have left behind. Main thread, once, at start.
+    """Unblock all signals and stop ignoring SIGCHLD. Call once at startup, on the main thread.
 
-    Under an ignored ``SIGCHLD`` the kernel throws exit codes away, and jobs would inherit blocked signals: a job that
-    cannot be reached by ``SIGTERM`` would be killed at each shutdown.
+    The daemon can inherit both settings. While SIGCHLD is ignored, the kernel discards exit codes.
     """
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -181,7 +164,7 @@ def clean_signal_state() -> None:
 
 
 def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
-    """The exec helper's orders in an anonymous file, inheritable by ``pass_fds`` only."""
+    """Write the exec helper's plan to an anonymous file and return its close-on-exec descriptor."""
     plan = {
         "argv": list(spec.argv),
         "env": dict(spec.env),
@@ -196,7 +179,7 @@ def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
         return os.dup(file.fileno())
 
 
-def _why(error: Exception, spec: SpawnSpec) -> str:
+def _explain_failure(error: Exception, spec: SpawnSpec) -> str:
     if not isinstance(error, OSError):
         return f"cannot start {spec.argv[0]!r}: {error}"
     reason = error.strerror or str(error)
@@ -208,110 +191,90 @@ def _why(error: Exception, spec: SpawnSpec) -> str:
 
 
 class PosixProcess:
-    """A process of this machine. Made by ``PosixSpawner``, on the event loop's thread."""
+    """A real ``Process``. Create and use it on the event loop's thread."""
 
     def __init__(
-        self,
-        child: StartedProcess,
-        ends: Mapping[Stream, int],
-        status: int | None,
-        living: dict[int, PosixProcess],
+        self, pid: int, ends: Mapping[Stream, int], status: int | None, unreaped: dict[int, PosixProcess]
     ) -> None:
-        self._child = child
+        self.pid = pid
         self._loop = asyncio.get_running_loop()
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
         self._status = _Pipe(self._loop, status) if status is not None else None
-        self._living = living
+        self._unreaped = unreaped
         self._ended = False
-        self._when_over: list[Callable[[], None]] = []
+        self._exit_callbacks: list[Callable[[], None]] = []
         self._code: int | None = None
-        self._collected = False
+        self._reaped = False
         self._released = False
 
-    @property
-    def pid(self) -> int:
-        """Number of the process and of its group."""
-        return self._child.pid
-
-    # -- the end ------------------------------------------------------------------------------------------------------
-
-    def watch(self, pidfd_open: Callable[[int], int] | None, exits: ExitWatcher) -> None:
-        """Watch for the end: by pidfd, or by a thread where there is none (old kernels, macOS, no descriptor left)."""
+    def watch(self, pidfd_open: Callable[[int], int] | None) -> None:
+        """Watch for the exit with a pidfd. Fall back to a thread on old kernels, on macOS, or without descriptors."""
         pidfd: int | None = None
         try:
             if pidfd_open is None:
                 raise OSError(errno.ENOSYS, "no pidfd")
             pidfd = pidfd_open(self.pid)
-            exits.watch(pidfd, self._on_exit)
+            self._loop.add_reader(pidfd, self._on_pidfd_ready, pidfd)
         except OSError:
             if pidfd is not None:
                 os.close(pidfd)
             threading.Thread(target=self._wait_in_thread, name=f"wait-{self.pid}", daemon=True).start()
 
-    def _on_exit(self) -> None:
-        self._on_end(*_peek(self.pid, os.WNOHANG))
+    def _on_pidfd_ready(self, pidfd: int) -> None:
+        self._loop.remove_reader(pidfd)
+        os.close(pidfd)
+        self._on_exit(*_peek_exit_code(self.pid, os.WNOHANG))
 
     def _wait_in_thread(self) -> None:
-        code, collected = _peek(self.pid, 0)
-        try:
-            self._loop.call_soon_threadsafe(self._on_end, code, collected)
-        except RuntimeError:
-            # The loop is closed: the daemon is on its way out and nobody waits for this process any more.
-            return
+        code, reaped = _peek_exit_code(self.pid, 0)
+        with contextlib.suppress(RuntimeError):  # The loop is closed if the daemon is exiting.
+            self._loop.call_soon_threadsafe(self._on_exit, code, reaped)
 
-    def _on_end(self, code: int | None, collected: bool) -> None:
+    def _on_exit(self, code: int | None, reaped: bool) -> None:
         self._code = code
-        self._collected = collected
+        self._reaped = reaped
         self._ended = True
-        for call in self._when_over:
+        for call in self._exit_callbacks:
             call()
-        self._when_over.clear()
+        self._exit_callbacks.clear()
         if self._released:
-            self._collect()
+            self._reap()
 
     def when_over(self, call: Callable[[], None]) -> None:
-        """Call ``call`` when it ended; at once when it has."""
         if self._ended:
             call()
         else:
-            self._when_over.append(call)
+            self._exit_callbacks.append(call)
 
     async def wait(self) -> int | None:
-        """Wait for the end: the exit code, -N after signal N; None when somebody else has taken the status."""
         if not self._ended:
-            over = asyncio.Event()
-            self.when_over(over.set)
-            await over.wait()
+            exited = asyncio.Event()
+            self.when_over(exited.set)
+            await exited.wait()
         return self._code
 
-    def _collect(self) -> None:
-        if not self._collected:
-            # When somebody else was faster, nothing is lost: the exit code was read before.
+    def _reap(self) -> None:
+        if not self._reaped:
+            # Other code may have reaped it. The exit code has already been read.
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(self.pid, os.WNOHANG)
-        self._collected = True
-        self._child.collected(self._code)
-        self._living.pop(self.pid, None)
+        self._reaped = True
+        self._unreaped.pop(self.pid, None)
 
     def release(self) -> None:
-        """Close everything and collect the zombie, now or when the process ends."""
         if self._released:
             return
         self._released = True
         for pipe in [*self._pipes.values(), *([self._status] if self._status else [])]:
             pipe.close()
         if self._ended:
-            self._collect()
-
-    # -- the start ----------------------------------------------------------------------------------------------------
+            self._reap()
 
     @property
     def direct(self) -> bool:
-        """No exec helper stands between: the command runs since the spawn."""
         return self._status is None
 
     async def started(self) -> None:
-        """Return once the command itself runs: at once, but for the exec helper's answer."""
         if self._status is None:
             return
         answer = b""
@@ -325,40 +288,28 @@ class PosixProcess:
             raise SpawnFailed(answer.removeprefix(b"ok").decode("utf-8", "replace"))
         raise SpawnFailed("the helper that switches users ended without an answer")
 
-    # -- output -------------------------------------------------------------------------------------------------------
-
     async def read(self, stream: Stream) -> bytes:
-        """The next bytes of a captured stream; empty at its end."""
         return await self._pipes[stream].read()
 
     def end_output(self) -> None:
-        """Give what is in the pipes to the readers, then end the streams."""
         for pipe in self._pipes.values():
             pipe.end()
 
-    # -- the group ----------------------------------------------------------------------------------------------------
-
     def signal_group(self, signum: int) -> None:
-        """Send a signal to every process of the group."""
-        if self._released:
-            return
-        try:
-            os.killpg(self.pid, signum)
-        except (ProcessLookupError, PermissionError):
-            # None left; or macOS, which answers EPERM for a group of zombies.
-            return
+        if not self._released:
+            # macOS reports EPERM for a group of zombies.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.pid, signum)
 
     def group_alive(self) -> bool:
-        """Whether any process of the group still runs; one that is a zombie does not."""
-        return not self._ended or any(pid != self.pid for pid in _group_members(self.pid))
+        return not self._ended or any(pid != self.pid and _is_running_in(self.pid, pid) for pid in _list_pids())
 
     def renice(self, nice: int) -> None:
-        """Set the nice value of the whole group."""
         os.setpriority(os.PRIO_PGRP, self.pid, nice)
 
 
-def _peek(pid: int, flags: int) -> tuple[int | None, bool]:
-    """The exit code of an ended child, and whether it is collected with that (where there is no ``waitid``)."""
+def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
+    """Return a child's exit code and whether it has been reaped. With ``waitid``, it stays a zombie."""
     try:
         if not hasattr(os, "waitid"):
             return os.waitstatus_to_exitcode(os.waitpid(pid, flags)[1]), True
@@ -370,20 +321,14 @@ def _peek(pid: int, flags: int) -> tuple[int | None, bool]:
     return result.si_status if result.si_code == os.CLD_EXITED else -result.si_status, False
 
 
-def _group_members(group: int) -> list[int]:
-    """Numbers of the group's processes that are not zombies."""
-    members = []
-    for pid in _pids():
-        try:
-            if os.getpgid(pid) == group and not _is_zombie(pid):
-                members.append(pid)
-        except (ProcessLookupError, PermissionError):
-            # Gone since it was listed; or not ours to look at, and then not of this group.
-            continue
-    return members
+def _is_running_in(group: int, pid: int) -> bool:
+    try:
+        return os.getpgid(pid) == group and not _is_zombie(pid)
+    except (ProcessLookupError, PermissionError):
+        return False
 
 
-def _pids() -> list[int]:
+def _list_pids() -> list[int]:
     if HAS_PROC:
         return [int(name) for name in os.listdir("/proc") if name.isdigit()]
     import psutil
@@ -393,11 +338,7 @@ def _pids() -> list[int]:
 
 def _is_zombie(pid: int) -> bool:
     if HAS_PROC:
-        try:
-            stat = Path(f"/proc/{pid}/stat").read_bytes()
-        except OSError:
-            return True
-        return stat[stat.rindex(b")") + 2 :][:1] in (b"Z", b"X")
+        return read_stat(pid)[:1] in ([], [b"Z"], [b"X"])
     import psutil
 
     try:
@@ -415,29 +356,29 @@ class _Pipe:
         self._fd: int | None = fd
         self._waiter: asyncio.Future[None] | None = None
         self._armed = False
-        self._left: int | None = None
+        self._bytes_left: int | None = None
 
     async def read(self) -> bytes:
-        """The next bytes, waiting for them; empty at the end of the stream and when it was ended or closed."""
-        while self._fd is not None and (self._left is None or self._left > 0):
+        """Wait for the next bytes. Return empty bytes once the stream has ended or is closed."""
+        while self._fd is not None and (self._bytes_left is None or self._bytes_left > 0):
             try:
-                data = os.read(self._fd, CHUNK)
+                data = os.read(self._fd, READ_BYTES)
             except BlockingIOError:
-                if self._left is not None:
+                if self._bytes_left is not None:
                     break
-                await self._readable(self._fd)
+                await self._wait_readable(self._fd)
                 continue
             except OSError:
                 break
             if not data:
                 break
-            if self._left is not None:
-                self._left -= len(data)
+            if self._bytes_left is not None:
+                self._bytes_left -= len(data)
             return data
         self.close()
         return b""
 
-    async def _readable(self, fd: int) -> None:
+    async def _wait_readable(self, fd: int) -> None:
         self._waiter = self._loop.create_future()
         if not self._armed:
             self._loop.add_reader(fd, self._on_readable)
@@ -451,7 +392,7 @@ class _Pipe:
         if self._waiter is not None:
             self._wake()
         elif self._fd is not None and self._armed:
-            # Nobody reads: take no notice until somebody does, or the loop would spin.
+            # No reader is waiting. Stop watching until there is one, or the loop would spin.
             self._loop.remove_reader(self._fd)
             self._armed = False
 
@@ -460,9 +401,9 @@ class _Pipe:
             self._waiter.set_result(None)
 
     def end(self) -> None:
-        """Let the reader have what is there and no more."""
-        if self._left is None:
-            self._left = LAST_DRAIN
+        """End the stream once the buffered bytes have been read."""
+        if self._bytes_left is None:
+            self._bytes_left = MAX_DRAIN_BYTES
             self._wake()
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Which user and groups a job runs as: names to numbers."""
+"""Resolves a job's ``user`` and ``group`` to numeric ids."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from msgspec import Struct
 
 
 class IdentityError(Exception):
-    """The job cannot run as the user or group it names; the message says why."""
+    """The job cannot run as its configured user or group."""
 
 
 class ProcessUser(Struct, frozen=True):
-    """Numbers to switch to, in the order groups, gid, uid. ``uid`` None: the user stays.
+    """The ids that a job runs with. ``uid`` is None if only the group changes.
 
-    ``variables``: HOME, USER and LOGNAME of the user, as cron sets them; empty when only the group changes.
+    ``variables``: the user's HOME, USER and LOGNAME, as cron sets them. Empty if only the group changes.
     """
 
     uid: int | None
@@ -26,9 +26,9 @@ class ProcessUser(Struct, frozen=True):
 
 
 def resolve_identity(user: str | int | None, group: str | int | None, *, effective_uid: int) -> ProcessUser:
-    """Look ``user`` and ``group`` up. Blocking: account databases may be on the network.
+    """Look up ``user`` and ``group``. This can block, because account databases may be on the network.
 
-    Raises ``IdentityError`` when the daemon is not root or a name is unknown: a job never runs as somebody else.
+    Raise IdentityError if the daemon is not root or a name is unknown. There is no fallback to another user.
     """
     if effective_uid != 0:
         raise IdentityError(
@@ -36,18 +36,18 @@ def resolve_identity(user: str | int | None, group: str | int | None, *, effecti
             "run the daemon as root, or remove the keys from the job"
         )
     try:
-        gid = None if group is None else _gid(group)
+        gid = None if group is None else _resolve_group(group)
         if user is None:
             if gid is None:
                 raise IdentityError("neither user nor group is given")
             return ProcessUser(None, gid, (gid,))
-        return _of_user(user, gid)
+        return _resolve_user(user, gid)
     except OSError as error:
         raise IdentityError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
 
 
-def _of_user(user: str | int, gid: int | None) -> ProcessUser:
-    entry = _entry(user)
+def _resolve_user(user: str | int, gid: int | None) -> ProcessUser:
+    entry = _find_account(user)
     if entry is None:
         if not isinstance(user, int):
             raise IdentityError(f"user: there is no user {user!r} on this host")
@@ -59,14 +59,14 @@ def _of_user(user: str | int, gid: int | None) -> ProcessUser:
     return ProcessUser(entry.pw_uid, primary, tuple(os.getgrouplist(entry.pw_name, primary)), variables)
 
 
-def _entry(user: str | int) -> pwd.struct_passwd | None:
+def _find_account(user: str | int) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(user) if isinstance(user, int) else pwd.getpwnam(user)
     except (KeyError, OverflowError):
         return None
 
 
-def _gid(group: str | int) -> int:
+def _resolve_group(group: str | int) -> int:
     if isinstance(group, int):
         return group
     try:

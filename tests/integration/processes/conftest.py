@@ -1,4 +1,4 @@
-"""Real runs: the seams of this machine, and jobs built in a line."""
+"""Fixtures for running jobs as real processes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ JobOf = Callable[..., Job]
 
 
 class RecordingSink:
-    """Keeps what was logged."""
+    """An output sink that records the logged lines."""
 
     def __init__(self) -> None:
         self.batches: list[LineBatch] = []

@@ -21,10 +21,10 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 Run = Callable[..., Awaitable[RunRecord]]
 Cases = Callable[[str], dict[str, Any]]
 SLACK = 15.0
-"""Seconds more than a case allows, for a busy machine: what is told apart is ten minutes and more."""
+"""Extra seconds allowed on a busy machine. The failures under test would take ten minutes or more."""
 
 
-async def test_a_background_child_that_holds_the_pipe_does_not_keep_the_run(run: Run, case: Cases) -> None:
+async def test_background_child_holding_the_pipe_does_not_delay_the_run(run: Run, case: Cases) -> None:
     wanted = case("exec-background-child-holds-pipe")
     with anyio.fail_after(wanted["expected"]["run_finishes_within_s"]):
         record = await run(wanted["input"]["job"]["command"], capture_stdout=True)
@@ -59,7 +59,7 @@ async def test_output_on_stderr_means_failure_by_default(run: Run, case: Cases) 
 async def test_a_timeout_kills_the_whole_tree(run: Run, case: Cases, running: Callable[[str], list[int]]) -> None:
     wanted = case("exec-timeout-kills-whole-tree")
     job = wanted["input"]["job"]
-    # The fraction tells this sleep from any other on the machine; the case's trap is a shell with a child.
+    # The fraction identifies this sleep among all processes. The shell must fork it for the case to apply.
     command = f"{job['command']}.1875{os.getpid():07d}; true"
     with anyio.fail_after(wanted["expected"]["ends_within_s"] + SLACK):
         record = await run(command, execution_timeout=job["executionTimeout"], kill_timeout=job["killTimeout"])

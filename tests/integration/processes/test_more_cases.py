@@ -1,4 +1,4 @@
-"""Cases of single runs as data: what a job says, and what has to come out of a real process."""
+"""Data-driven cases that run one real process and check its record."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ FAILS = {
     "always": "always",
 }
 PATIENCE = 60.0
-"""Seconds for a case that names no limit of its own."""
+"""The default time limit of a case, in seconds."""
 
 Run = Callable[[Mapping[str, Any]], Awaitable[RunRecord]]
 
@@ -46,8 +46,8 @@ def cases() -> list[Any]:
 
 
 @pytest.fixture
-def play(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run:
-    """One run of a case's job, in a directory with the case's files."""
+def run_case(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run:
+    """Run a case's job once, in a directory with the case's files."""
 
     async def go(given: Mapping[str, Any]) -> RunRecord:
         for name, text in given.get("files", {}).items():
@@ -68,12 +68,12 @@ def play(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run:
 
 
 @pytest.mark.parametrize("case", cases())
-async def test_a_run_ends_as_its_case_says(
-    case: Mapping[str, Any], play: Run, running: Callable[[str], list[int]]
+async def test_run_matches_its_case(
+    case: Mapping[str, Any], run_case: Run, running: Callable[[str], list[int]]
 ) -> None:
     expected = case["expected"]
     with anyio.fail_after(expected.get("within_s", PATIENCE)):
-        record = await play(case["input"])
+        record = await run_case(case["input"])
     out = record.stdout or ""
     assert record.outcome == expected["outcome"], record
     assert record.exit_code == expected.get("exit_code", record.exit_code)

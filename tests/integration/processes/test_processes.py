@@ -1,4 +1,4 @@
-"""Programs that plugins run through the host: their end, their output, and that nothing of them stays."""
+"""Programs that plugins run through the host: exit code, output and cleanup."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from cronstable.process.plugin_processes import OUTPUT_KEPT, HostProcesses
+from cronstable.process.plugin_processes import OUTPUT_TAIL_BYTES, HostProcesses
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.testing.clock import until
@@ -26,7 +26,7 @@ def sh(script: str) -> list[str]:
     return ["/bin/sh", "-c", script]
 
 
-def lives(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -34,15 +34,15 @@ def lives(pid: int) -> bool:
     return stat.rpartition(")")[2].split()[0] not in "ZX"
 
 
-async def test_variables_lie_over_those_of_the_daemon(processes: HostProcesses) -> None:
+async def test_variables_override_the_daemon_environment(processes: HostProcesses) -> None:
     end = await processes.run(sh("echo $A $B $C; exit 7"), env={"B": "mine", "C": "too"}, timeout=10)
     assert (end.exit_code, end.timed_out, end.output) == (7, False, b"daemon mine too\n")
 
 
-async def test_both_streams_are_kept_to_their_end_and_stdin_is_empty(processes: HostProcesses) -> None:
+async def test_output_tail_covers_both_streams_and_stdin_is_empty(processes: HostProcesses) -> None:
     end = await processes.run(sh("head -c 1000000 /dev/zero; cat; echo oops >&2; echo last"), timeout=10)
     assert end.exit_code == 0
-    assert len(end.output) == OUTPUT_KEPT
+    assert len(end.output) == OUTPUT_TAIL_BYTES
     assert b"oops" in end.output
     assert b"last" in end.output
 
@@ -60,13 +60,11 @@ async def test_at_the_timeout_the_whole_group_is_ended(
     end = await processes.run(sh(script), timeout=3)
     assert end.timed_out
     assert end.exit_code == -9
-    assert [pid for pid in map(int, pids.read_text().split()) if lives(pid)] == []
+    assert [pid for pid in map(int, pids.read_text().split()) if is_alive(pid)] == []
     assert spawner.owned() == frozenset()
 
 
-async def test_a_caller_that_is_cancelled_leaves_nothing(
-    processes: HostProcesses, spawner: PosixSpawner, tmp_path: Path
-) -> None:
+async def test_cancellation_leaves_no_process(processes: HostProcesses, spawner: PosixSpawner, tmp_path: Path) -> None:
     pids = tmp_path / "pids"
     async with anyio.create_task_group() as tasks:
 
@@ -76,7 +74,7 @@ async def test_a_caller_that_is_cancelled_leaves_nothing(
         tasks.start_soon(call)
         await until(lambda: pids.exists() and len(pids.read_text().split()) == 2, within=10)
         tasks.cancel_scope.cancel()
-    assert [pid for pid in map(int, pids.read_text().split()) if lives(pid)] == []
+    assert [pid for pid in map(int, pids.read_text().split()) if is_alive(pid)] == []
     assert spawner.owned() == frozenset()
 
 

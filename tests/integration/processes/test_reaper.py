@@ -18,9 +18,9 @@ from cronstable.process import reaper
 
 pytestmark = pytest.mark.integration
 
-# Runs jobs that leave orphans and jobs that exit with 7, as subreaper or as PID 1, and prints what came out of it.
 CASES = Path(__file__).parents[2] / "cases"
 
+# Runs jobs that leave orphans and jobs that exit with 7, as subreaper or as PID 1, and prints the results.
 PROGRAM = """
 import ctypes, json, logging, os, subprocess, sys
 import anyio
@@ -52,7 +52,7 @@ async def main():
         before = None
     spawner, clock = PosixSpawner(), SystemClock()
     tools = RunTools(spawner, clock, ThreadLanes(), Sink(), logging.getLogger(), dict(os.environ))
-    reaper = Reaper(spawner.owned, clock, patience=0.2)
+    reaper = Reaper(spawner.owned, clock, grace=0.2)
     gate = anyio.Semaphore(16)
     codes = []
 
@@ -113,13 +113,13 @@ def test_a_subreaper_collects_orphans_and_steals_nothing(case: Callable[[str], d
     assert result["collected"] >= 50
 
 
-def more() -> list[Any]:
+def load_extra_cases() -> list[Any]:
     found = [yaml.safe_load(path.read_text()) for path in sorted((CASES / "extra").glob("exec-*.yaml"))]
     return [pytest.param(case, id=case["id"]) for case in found if case["input"].get("how") == "subreaper"]
 
 
-@pytest.mark.parametrize("wanted", more())
-def test_no_exit_code_is_lost_whatever_dies_around_it(wanted: dict[str, Any]) -> None:
+@pytest.mark.parametrize("wanted", load_extra_cases())
+def test_exit_codes_survive_while_orphans_are_reaped(wanted: dict[str, Any]) -> None:
     given = wanted["input"]
     runs, command = str(given["runs"]), given["job"]["command"]
     result = outcome(sys.executable, "-c", PROGRAM, "subreaper", runs, given["orphans"], command)
@@ -139,7 +139,7 @@ def test_as_pid_1_orphans_are_collected_and_no_exit_code_is_stolen(case: Callabl
     assert result["collected"] >= 50
 
 
-@pytest.mark.parametrize("look", [reaper._children, reaper._children_by_parent])
+@pytest.mark.parametrize("look", [reaper._list_children, reaper._find_children_by_parent])
 def test_children_are_found_with_and_without_the_kernels_list(look: Callable[[], list[int]]) -> None:
     child = subprocess.Popen(["sleep", "60"])
     try:

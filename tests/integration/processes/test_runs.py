@@ -1,4 +1,4 @@
-"""Real runs: what a job gets from the daemon, and what becomes of it."""
+"""Runs as real processes: their environment, output and termination."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 Run = Callable[..., Awaitable[RunRecord]]
 KEY = RunKey("run", "job", 60)
-OURS = f"990.{os.getpid():07d}"
-"""With a digit more, how long a sleep of these tests takes that no other process of this machine has."""
+SLEEP_PREFIX = f"990.{os.getpid():07d}"
+"""A prefix for sleep durations that identifies the processes of these tests."""
 
 
 async def test_a_successful_run_has_its_output_and_times(run: Run) -> None:
@@ -40,7 +40,7 @@ async def test_a_successful_run_has_its_output_and_times(run: Run) -> None:
     assert record.fail_reason is None
 
 
-async def test_a_stream_that_is_not_captured_is_no_text(run: Run) -> None:
+async def test_uncaptured_stream_is_none(run: Run) -> None:
     record = await run("true", capture_stderr=False)
     assert (record.stdout, record.stderr) == (None, None)
 
@@ -79,7 +79,7 @@ async def test_the_exit_code_of_a_signal_is_negative(run: Run) -> None:
         ("x" * 3_000_000, {}, "Argument list too long"),
     ],
 )
-async def test_what_cannot_start_ends_with_127_and_says_why(
+async def test_launch_failure_has_code_127_and_a_reason(
     run: Run, command: Any, options: dict[str, Any], words: str
 ) -> None:
     record = await run(command, **options)
@@ -101,7 +101,7 @@ async def test_a_bad_line_of_the_env_file_is_named_without_its_value(run: Run, t
     assert "hunter2" not in (record.fail_reason or "")
 
 
-async def test_a_changed_env_file_holds_from_the_next_run(run: Run, tmp_path: Path) -> None:
+async def test_changed_env_file_applies_to_the_next_run(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "x.env"
     file.write_text("A=1\n")
     assert (await run("echo $A", capture_stdout=True, env_file=str(file))).stdout == "1\n"
@@ -128,12 +128,12 @@ async def test_lines_reach_the_log_with_their_prefix(run: Run, sink: Any) -> Non
     assert sorted(line.number for batch in sink.batches for line in batch.lines()) == [1, 2]
 
 
-async def test_an_empty_prefix_is_none(run: Run, sink: Any) -> None:
+async def test_empty_prefix_logs_bare_lines(run: Run, sink: Any) -> None:
     await run("echo out", capture_stdout=True, stream_prefix="")
     assert sink.logged() == "out\n"
 
 
-async def test_output_that_is_not_captured_goes_where_the_daemons_own_goes(
+async def test_uncaptured_output_goes_to_the_daemon_streams(
     run: Run, sink: Any, capfd: pytest.CaptureFixture[str]
 ) -> None:
     await run("echo through; echo also >&2", capture_stderr=False)
@@ -153,7 +153,7 @@ async def test_lines_that_are_too_long_are_warned_of_once(run: Run, caplog: pyte
 async def test_a_child_inherits_nothing_of_the_daemon(run: Run, directory: str | None) -> None:
     read, write = os.pipe()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
-    # As if whoever started the daemon had left it open.
+    # Simulate a descriptor that the daemon inherited.
     os.set_inheritable(read, True)
     keep_descriptors_from_children()
     try:
@@ -170,10 +170,8 @@ async def test_a_child_inherits_nothing_of_the_daemon(run: Run, directory: str |
     # 3 is the directory that ls itself reads.
     assert lines[:4] == ["0", "1", "2", "3"]
     assert lines[4:6] == ["SigBlk:", "0" * 16]
-    # 32 and 33 belong to the C library: whoever started this suite may have left them ignored, and no program can
-    # change that. What was started with nohup stays deaf to a hangup, and so do its children.
-    theirs = 0b11 << 31 | (signal.getsignal(signal.SIGHUP) is signal.SIG_IGN) << signal.SIGHUP - 1
-    assert int(lines[7], 16) & ~theirs == 0
+    # The C library reserves signals 32 and 33 and does not let programs reset them.
+    assert int(lines[7], 16) & ~(0b11 << 31) == 0
 
 
 async def test_standard_input_is_empty(run: Run) -> None:
@@ -186,7 +184,7 @@ async def test_a_job_leads_a_session_and_a_group_of_its_own(run: Run) -> None:
     assert pid == group == session
 
 
-async def test_on_started_is_told_the_living_process(tools: RunTools, job_of: Callable[..., Job]) -> None:
+async def test_on_started_receives_the_running_process(tools: RunTools, job_of: Callable[..., Job]) -> None:
     seen: list[LiveRun] = []
     job = job_of("echo $$", capture_stdout=True)
     record = await run_job(RunRequest(KEY, job), tools, on_started=seen.append)
@@ -209,17 +207,17 @@ async def test_a_permit_that_is_refused_spawns_nothing(
 
 
 async def test_a_group_that_ignores_sigterm_is_killed(run: Run, running: Callable[[str], list[int]]) -> None:
-    command = f"trap '' TERM; sleep {OURS}8 & sleep {OURS}8; sleep {OURS}8"
+    command = f"trap '' TERM; sleep {SLEEP_PREFIX}8 & sleep {SLEEP_PREFIX}8; sleep {SLEEP_PREFIX}8"
     record = await run(command, execution_timeout=0.2, kill_timeout=0.2)
     assert record.exit_code == -100
-    assert running(f"{OURS}8") == []
+    assert running(f"{SLEEP_PREFIX}8") == []
 
 
 async def test_a_stopped_job_still_obeys_its_timeout(run: Run, running: Callable[[str], list[int]]) -> None:
     with anyio.fail_after(20):
-        record = await run(f"kill -STOP $$; sleep {OURS}7", execution_timeout=0.2, kill_timeout=30)
+        record = await run(f"kill -STOP $$; sleep {SLEEP_PREFIX}7", execution_timeout=0.2, kill_timeout=30)
     assert record.exit_code == -100
-    assert running(f"{OURS}7") == []
+    assert running(f"{SLEEP_PREFIX}7") == []
 
 
 async def test_a_hurried_cancellation_does_not_wait_for_the_kill_timeout(
@@ -251,31 +249,29 @@ async def test_a_run_cancelled_before_its_spawn_spawns_nothing(
     assert os.listdir(tmp_path) == []
 
 
-async def test_nothing_survives_when_the_daemon_gives_up_on_a_run(
+async def test_abandoned_run_leaves_no_process(
     tools: RunTools, job_of: Callable[..., Job], sink: Any, running: Callable[[str], list[int]], spawner: PosixSpawner
 ) -> None:
-    job = job_of(f"trap '' TERM; echo up; sleep {OURS}6 & sleep {OURS}6", capture_stdout=True)
+    job = job_of(f"trap '' TERM; echo up; sleep {SLEEP_PREFIX}6 & sleep {SLEEP_PREFIX}6", capture_stdout=True)
     with anyio.fail_after(20):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(run_job, RunRequest(KEY, job), tools)
-            await until(lambda: running(f"sleep\x00{OURS}6"), within=10)
+            await until(lambda: running(f"sleep\x00{SLEEP_PREFIX}6"), within=10)
             tasks.cancel_scope.cancel()
-    assert running(f"{OURS}6") == []
+    assert running(f"{SLEEP_PREFIX}6") == []
     assert spawner.owned() == frozenset()
 
 
-async def test_what_a_finished_job_left_in_the_background_lives_on(
-    run: Run, running: Callable[[str], list[int]]
-) -> None:
-    record = await run(f"sleep {OURS}5 >/dev/null 2>&1 & echo $!", capture_stdout=True)
+async def test_background_child_outlives_a_finished_job(run: Run, running: Callable[[str], list[int]]) -> None:
+    record = await run(f"sleep {SLEEP_PREFIX}5 >/dev/null 2>&1 & echo $!", capture_stdout=True)
     left = int(record.stdout or "0")
     try:
-        assert running(f"{OURS}5") == [left]
+        assert running(f"{SLEEP_PREFIX}5") == [left]
     finally:
         os.kill(left, signal.SIGKILL)
 
 
-async def test_a_flood_from_a_background_child_does_not_keep_the_run(run: Run) -> None:
+async def test_background_output_flood_does_not_delay_the_run(run: Run) -> None:
     with anyio.fail_after(10):
         record = await run("yes & echo done", capture_stdout=True)
     assert record.outcome is Outcome.SUCCESS
@@ -293,7 +289,7 @@ def children() -> list[str]:
 
 async def test_no_descriptor_and_no_zombie_is_left_behind(run: Run, spawner: PosixSpawner) -> None:
     await run("echo warm up", capture_stdout=True)
-    gc.collect()  # what earlier tests left to it goes now, not in between
+    gc.collect()  # Close the leftovers of earlier tests before counting.
     before, others = len(os.listdir("/proc/self/fd")), set(children())
     for _ in range(20):
         await run("echo x; exit 3", capture_stdout=True)

@@ -1,4 +1,4 @@
-"""The seam itself: what is read after the end, and a process that outlives the run."""
+"""The spawner with real processes: output after exit, release, and signal state."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import signal
 import anyio
 import pytest
 
-from cronstable.process.spawn import CHUNK, LAST_DRAIN, PosixSpawner, SpawnSpec
+from cronstable.process.spawn import MAX_DRAIN_BYTES, READ_BYTES, PosixSpawner, SpawnSpec
+from cronstable.process.user import ProcessUser
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -16,7 +17,42 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 ENV = {"PATH": os.environ["PATH"]}
 
 
-async def test_what_is_in_the_pipe_is_read_after_the_output_was_ended(spawner: PosixSpawner) -> None:
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param({}, id="posix_spawn"),
+        pytest.param({"cwd": "/"}, id="popen"),
+        pytest.param(
+            {"identity": ProcessUser(65534, 65534, (65534,))},
+            id="exec helper",
+            marks=pytest.mark.skipif(os.geteuid() != 0, reason="needs root to switch users"),
+        ),
+    ],
+)
+async def test_child_starts_with_default_signals_and_an_empty_mask(spawner, options):
+    # No shell, because a shell may reset the mask itself.
+    argv = ("/bin/grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status")
+    handlers = {
+        signum: signal.signal(signum, signal.SIG_IGN) for signum in (signal.SIGQUIT, signal.SIGHUP, signal.SIGRTMIN + 1)
+    }
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+    try:
+        process = spawner.spawn(SpawnSpec(argv, ENV, capture_stdout=True, **options))
+        assert all(signal.getsignal(signum) is signal.SIG_IGN for signum in handlers)
+        assert signal.SIGUSR1 in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        for signum, handler in handlers.items():
+            signal.signal(signum, handler)
+    with anyio.fail_after(10):
+        await process.wait()
+        _, blocked, _, ignored = (await process.read("stdout")).split()
+    process.release()
+    assert int(blocked, 16) == 0
+    assert [signum for signum in signal.valid_signals() if int(ignored, 16) >> (signum - 1) & 1] == []
+
+
+async def test_buffered_output_is_read_after_end_output(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sh", "-c", "sleep 600 & echo there"), ENV, capture_stdout=True))
     with anyio.fail_after(10):
         await process.wait()
@@ -27,7 +63,7 @@ async def test_what_is_in_the_pipe_is_read_after_the_output_was_ended(spawner: P
     process.release()
 
 
-async def test_a_survivor_that_never_stops_writing_is_read_no_further_than_a_pipe_holds(
+async def test_endless_writer_is_cut_off_after_end_output(
     spawner: PosixSpawner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     process = spawner.spawn(SpawnSpec(("true",), ENV, capture_stdout=True))
@@ -39,10 +75,10 @@ async def test_a_survivor_that_never_stops_writing_is_read_no_further_than_a_pip
         while chunks < 100 and await process.read("stdout"):
             chunks += 1
     process.release()
-    assert chunks * CHUNK == LAST_DRAIN
+    assert chunks * READ_BYTES == MAX_DRAIN_BYTES
 
 
-async def test_a_process_that_is_let_go_while_it_lives_is_still_collected(
+async def test_process_released_while_running_is_reaped_later(
     spawner: PosixSpawner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     process = spawner.spawn(SpawnSpec(("sleep", "600"), ENV, capture_stdout=True))
@@ -50,7 +86,7 @@ async def test_a_process_that_is_let_go_while_it_lives_is_still_collected(
     process.release()
     assert spawner.owned() == {process.pid}
     with monkeypatch.context() as patch:
-        # From now on the number may be another's at any time.
+        # After the release, the pid can be reused at any time.
         patch.setattr(os, "killpg", lambda group, signum: pytest.fail("a signal after the release"))
         process.signal_group(signal.SIGKILL)
     os.kill(process.pid, signal.SIGKILL)

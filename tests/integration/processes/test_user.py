@@ -1,4 +1,4 @@
-"""``user`` and ``group``: never as somebody else, never with a right too many (reference 2)."""
+"""Jobs with ``user`` and ``group`` run with exactly those ids, or not at all."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def test_a_job_runs_as_its_user_with_that_users_groups_and_home(run: Run) 
 
 
 @as_root
-async def test_a_number_is_as_good_as_a_name(run: Run) -> None:
+async def test_numeric_user_is_accepted(run: Run) -> None:
     record = await run("id -u; id -g", capture_stdout=True, user=NOBODY.pw_uid, group=NOBODY.pw_gid)
     assert (record.stdout or "").split() == [str(NOBODY.pw_uid), str(NOBODY.pw_gid)]
 
@@ -68,7 +68,7 @@ async def test_explicit_variables_win_over_the_users_home(run: Run) -> None:
 
 
 @as_root
-async def test_a_job_of_another_user_starts_in_the_directory_that_any_job_starts_in(run: Run) -> None:
+async def test_switching_user_keeps_the_working_directory(run: Run) -> None:
     own = await run("pwd -P", capture_stdout=True)
     theirs = await run("pwd -P", capture_stdout=True, user="nobody")
     assert own.stdout == theirs.stdout == f"{os.path.realpath(os.getcwd())}\n"
@@ -90,7 +90,7 @@ async def test_the_command_is_the_same_process_with_the_same_exit_code(run: Run)
         ("true", {"user": "nobody", "working_directory": "/no/such/place"}, "as the job's user: No such file"),
     ],
 )
-async def test_what_cannot_be_had_ends_with_127_and_says_why(
+async def test_helper_failure_has_code_127_and_a_reason(
     run: Run, command: Any, options: dict[str, Any], words: str
 ) -> None:
     record = await run(command, capture_stdout=True, **options)
@@ -107,8 +107,8 @@ async def test_a_directory_that_only_root_may_enter_is_not_entered(run: Run, tmp
 
 
 @as_root
-async def test_the_jobs_environment_does_not_act_on_the_helper_while_it_is_root(run: Run, tmp_path: Path) -> None:
-    # Python reads these at its start, the loader LD_*: were they the helper's own, it would not get to the command.
+async def test_job_environment_does_not_affect_the_root_helper(run: Run, tmp_path: Path) -> None:
+    # These variables would stop Python or the loader if the helper itself were started with them.
     hostile = (("PYTHONHOME", "/no/such/place"), ("LD_LIBRARY_PATH", str(tmp_path)), ("LD_DEBUG", "files"))
     record = await run(("/bin/echo", "fine"), capture_stdout=True, user="nobody", environment=hostile)
     assert record.stdout == "fine\n"

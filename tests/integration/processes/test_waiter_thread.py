@@ -1,10 +1,9 @@
-"""The same seam where the kernel has no pidfd: a thread waits, everything else stays (the platform is faked)."""
+"""The spawner's fallback to a waiter thread when it cannot use a pidfd."""
 
 from __future__ import annotations
 
 import errno
 import os
-import select
 import signal
 from collections.abc import Callable
 
@@ -21,19 +20,19 @@ from cronstable.runs.runner import RunRequest, RunTools, run_job
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 KEY = RunKey("run", "job", 60)
-OURS = f"990.{os.getpid():07d}"
-"""With a digit more, how long a sleep of these tests takes that no other process of this machine has."""
+SLEEP_PREFIX = f"990.{os.getpid():07d}"
+"""A prefix for sleep durations that identifies the processes of these tests."""
 
 
 def refuse(_: int) -> int:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
-@pytest.fixture(params=["no pidfd at all", "no descriptor left for one", "no descriptor left to watch it"])
-def threaded(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> PosixSpawner:
-    if request.param == "no descriptor left to watch it":
-        monkeypatch.setattr(select, "epoll", lambda: refuse(0))
-        return PosixSpawner()
+@pytest.fixture(params=["no pidfd at all", "no descriptor left for one", "the loop cannot watch it"])
+def threaded(request: pytest.FixtureRequest) -> PosixSpawner:
+    if request.param == "the loop cannot watch it":
+        # epoll rejects regular files.
+        return PosixSpawner(pidfd_open=lambda _: os.open(__file__, os.O_RDONLY))
     return PosixSpawner(pidfd_open=None if request.param == "no pidfd at all" else refuse)
 
 
@@ -50,11 +49,11 @@ async def test_the_exit_code_is_the_same(
 async def test_a_timeout_kills_the_group(
     tools: RunTools, job_of: Callable[..., Job], threaded: PosixSpawner, running: Callable[[str], list[int]]
 ) -> None:
-    job = job_of(f"sleep {OURS}4; true", execution_timeout=0.2)
+    job = job_of(f"sleep {SLEEP_PREFIX}4; true", execution_timeout=0.2)
     with anyio.fail_after(10):
         record = await run_job(RunRequest(KEY, job), replace(tools, spawner=threaded))
     assert record.exit_code == -100
-    assert running(f"{OURS}4") == []
+    assert running(f"{SLEEP_PREFIX}4") == []
 
 
 async def test_without_waitid_the_thread_collects_the_child(
@@ -72,7 +71,7 @@ async def test_without_proc_the_group_is_found_through_the_process_table(
     monkeypatch: pytest.MonkeyPatch, threaded: PosixSpawner, tools: RunTools, job_of: Callable[..., Job]
 ) -> None:
     monkeypatch.setattr(spawn, "HAS_PROC", False)
-    job = job_of(f"trap 'sleep 0.2; exit' TERM; sleep {OURS}3 & wait", execution_timeout=0.2)
+    job = job_of(f"trap 'sleep 0.2; exit' TERM; sleep {SLEEP_PREFIX}3 & wait", execution_timeout=0.2)
     with anyio.fail_after(10):
         record = await run_job(RunRequest(KEY, job), replace(tools, spawner=threaded))
     assert record.exit_code == -100
@@ -83,7 +82,7 @@ def steal(pid: int) -> None:
     os.waitpid(pid, 0)
 
 
-async def test_a_status_that_somebody_else_took_is_unknown_and_not_invented(spawner: PosixSpawner) -> None:
+async def test_exit_code_is_unknown_if_reaped_elsewhere(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sh", "-c", "exit 5"), {"PATH": os.environ["PATH"]}))
     steal(process.pid)
     with anyio.fail_after(10):

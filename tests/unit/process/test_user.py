@@ -1,4 +1,4 @@
-"""Names to numbers, with the account database faked."""
+"""User and group lookup, with a fake account database."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ HOME = (("HOME", "/home/anna"), ("LOGNAME", "anna"), ("USER", "anna"))
         (None, "backup", ProcessUser(None, 34, (34,))),
     ],
 )
-def test_names_become_numbers(user: str | int | None, group: str | int | None, expected: ProcessUser) -> None:
+def test_names_resolve_to_ids(user: str | int | None, group: str | int | None, expected: ProcessUser) -> None:
     assert resolve_identity(user, group, effective_uid=0) == expected
 
 
@@ -57,17 +57,17 @@ def test_names_become_numbers(user: str | int | None, group: str | int | None, e
         (None, None, "neither user nor group"),
     ],
 )
-def test_what_is_unknown_is_refused(user: str | int | None, group: str | None, words: str) -> None:
+def test_unknown_user_or_group_is_rejected(user: str | int | None, group: str | None, words: str) -> None:
     with pytest.raises(IdentityError, match=words):
         resolve_identity(user, group, effective_uid=0)
 
 
-def test_a_daemon_that_is_not_root_switches_to_nobody_not_even_to_itself() -> None:
+def test_only_root_can_switch_user() -> None:
     with pytest.raises(IdentityError, match="only root may switch, and the daemon runs as uid 1001"):
         resolve_identity("anna", None, effective_uid=1001)
 
 
-def test_an_account_database_that_fails_is_said_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_account_database_error_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(name: str) -> pwd.struct_passwd:
         raise OSError(5, "Input/output error")
 
