@@ -1,1 +1,1 @@
-"""The decisions of ``monitoring``, as pure functions of values: no I/O, no clock, no randomness."""
+"""Pure rules for monitoring. They use no I/O, clock or randomness."""

@@ -1,7 +1,4 @@
-"""``sla``: when a job counts as late, long, stale or suspiciously short, and when it is worth saying so (reference 2).
-
-Each limit is a check of its own. A check that trips latches: it is told once, and again only after it recovered.
-"""
+"""Evaluates a job's ``sla`` limits. A breach is reported once, and again only after the check has recovered."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ from cronstable.model.job import Json
 
 
 class Check(StrEnum):
-    """The checks, under the names that reports, the API and metrics call them by."""
+    """An ``sla`` check. The values appear in reports, the API and metrics."""
 
     LATE_START = "lateAfter"
     LONG_RUN = "maxRuntime"
@@ -24,7 +21,7 @@ class Check(StrEnum):
 
     @property
     def key(self) -> str:
-        """The limit in the configuration."""
+        """The configuration key of this check's limit."""
         return f"{self.value}Seconds"
 
 
@@ -32,7 +29,7 @@ Limits = Mapping[Check, Seconds]
 
 
 def limits_of(keys: Mapping[str, Json]) -> Limits:
-    """The limits among the remaining keys of a job (``JobOptions.raw``)."""
+    """Read the ``sla`` limits from ``JobOptions.raw``."""
     sla = keys.get("sla")
     if not isinstance(sla, dict):
         return {}
@@ -41,12 +38,12 @@ def limits_of(keys: Mapping[str, Json]) -> Limits:
 
 
 class Facts(Struct, frozen=True):
-    """A job at the wall instant ``now``.
+    """The input of the ``sla`` checks for one job at wall time ``now``.
 
-    ``due``: the first scheduled time that no run has answered, None when there is none. ``oldest_start``: when the
-    longest living run began. ``success_since``: the last success, or else when this node began to watch the job.
-    ``last_duration``: how long the last successful run took. ``late_start``, ``long_run``: the worst of the runs that
-    started, or ended, since the last look.
+    ``due``: the oldest scheduled time without a run. ``oldest_start``: the start of the oldest active run.
+    ``success_since``: the time of the last success, or else when this node began to watch the job.
+    ``last_duration``: the duration of the last successful run.
+    ``late_start``, ``long_run``: the largest start delay and run duration since the previous poll.
     """
 
     now: float
@@ -59,7 +56,7 @@ class Facts(Struct, frozen=True):
 
 
 class Breach(Struct, frozen=True):
-    """A check that trips: what was seen against what is allowed, in seconds. ``past``: it is over already."""
+    """A failed check, with its limit and observed value in seconds. ``past``: the breach has already ended."""
 
     check: Check
     threshold: Seconds
@@ -68,7 +65,7 @@ class Breach(Struct, frozen=True):
 
     @property
     def words(self) -> str:
-        """For people."""
+        """A description of the breach for logs and reports."""
         seen, limit = f"{self.observed:.0f} s", f"{self.check.key}={self.threshold:g}"
         match self.check:
             case Check.LATE_START if self.past:
@@ -86,7 +83,7 @@ class Breach(Struct, frozen=True):
 
 
 def breaches(limits: Limits, facts: Facts) -> tuple[Breach, ...]:
-    """The checks that trip now, in the order of ``Check``."""
+    """Return the current breaches in the order of ``Check``."""
     spans = {
         Check.LATE_START: None if facts.due is None else facts.now - facts.due,
         Check.LONG_RUN: None if facts.oldest_start is None else facts.now - facts.oldest_start,
@@ -95,21 +92,21 @@ def breaches(limits: Limits, facts: Facts) -> tuple[Breach, ...]:
     ended = {Check.LATE_START: facts.late_start, Check.LONG_RUN: facts.long_run}
     found = []
     for check, span in spans.items():
-        was, limit = ended.get(check), limits.get(check)
+        past_span, limit = ended.get(check), limits.get(check)
         if limit is not None and span is not None and span > limit:
             found.append(Breach(check, limit, span))
-        elif limit is not None and was is not None and was > limit:
-            found.append(Breach(check, limit, was, past=True))
-    least, took = limits.get(Check.SHORT_RUN), facts.last_duration
-    if least is not None and took is not None and took < least:
-        found.append(Breach(Check.SHORT_RUN, least, took))
+        elif limit is not None and past_span is not None and past_span > limit:
+            found.append(Breach(check, limit, past_span, past=True))
+    minimum, duration = limits.get(Check.SHORT_RUN), facts.last_duration
+    if minimum is not None and duration is not None and duration < minimum:
+        found.append(Breach(Check.SHORT_RUN, minimum, duration))
     return tuple(found)
 
 
 def latch(
     latched: frozenset[Check], tripped: Sequence[Breach]
 ) -> tuple[frozenset[Check], tuple[Breach, ...], tuple[Check, ...]]:
-    """What is latched from now on, what is new and has to be told, and what recovered."""
+    """Compare current breaches with earlier ones. Return (breached checks, new breaches, recovered checks)."""
     now = frozenset(breach.check for breach in tripped)
     fresh = tuple(breach for breach in tripped if breach.check not in latched)
     return now, fresh, tuple(check for check in Check if check in latched - now)

@@ -1,1 +1,1 @@
-"""The decisions of ``retry``, as pure functions of values: no I/O, no clock, no randomness."""
+"""Pure rules for retries. They use no I/O, clock or randomness."""

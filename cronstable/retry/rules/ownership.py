@@ -1,9 +1,8 @@
-"""How an attempt is taken from its record, taken over, and given away: one owner through all of it (invariant S6).
+"""Launches, takes over and hands over stored retries, so that each attempt has exactly one owner.
 
-Each move is a generator that yields what is to be asked of the store and is sent the answer, so that the daemon and a
-model of three nodes run the very same steps. A move holds the lock ``retry-claim/<job>``; what it writes is sent
-only while enough of the lock is left for the store to take or refuse it. So whoever reads under the lock sees
-all that was decided under it before.
+Each operation is a generator that yields store requests and receives their answers. It holds the lock
+``retry-claim/<job>`` and writes only while the lock will outlast the request. The next holder of the lock therefore
+sees all earlier writes. See docs/design/state-and-retries.md.
 """
 
 from __future__ import annotations
@@ -15,16 +14,16 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.retry.rules.records import Handoff, Pending, RetryRecord, Settled, spent, still_mine
+from cronstable.retry.rules.records import Handoff, Pending, RetryRecord, Settled, is_still_owned, spent
 
 LOCK_TTL: Final[Seconds] = 30.0
-"""Of the lease ``retry-claim/<job>`` (reference 4.2)."""
+"""The lifetime of the lease ``retry-claim/<job>``."""
 ASK_WITHIN: Final[Seconds] = 10.0
-"""One question to the store (reference 4)."""
+"""The timeout of one store request."""
 
 
 class Locked(Enum):
-    """Whether the lock could be had."""
+    """The result of trying to acquire the lock."""
 
     YES = "yes"
     BUSY = "busy"
@@ -32,21 +31,21 @@ class Locked(Enum):
 
 
 class Written(Enum):
-    """What became of a record."""
+    """The result of appending a record."""
 
     YES = "yes"
     NOT_SENT = "not sent"
-    """Too little of the lock was left."""
+    """The lock was too close to expiry."""
     UNKNOWN = "unknown"
-    """No answer came: it may be there, or come to be there."""
+    """The store did not answer. The record may have been written, or may be written later."""
 
 
 class Lock(Struct, frozen=True):
-    """Take the lock. The answer: ``Locked``."""
+    """A request to acquire the lock, answered with ``Locked``."""
 
 
 class Look(Struct, frozen=True):
-    """Read the last records. The answer: ``Tail``, or None when none came."""
+    """A request to read the latest records, answered with ``Tail``, or None if the store did not answer."""
 
 
 class Tail(Struct, frozen=True):
@@ -56,19 +55,19 @@ class Tail(Struct, frozen=True):
 
     @property
     def newest(self) -> RetryRecord | None:
-        """The one that decides."""
+        """The newest record, which determines the state of the retry."""
         return self.records[-1] if self.records else None
 
 
 class Write(Struct, frozen=True):
-    """Append a record. ``locked``: only while there is enough of the lock. The answer: ``Written``."""
+    """A request to append a record, answered with ``Written``. If ``locked``, the lock must outlast the request."""
 
     record: RetryRecord
     locked: bool = True
 
 
 class Unlock(Struct, frozen=True):
-    """Let go of the lock. The answer is worth nothing."""
+    """A request to release the lock. Its answer is ignored."""
 
 
 Ask: TypeAlias = Lock | Look | Write | Unlock
@@ -76,36 +75,36 @@ Answered: TypeAlias = Locked | Tail | Written | None
 
 
 class Taken(Enum):
-    """What an attempt that is due may do."""
+    """The verdict on launching a due attempt."""
 
     GO = "go"
     LATER = "later"
     GONE = "gone"
-    """Another process has it, or had it: say nothing and write nothing."""
+    """Another process owns or has launched the attempt. Drop it without a report or a record."""
 
 
 def take_alone(launched: Settled, *, fail_closed: bool) -> Generator[Ask, Answered, Taken]:
-    """Take an attempt out of the store where no other node can want it: write down that it is launched, first."""
+    """Record an attempt as launched, without the lock. Use this when no other node can take it over."""
     written = yield Write(launched, locked=False)
     return Taken.GO if written is Written.YES or not fail_closed else Taken.LATER
 
 
 def take(
-    mine: Pending, launched: Settled, *, tries: Sequence[Settled], landed: bool, fail_closed: bool
+    pending: Pending, launched: Settled, *, tries: Sequence[Settled], landed: bool, fail_closed: bool
 ) -> Generator[Ask, Answered, Taken]:
-    """Take an attempt out of a store that other nodes look into.
+    """Record an attempt as launched in a shared store, if this process still owns it.
 
-    ``tries``: earlier ``launched`` without an answer. ``landed``: the store acknowledged ``mine``; if it never did, its
-    absence says nothing. Without an answer of the store: ``fail_closed`` waits, otherwise the attempt goes ahead.
+    ``tries``: this process's earlier unconfirmed ``launched`` records. ``landed``: the store confirmed ``pending``.
+    Otherwise that record may be missing. If the store does not answer, the attempt runs unless ``fail_closed``.
     """
-    unsure = Taken.LATER if fail_closed else Taken.GO
+    fallback = Taken.LATER if fail_closed else Taken.GO
     locked = yield Lock()
     if locked is Locked.BUSY or (locked is not Locked.YES and fail_closed):
         return Taken.LATER
     tail = yield Look()
     if not isinstance(tail, Tail):
-        taken = unsure
-    elif not _is_ours(tail, mine, tries, landed=landed):
+        taken = fallback
+    elif not _may_launch(tail, pending, tries, landed=landed):
         taken = Taken.GONE
     else:
         match (yield Write(launched, locked=locked is Locked.YES)):
@@ -114,25 +113,24 @@ def take(
             case Written.NOT_SENT:
                 taken = Taken.LATER
             case _:
-                taken = unsure
+                taken = fallback
     if locked is Locked.YES:
         yield Unlock()
     return taken
 
 
-def _is_ours(tail: Tail, mine: Pending, tries: Sequence[Settled], *, landed: bool) -> bool:
-    if spent(tail.records, mine.place, tries):
+def _may_launch(tail: Tail, pending: Pending, tries: Sequence[Settled], *, landed: bool) -> bool:
+    if spent(tail.records, pending.place, tries):
         return False
-    return still_mine(tail.records, mine, tries) or (not landed and mine not in tail.records)
+    return is_still_owned(tail.records, pending, tries) or (not landed and pending not in tail.records)
 
 
 def take_over(
     seen: RetryRecord, record: Pending | Settled, obsolete: Settled
 ) -> Generator[Ask, Answered, Written | None]:
-    """Put ``record`` in the place of ``seen``, if that is still the newest; None when it is not, or cannot be had now.
+    """Append ``record`` if ``seen`` is still the newest record. Return None if the takeover was not attempted.
 
-    An attempt that was launched after all gets ``obsolete`` instead. Without an answer nothing is taken over: the next
-    scan looks again.
+    If the attempt turns out to have been launched, append ``obsolete`` instead and return None.
     """
     if (yield Lock()) is not Locked.YES:
         return None
@@ -148,17 +146,18 @@ def take_over(
 
 
 def hand_over(
-    mine: Pending, record: Handoff | Settled, tries: Sequence[Settled]
+    pending: Pending, record: Handoff | Settled, tries: Sequence[Settled]
 ) -> Generator[Ask, Answered, Written | None]:
-    """Hand an attempt over, or write down that it is not to be made, if it is still ours; None when it is not.
+    """Hand over or settle an attempt by appending ``record``.
 
-    Also None when the lock cannot be had: the attempt is as it was, and whoever owns the job finds it overdue.
+    Return None if this process no longer owns the attempt or cannot get the lock. Without the lock the attempt stays
+    pending, and the job's owner takes it over once it is overdue.
     """
     if (yield Lock()) is not Locked.YES:
         return None
     written: Answered = None
     tail = yield Look()
-    if isinstance(tail, Tail) and still_mine(tail.records, mine, tries):
+    if isinstance(tail, Tail) and is_still_owned(tail.records, pending, tries):
         written = yield Write(record)
     yield Unlock()
     return written if isinstance(written, Written) else None

@@ -1,7 +1,7 @@
-"""Retries: how long to wait before which attempt, and who is still to be tried again (reference 2, 2.3 and 4.3).
+"""Retry delays, and the state machine of a job's retry sequence.
 
-A ladder is the sequence of attempts that one job has under way. A job has at most one, and a ladder waits for at most
-one attempt at a time: that is what keeps two ends of runs, or a reload in between, from trying again twice.
+A job has at most one retry sequence, which waits for at most one attempt. Overlapping runs and reloads therefore cannot
+cause duplicate retries.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import Enum
 from hashlib import sha256
-from typing import Final, TypeAlias, assert_never
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,14 +21,13 @@ from cronstable.model.quorum import hrw_owner
 from cronstable.model.runs import RunKey, Trigger
 
 SHORTEST_DEFERRAL: Seconds = 1.0
-"""An attempt that may not start yet is asked about again after its own delay, and not sooner than this."""
+"""The shortest wait before a deferred attempt is checked again."""
 
 
 class RetryPolicy(Struct, frozen=True):
-    """``onFailure.retry``. ``maximum``: attempts after the first one, -1 for ever; delays in seconds.
+    """The settings of ``onFailure.retry``. ``maximum`` is the number of retries, -1 if unlimited.
 
-    ``jitter``: by which part of itself a delay may be shorter, so that jobs which failed together do not come back
-    together; without it delays are exact.
+    ``jitter`` is the largest fraction by which a delay is shortened. It spreads out jobs that failed together.
     """
 
     maximum: int = 0
@@ -38,57 +37,49 @@ class RetryPolicy(Struct, frozen=True):
     jitter: float = 0.0
 
     def allows(self, attempt: int) -> bool:
-        """Is ``attempt`` (1 is the first retry) within the budget?"""
+        """Return True if ``attempt`` is within the retry limit. The first retry is attempt 1."""
         return self.maximum < 0 or attempt <= self.maximum
 
     def delay(self, attempt: int, run_id: str = "") -> Seconds:
-        """The pause before ``attempt``, counted from 1; ``run_id``, that of attempt 0, chooses among the pauses."""
+        """Return the delay before ``attempt`` (1 is the first retry). The first run's ``run_id`` seeds the jitter."""
         try:
             grown = self.initial * self.multiplier ** (attempt - 1)
         except OverflowError:
             grown = self.longest
-        return min(grown, self.longest) * (1 - self.jitter * _fraction(f"{run_id}/{attempt}"))
+        fraction = int.from_bytes(sha256(f"{run_id}/{attempt}".encode()).digest()[:8]) / 2**64
+        return min(grown, self.longest) * (1 - self.jitter * fraction)
 
     @property
     def attempts(self) -> int | None:
-        """How many attempts there are at most, None for no limit."""
+        """The maximum number of retries, None if unlimited."""
         return None if self.maximum < 0 else self.maximum
 
 
-def _fraction(seed: str) -> float:
-    """Between 0 and 1, the same for the same seed."""
-    return int.from_bytes(sha256(seed.encode()).digest()[:8]) / 2**64
-
-
-ONCE: Final = RetryPolicy()
-"""The policy of a job that has none: no attempt but the first."""
+NO_RETRIES: Final = RetryPolicy()
 
 
 def retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
-    """The policy in the remaining keys of a job (``JobOptions.raw``); without one, no attempt but the first."""
+    """Read the retry policy from ``JobOptions.raw``. The default is no retries."""
     hook = keys.get("onFailure")
     retry = hook.get("retry") if isinstance(hook, dict) else None
     if not isinstance(retry, dict):
-        return ONCE
+        return NO_RETRIES
 
-    def number(key: str, default: float) -> float:
+    def read_number(key: str, default: float) -> float:
         value = retry.get(key, default)
         return value if isinstance(value, int | float) else default
 
     return RetryPolicy(
-        int(number("maximumRetries", 0)),
-        float(number("initialDelay", 1)),
-        float(number("maximumDelay", 300)),
-        float(number("backoffMultiplier", 2)),
-        float(number("jitter", 0)),
+        int(read_number("maximumRetries", 0)),
+        float(read_number("initialDelay", 1)),
+        float(read_number("maximumDelay", 300)),
+        float(read_number("backoffMultiplier", 2)),
+        float(read_number("jitter", 0)),
     )
 
 
-# -- the ladder -------------------------------------------------------------------------------------------------------
-
-
 class Wait(Struct, frozen=True):
-    """The next attempt. ``due``: boot seconds; ``delay``: the pause that its place on the ladder asks for."""
+    """A waiting attempt, ``due`` at that boot time. ``delay`` is the policy's delay for this attempt."""
 
     attempt: int
     due: float
@@ -96,11 +87,11 @@ class Wait(Struct, frozen=True):
 
 
 class RetrySequence(Struct, frozen=True):
-    """What is under way for one job.
+    """The state of one job's retries.
 
-    ``first``: attempt 0, whose occurrence all attempts belong to. ``attempt``: the one that was started last.
-    ``members``: the runs that live and whose end counts. ``waiting``: the attempt that is to come.
-    ``deferrals``: how often the attempt of the moment was not let through so far.
+    ``first``: attempt 0, which identifies the occurrence. ``attempt``: the number of the attempt started last.
+    ``members``: ids of the active runs whose outcome affects the sequence. ``waiting``: the next attempt.
+    ``deferrals``: how often the current attempt has been deferred.
     """
 
     policy: RetryPolicy
@@ -112,57 +103,54 @@ class RetrySequence(Struct, frozen=True):
 
 
 class Answer(Enum):
-    """What is said to an attempt that is due."""
+    """The verdict on whether a due attempt may start on this node."""
 
     GO = "go"
     NOT_NOW = "not now"
     MOVED = "moved"
-    """Another node owns the job now, positively."""
+    """Another node is known to own the job now."""
 
 
 class Admitted(Struct, frozen=True):
-    """A run was let in; it is about to be spawned."""
+    """Event: a run was admitted and is about to be spawned."""
 
     key: RunKey
     policy: RetryPolicy
 
 
 class Failed(Struct, frozen=True):
-    """A run ended as a failure."""
+    """Event: a run failed."""
 
     key: RunKey
 
 
 class Succeeded(Struct, frozen=True):
-    """A run ended well."""
+    """Event: a run succeeded."""
 
     key: RunKey
 
 
 class Dropped(Struct, frozen=True):
-    """A run was cancelled, replaced, or ended in a way that nobody knows: it is never tried again."""
+    """Event: a run was cancelled or replaced, or its outcome is unknown. It is not retried."""
 
     key: RunKey
 
 
 class Due(Struct, frozen=True):
-    """The time of the waiting attempt has come, and this was the answer."""
+    """Event: the waiting attempt is due. ``answer`` determines whether it may start."""
 
     answer: Answer
 
 
 class Refused(Struct, frozen=True):
-    """An attempt was let go and then could not start (overlap), or was stopped right before its spawn."""
+    """Event: an approved attempt did not start, because of an overlap or the last check before the spawn."""
 
     key: RunKey | None
     answer: Answer
 
 
 class Resumed(Struct, frozen=True):
-    """A ladder from before, or of another node, goes on here: ``attempt`` is due in ``delay`` seconds.
-
-    ``first``: attempt 0. A ladder that is under way here is newer, and stays.
-    """
+    """Event: a stored sequence continues, with ``attempt`` due in ``delay`` seconds. Ignored if one is active."""
 
     first: RunKey
     policy: RetryPolicy
@@ -171,102 +159,101 @@ class Resumed(Struct, frozen=True):
 
 
 class Spent(Struct, frozen=True):
-    """An attempt was let go, and its number turned out to be used up: claimed before, by whoever led then."""
+    """Event: an approved attempt cannot start, because an earlier leader already claimed its number."""
 
 
 class Settled(Struct, frozen=True):
-    """The matter is over: the job was removed, disabled or changed, an operator cancelled it, the daemon stops."""
+    """Event: the sequence ends, because its job was removed, disabled, changed or cancelled, or the daemon stops."""
 
 
 RetryEvent: TypeAlias = Admitted | Failed | Succeeded | Dropped | Due | Refused | Resumed | Spent | Settled
 
 
 class Nothing(Struct, frozen=True):
-    """Nothing to do."""
+    """Action: do nothing."""
 
 
 class Arm(Struct, frozen=True):
-    """Wait for the next attempt."""
+    """Action: wait for the next attempt."""
 
     wait: Wait
 
 
 class Defer(Struct, frozen=True):
-    """Wait again for an attempt that was due; ``again``: not for the first time."""
+    """Action: postpone a due attempt. ``again`` is True if it was postponed before."""
 
     wait: Wait
     again: bool
 
 
 class Relaunch(Struct, frozen=True):
-    """Start ``attempt`` now."""
+    """Action: start ``attempt`` now."""
 
     attempt: int
 
 
 class Abandon(Struct, frozen=True):
-    """Let another node have it; ``attempt`` does not come."""
+    """Action: leave ``attempt`` to the node that now owns the job."""
 
     attempt: int
 
 
 class GiveUp(Struct, frozen=True):
-    """The failure is final."""
+    """Action: treat the failure as permanent."""
 
 
 Action: TypeAlias = Nothing | Arm | Defer | Relaunch | Abandon | GiveUp
 
 
-def step(ladder: RetrySequence | None, event: RetryEvent, now: float) -> tuple[RetrySequence | None, Action]:
-    """The ladder of one job after ``event`` at the boot instant ``now``, and what follows from it."""
+def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple[RetrySequence | None, Action]:
+    """Apply ``event`` at boot time ``now``. Return the job's new retry sequence and the action to take."""
     match event:
         case Admitted(key, policy):
-            return _admit(ladder, key, policy), Nothing()
+            return _admit(sequence, key, policy), Nothing()
         case Failed(key):
-            return _fail(ladder, key, now)
+            return _fail(sequence, key, now)
         case Succeeded(key):
-            return (ladder, Nothing()) if ladder is None or key.run_id not in ladder.members else (None, Nothing())
+            return (None if sequence is not None and key.run_id in sequence.members else sequence), Nothing()
         case Dropped(key):
-            return _drop(ladder, key), Nothing()
+            return _drop(sequence, key), Nothing()
         case Due(answer):
-            return _due(ladder, answer, now)
+            return _handle_due(sequence, answer, now)
         case Refused(key, answer):
-            return _refuse(ladder, key, answer, now)
+            return _refuse(sequence, key, answer, now)
         case Resumed():
-            return (_resume(event, now) if ladder is None else ladder), Nothing()
+            return (_resume(event, now) if sequence is None else sequence), Nothing()
         case Spent():
-            over = ladder is not None and ladder.waiting is None and not ladder.members
-            return _next(ladder, now) if ladder is not None and over else (ladder, Nothing())
+            if sequence is not None and sequence.waiting is None and not sequence.members:
+                return _arm_next(sequence, now)
+            return sequence, Nothing()
         case Settled():
             return None, Nothing()
-        case _:
-            assert_never(event)
 
 
-def _admit(ladder: RetrySequence | None, key: RunKey, policy: RetryPolicy) -> RetrySequence | None:
+def _admit(sequence: RetrySequence | None, key: RunKey, policy: RetryPolicy) -> RetrySequence | None:
     match key.trigger:
         case Trigger.CATCHUP:
-            return ladder
-        case Trigger.MANUAL | Trigger.RETRY if ladder is not None:
-            return replace(ladder, members=ladder.members | {key.run_id})
+            return sequence
+        case Trigger.MANUAL | Trigger.RETRY if sequence is not None:
+            return replace(sequence, members=sequence.members | {key.run_id})
         case _:
             return RetrySequence(policy, key, key.attempt, frozenset({key.run_id}))
 
 
-def _fail(ladder: RetrySequence | None, key: RunKey, now: float) -> tuple[RetrySequence | None, Action]:
-    if ladder is None or key.run_id not in ladder.members:
-        return ladder, GiveUp()
-    left = replace(ladder, members=ladder.members - {key.run_id})
-    return (left, Nothing()) if left.waiting is not None else _next(left, now)
+def _fail(sequence: RetrySequence | None, key: RunKey, now: float) -> tuple[RetrySequence | None, Action]:
+    if sequence is None or key.run_id not in sequence.members:
+        return sequence, GiveUp()
+    left = replace(sequence, members=sequence.members - {key.run_id})
+    return (left, Nothing()) if left.waiting is not None else _arm_next(left, now)
 
 
-def _next(ladder: RetrySequence, now: float) -> tuple[RetrySequence | None, Action]:
-    attempt = ladder.attempt + 1
-    if not ladder.policy.allows(attempt):
+def _arm_next(sequence: RetrySequence, now: float) -> tuple[RetrySequence | None, Action]:
+    attempt = sequence.attempt + 1
+    if not sequence.policy.allows(attempt):
         return None, GiveUp()
-    delay = ladder.policy.delay(attempt, ladder.first.run_id)
+    delay = sequence.policy.delay(attempt, sequence.first.run_id)
     wait = Wait(attempt, now + delay, delay)
-    return replace(ladder, waiting=wait, deferrals=0), Arm(wait)
+    return replace(sequence, waiting=wait, deferrals=0), Arm(wait)
 
 
 def _resume(event: Resumed, now: float) -> RetrySequence:
@@ -274,46 +261,46 @@ def _resume(event: Resumed, now: float) -> RetrySequence:
     return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
 
 
-def _drop(ladder: RetrySequence | None, key: RunKey) -> RetrySequence | None:
-    if ladder is None or key.run_id not in ladder.members:
-        return ladder
-    left = replace(ladder, members=ladder.members - {key.run_id})
+def _drop(sequence: RetrySequence | None, key: RunKey) -> RetrySequence | None:
+    if sequence is None or key.run_id not in sequence.members:
+        return sequence
+    left = replace(sequence, members=sequence.members - {key.run_id})
     return left if left.members or left.waiting is not None else None
 
 
-def _due(ladder: RetrySequence | None, answer: Answer, now: float) -> tuple[RetrySequence | None, Action]:
-    if ladder is None or ladder.waiting is None:
-        return ladder, Nothing()
-    wait = ladder.waiting
+def _handle_due(sequence: RetrySequence | None, answer: Answer, now: float) -> tuple[RetrySequence | None, Action]:
+    if sequence is None or sequence.waiting is None:
+        return sequence, Nothing()
+    wait = sequence.waiting
     match answer:
         case Answer.GO:
-            return replace(ladder, attempt=wait.attempt, waiting=None), Relaunch(wait.attempt)
+            return replace(sequence, attempt=wait.attempt, waiting=None), Relaunch(wait.attempt)
         case Answer.NOT_NOW:
-            return _defer(ladder, wait, now)
+            return _defer(sequence, wait, now)
         case Answer.MOVED:
             return None, Abandon(wait.attempt)
-        case _:
-            assert_never(answer)
 
 
 def _refuse(
-    ladder: RetrySequence | None, key: RunKey | None, answer: Answer, now: float
+    sequence: RetrySequence | None, key: RunKey | None, answer: Answer, now: float
 ) -> tuple[RetrySequence | None, Action]:
-    if ladder is None or ladder.waiting is not None or (key is not None and key.run_id not in ladder.members):
-        return ladder if key is None else _drop(ladder, key), Nothing()
-    left = ladder if key is None else replace(ladder, members=ladder.members - {key.run_id})
+    if sequence is None or sequence.waiting is not None or (key is not None and key.run_id not in sequence.members):
+        return sequence if key is None else _drop(sequence, key), Nothing()
+    left = sequence if key is None else replace(sequence, members=sequence.members - {key.run_id})
     if answer is Answer.MOVED:
         return None, Abandon(left.attempt)
     return _defer(left, Wait(left.attempt, now, left.policy.delay(left.attempt, left.first.run_id)), now)
 
 
-def _defer(ladder: RetrySequence, wait: Wait, now: float) -> tuple[RetrySequence, Action]:
+def _defer(sequence: RetrySequence, wait: Wait, now: float) -> tuple[RetrySequence, Action]:
     later = replace(wait, due=now + max(wait.delay, SHORTEST_DEFERRAL))
-    return replace(ladder, waiting=later, deferrals=ladder.deferrals + 1), Defer(later, again=ladder.deferrals > 0)
+    return replace(sequence, waiting=later, deferrals=sequence.deferrals + 1), Defer(
+        later, again=sequence.deferrals > 0
+    )
 
 
 def moved(job: str, view: ClusterView | None) -> bool:
-    """Does another node own ``job``, positively? Doubt of any kind is no (reference 4.3)."""
+    """Return True only if it is certain that another node owns ``job``."""
     if view is None or view.conflict or not view.quorate or not view.settled:
         return False
     if view.distribution == SPREAD:

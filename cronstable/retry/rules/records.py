@@ -1,7 +1,7 @@
-"""What is kept of a retry, so that it survives its daemon and can move to another one (reference 4.2).
+"""The stored records that let a retry survive a restart or move to another node.
 
-One stream a job; its newest record decides. Only ``Pending`` and ``Handoff`` leave something to do. Instants are wall
-seconds here and ISO 8601 in the store.
+Each job has one stream, and its newest record determines the state. Times are wall seconds in memory and ISO 8601 in
+the store. The field names of the records, in camel case, are the stored keys.
 """
 
 from __future__ import annotations
@@ -10,21 +10,22 @@ import math
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import Final, TypeAlias, assert_never
+from typing import Annotated, Final, TypeAlias, assert_never
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.retry.rules.policy import SHORTEST_DEFERRAL, RetryPolicy
 
 OVERDUE: Final[Seconds] = 30.0
-"""How long after its time an attempt of another node may be taken over, unless that node cannot start it any more."""
+"""Seconds by which another node's attempt must be overdue for a takeover, if that node could still start it."""
 
 
 class Settling(StrEnum):
-    """Why nothing is left to do. The values are public: they stand in the store."""
+    """The reason why an attempt is no longer pending. The values are part of the stored format."""
 
     LAUNCHED = "launched"
     SUCCEEDED = "succeeded"
@@ -40,15 +41,14 @@ class Settling(StrEnum):
     REBOOTED = "rebooted"
 
 
-class Place(Struct, frozen=True):
-    """Where on which ladder: ``attempt`` (1 is the first retry) of the occurrence that ``first_run_id`` began.
+class Place(Struct, frozen=True, rename="camel"):
+    """A planned ``attempt`` (1 is the first retry) of the occurrence whose first run was ``first_run_id``.
 
-    ``scheduled_at``: T, None for a manual or @reboot run. ``job_digest``: of the definition that failed.
-    ``not_before``: when the attempt is due. ``armed_at``: when the attempt before it had failed; what began later than
-    that makes this one obsolete, wherever the record has been since.
+    ``scheduled_at``: None for a manual or @reboot run. ``job_digest``: the job definition that failed.
+    ``not_before``: when the attempt is due. ``armed_at``: when the previous one failed; a later run supersedes it.
     """
 
-    attempt: int
+    attempt: Annotated[int, Meta(ge=1)]
     first_run_id: str
     scheduled_at: EpochSeconds | None
     job_digest: str
@@ -56,11 +56,11 @@ class Place(Struct, frozen=True):
     armed_at: float
 
 
-class Pending(Struct, frozen=True):
-    """``host`` waits for an attempt. ``token``: of this very record, and of no other.
+class Pending(Struct, frozen=True, rename="camel"):
+    """A record that ``host`` is waiting to launch an attempt. ``token`` is unique to the record.
 
-    ``claimed_from``: whose it was before. ``boot_id``: of the operating system there, None where there is none.
-    ``voids``: tokens of records that called this very attempt launched before something kept it from starting.
+    ``claimed_from``: the previous owner. ``boot_id``: the host's operating system boot, if known.
+    ``voids``: tokens of "launched" records that this record revokes, because the attempt did not start after all.
     """
 
     place: Place
@@ -72,11 +72,8 @@ class Pending(Struct, frozen=True):
     voids: tuple[str, ...] = ()
 
 
-class Settled(Struct, frozen=True):
-    """Nothing is left to do. ``token``: as in ``Pending``.
-
-    ``attempt``, ``first_run_id``: what this is about, None where it is about all there was.
-    """
+class Settled(Struct, frozen=True, rename="camel"):
+    """A record that an attempt is no longer pending. If ``attempt`` is None, it applies to all earlier attempts."""
 
     reason: Settling
     host: str
@@ -86,8 +83,8 @@ class Settled(Struct, frozen=True):
     first_run_id: str | None = None
 
 
-class Handoff(Struct, frozen=True):
-    """``from_host`` lets go of an attempt that another node is to make. ``voids``: as in ``Pending``."""
+class Handoff(Struct, frozen=True, rename="camel"):
+    """A record that ``from_host`` offers an attempt to the job's new owner. ``voids``: as in ``Pending``."""
 
     place: Place
     from_host: str
@@ -99,133 +96,72 @@ class Handoff(Struct, frozen=True):
 RetryRecord: TypeAlias = Pending | Settled | Handoff
 
 
-# -- in the store -----------------------------------------------------------------------------------------------------
-
-
 def encode(record: RetryRecord) -> dict[str, Json]:
-    """The record as it stands in the store."""
-    match record:
-        case Pending(place, host, token, at, claimed_from, boot_id, voids):
-            found: dict[str, Json] = {"kind": "pending", **_of_place(place), "host": host, "token": token}
-            found |= {"at": _iso(at), "armedAt": _iso(place.armed_at)}
-            optional: dict[str, Json] = {"claimedFrom": claimed_from, "bootId": boot_id, "voids": _list(voids)}
-            return found | {key: value for key, value in optional.items() if value is not None}
-        case Handoff(place, from_host, token, at, voids):
-            found = {"kind": "handoff", **_of_place(place), "fromHost": from_host, "token": token}
-            found |= {"at": _iso(at), "armedAt": _iso(place.armed_at)}
-            return found | {"voids": _list(voids)} if voids else found
-        case Settled(reason, host, token, at, attempt, first):
-            found = {"kind": "settled", "reason": reason.value, "host": host, "token": token, "at": _iso(at)}
-            optional = {"attempt": attempt, "firstRunId": first}
-            return found | {key: value for key, value in optional.items() if value is not None}
-        case _:
-            assert_never(record)
+    """Convert a record to its stored form."""
+    common: dict[str, Json] = {"token": record.token, "at": _format_time(record.at)}
+    data: dict[str, Json]
+    if isinstance(record, Settled):
+        data = {"kind": "settled", "reason": record.reason.value, "host": record.host, **common}
+        data |= {"attempt": record.attempt, "firstRunId": record.first_run_id}
+    else:
+        place = record.place
+        common["armedAt"] = _format_time(place.armed_at)
+        data = {
+            "kind": "pending" if isinstance(record, Pending) else "handoff",
+            "attempt": place.attempt,
+            "firstRunId": place.first_run_id,
+            "scheduledAt": None if place.scheduled_at is None else _format_time(place.scheduled_at),
+            "jobDigest": place.job_digest,
+            "notBefore": _format_time(place.not_before),
+        }
+        if isinstance(record, Pending):
+            data |= {"host": record.host, **common, "claimedFrom": record.claimed_from, "bootId": record.boot_id}
+        else:
+            data |= {"fromHost": record.from_host, **common}
+        data["voids"] = [*record.voids] if record.voids else None
+    return {key: value for key, value in data.items() if value is not None or key == "scheduledAt"}
 
 
 def decode(data: Mapping[str, Json]) -> RetryRecord | None:
-    """Read a record; None for what is none, which leaves nothing to do and is nobody's."""
+    """Parse a stored record. Return None if it is damaged or of an unknown kind."""
+    kind, scheduled = data.get("kind"), data.get("scheduledAt")
     try:
-        match data.get("kind"):
-            case "pending":
-                return Pending(
-                    _place(data),
-                    _text(data, "host"),
-                    _text(data, "token"),
-                    _instant(data["at"]),
-                    _optional(data, "claimedFrom"),
-                    _optional(data, "bootId"),
-                    _texts(data, "voids"),
-                )
-            case "handoff":
-                host, token, at = _text(data, "fromHost"), _text(data, "token"), _instant(data["at"])
-                return Handoff(_place(data), host, token, at, _texts(data, "voids"))
-            case "settled":
-                attempt = data.get("attempt")
-                return Settled(
-                    Settling(_text(data, "reason")),
-                    _text(data, "host"),
-                    _text(data, "token"),
-                    _instant(data["at"]),
-                    attempt if isinstance(attempt, int) else None,
-                    _optional(data, "firstRunId"),
-                )
-            case _:
-                return None
-    except (KeyError, ValueError, TypeError, OverflowError):
+        if kind == "settled":
+            return decode_as(Settled, {**data, "at": _parse_time(data.get("at"))}, lenient=("attempt",))
+        fields: dict[str, Json] = {
+            **data,
+            **{key: _parse_time(data.get(key)) for key in ("at", "notBefore", "armedAt")},
+        }
+        fields["scheduledAt"] = None if scheduled is None else round(_parse_time(scheduled))
+    except (ValueError, OverflowError):
         return None
+    # The stored form is flat, so the nested value is read from the same keys.
+    nested = {**fields, "place": fields}
+    if kind == "pending":
+        return decode_as(Pending, nested, lenient=("voids",))
+    return decode_as(Handoff, nested, lenient=("voids",)) if kind == "handoff" else None
 
 
-def _of_place(place: Place) -> dict[str, Json]:
-    return {
-        "attempt": place.attempt,
-        "firstRunId": place.first_run_id,
-        "scheduledAt": None if place.scheduled_at is None else _iso(place.scheduled_at),
-        "jobDigest": place.job_digest,
-        "notBefore": _iso(place.not_before),
-    }
-
-
-def _place(data: Mapping[str, Json]) -> Place:
-    attempt, scheduled = data["attempt"], data.get("scheduledAt")
-    if not isinstance(attempt, int) or isinstance(attempt, bool) or attempt < 1:
-        raise ValueError("attempt")
-    return Place(
-        attempt,
-        _text(data, "firstRunId"),
-        None if scheduled is None else round(_instant(scheduled)),
-        _text(data, "jobDigest"),
-        _instant(data["notBefore"]),
-        _instant(data["armedAt"]),
-    )
-
-
-def _text(data: Mapping[str, Json], key: str) -> str:
-    value = data[key]
-    if not isinstance(value, str):
-        raise ValueError(key)
-    return value
-
-
-def _texts(data: Mapping[str, Json], key: str) -> tuple[str, ...]:
-    found = data.get(key)
-    return tuple(text for text in found if isinstance(text, str)) if isinstance(found, list) else ()
-
-
-def _list(texts: Sequence[str]) -> Json:
-    return list(texts) or None
-
-
-def _optional(data: Mapping[str, Json], key: str) -> str | None:
-    return None if data.get(key) is None else _text(data, key)
-
-
-def _iso(wall: float) -> str:
-    """To the microsecond, so that reading gives back what was written (``in_microseconds`` rounds the same way)."""
+def _format_time(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
-def _instant(text: Json) -> float:
-    if not isinstance(text, str):
-        raise ValueError("an instant is text")
-    moment = datetime.fromisoformat(text)
-    if moment.tzinfo is None:
-        raise ValueError("an instant has a zone")
+def _parse_time(text: Json) -> float:
+    if not isinstance(text, str) or (moment := datetime.fromisoformat(text)).tzinfo is None:
+        raise ValueError("expected an ISO 8601 time with a zone")
     return moment.timestamp()
 
 
 def in_microseconds(wall: float) -> float:
-    """``wall`` as it comes back from the store: records are compared with what was read."""
+    """Round a wall time to the stored precision, so that a record equals its copy read back from the store."""
     return datetime.fromtimestamp(wall, UTC).timestamp()
 
 
-# -- what is to be done about it --------------------------------------------------------------------------------------
-
-
 class Facts(Struct, frozen=True):
-    """What this node knows of the job that a record is about.
+    """This node's knowledge of the job that a retry record belongs to.
 
-    ``digest``: None when there is no such job; ``deadline``: ``startingDeadlineSeconds``. ``last_start``: when its
-    newest run began (wall seconds), ``last_scheduled``: the newest T that was started, as far as is known here.
+    ``digest``: None if the job does not exist. ``deadline``: its ``startingDeadlineSeconds``.
+    ``last_start``: the wall time at which its newest run started. ``last_scheduled``: its newest started occurrence.
     """
 
     digest: str | None
@@ -238,26 +174,26 @@ class Facts(Struct, frozen=True):
 
 
 class Leave(Struct, frozen=True):
-    """Not ours to decide now. ``until``: wall seconds when it may become so, None when time alone changes nothing."""
+    """Action: leave the record alone. If ``until`` is set, check it again at that wall time."""
 
     until: float | None = None
 
 
 class Settle(Struct, frozen=True):
-    """Write down that nothing is left to do."""
+    """Action: record that the attempt will not run."""
 
     reason: Settling
 
 
 class Rearm(Struct, frozen=True):
-    """It is this host's own, from before: wait so long, then ask the gate as always."""
+    """Action: resume this host's own pending attempt, which is due in ``delay`` seconds."""
 
     pending: Pending
     delay: Seconds
 
 
 class Claim(Struct, frozen=True):
-    """Try to make it ours. ``place``: with its old instants; ``claimed_from``: whose it was."""
+    """Action: try to take the attempt over from ``claimed_from``, keeping its original times."""
 
     place: Place
     claimed_from: str
@@ -266,29 +202,26 @@ class Claim(Struct, frozen=True):
 def at_boot(
     newest: RetryRecord | None, facts: Facts, *, host: str, boot_id: str | None, now: float
 ) -> Rearm | Settle | Leave:
-    """What a daemon that just started does about the newest record of a job (reference 4.2). ``now``: wall seconds."""
-    match newest:
-        case Pending() if newest.host == host:
-            moved = None not in (newest.boot_id, boot_id) and newest.boot_id != boot_id
-            # A manual run shares the ladder and ends nothing; what began it anew has a later T.
-            reason = obsolete(newest.place, replace(facts, last_start=None), now)
-            if facts.reboot and moved:
-                reason = Settling.REBOOTED
-            # After a clock that was ahead, no wait is longer than the policy has any.
-            delay = min(newest.place.not_before - now, max(facts.policy.longest, SHORTEST_DEFERRAL))
-            return Rearm(newest, max(0.0, delay)) if reason is None else Settle(reason)
-        case _:
-            # A handoff is for whoever owns the job now, and another host's wait is its own: the scan looks at both.
-            return Leave()
+    """Decide what a starting daemon does with a job's newest retry record. ``now`` is in wall seconds."""
+    if not isinstance(newest, Pending) or newest.host != host:
+        # The periodic scan handles handoffs and the attempts of other hosts.
+        return Leave()
+    if facts.reboot and None not in (newest.boot_id, boot_id) and newest.boot_id != boot_id:
+        return Settle(Settling.REBOOTED)
+    # Ignore start times: a manual run joins the sequence, and only a later occurrence supersedes it.
+    reason = obsolete(newest.place, replace(facts, last_start=None), now)
+    # Cap the delay, in case the clock was ahead when the record was written.
+    delay = min(newest.place.not_before - now, max(facts.policy.longest, SHORTEST_DEFERRAL))
+    return Rearm(newest, max(0.0, delay)) if reason is None else Settle(reason)
 
 
 def in_scan(
     newest: RetryRecord | None, facts: Facts, *, unsure: Pending | None, grace: Seconds, now: float
 ) -> Claim | Settle | Leave:
-    """What a node that may start the job does about the newest record, when it has no ladder of its own.
+    """Decide what to do with a job's newest record, on a node that may run the job and has no retry sequence for it.
 
-    ``unsure``: a record of this process of which it did not learn whether it was written. ``grace``: how long after
-    its time another node's attempt is taken over; 0 where that node cannot start it any more. ``now``: wall seconds.
+    ``unsure``: a record of this process whose write was not confirmed. ``grace``: how overdue another node's attempt
+    must be for a takeover. ``now`` is in wall seconds.
     """
     match newest:
         case None | Settled():
@@ -305,14 +238,14 @@ def in_scan(
         case None:
             return Claim(place, owner)
         case Settling.JOB_REMOVED | Settling.CONFIG_CHANGED | Settling.DISABLED:
-            # While a new configuration is rolled out, whose is the right one is not for this node to say.
+            # During a rollout, this node cannot know whose configuration is the current one.
             return Leave()
         case reason:
             return Settle(reason)
 
 
 def obsolete(place: Place, facts: Facts, now: float) -> Settling | None:
-    """Why the attempt is not to be made at all, None when it is."""
+    """Return the reason why the attempt must not run, or None if it is still wanted."""
     if facts.digest is None:
         return Settling.JOB_REMOVED
     if not facts.enabled:
@@ -329,28 +262,24 @@ def obsolete(place: Place, facts: Facts, now: float) -> Settling | None:
 
 
 def spent(tail: Sequence[RetryRecord], place: Place, tries: Sequence[Settled] = ()) -> bool:
-    """Whether the attempt was launched, says any record that is not of ``tries`` and that no later one takes back.
+    """Return True if any record shows that the attempt was launched, ignoring ``tries`` and revoked records.
 
-    Not only the newest: a record of its arming that lands late, after a hung write, must not bring it back.
+    All records are checked: a "pending" record can arrive late after a hung write, and must not cause a second launch.
     """
-    what = (Settling.LAUNCHED, place.attempt, place.first_run_id)
-    void = {token for record in tail if isinstance(record, Pending | Handoff) for token in record.voids}
+    launch = (Settling.LAUNCHED, place.attempt, place.first_run_id)
+    revoked = {token for record in tail if isinstance(record, Pending | Handoff) for token in record.voids}
     return any(
-        (record.reason, record.attempt, record.first_run_id) == what
+        (record.reason, record.attempt, record.first_run_id) == launch
         and record not in tries
-        and record.token not in void
+        and record.token not in revoked
         for record in tail
         if isinstance(record, Settled)
     )
 
 
-def still_mine(tail: Sequence[RetryRecord], mine: Pending, tries: Sequence[Settled]) -> bool:
-    """Whether nobody but this process wrote after ``mine``. ``tries``: what it may have written itself since.
-
-    ``tail``: the last records, oldest first. A write without an answer may land late; it says nothing about whose the
-    attempt is, while any record of another process after ours does.
-    """
-    if mine not in tail:
+def is_still_owned(tail: Sequence[RetryRecord], pending: Pending, tries: Sequence[Settled]) -> bool:
+    """Return True if ``tail`` contains ``pending``, followed only by ``tries``, this process's unconfirmed writes."""
+    if pending not in tail:
         return False
-    last = max(index for index, record in enumerate(tail) if record == mine)
+    last = max(index for index, record in enumerate(tail) if record == pending)
     return all(record in tries for record in tail[last + 1 :])

@@ -1,1 +1,1 @@
-"""The decisions of ``runs``, as pure functions of values: no I/O, no clock, no randomness."""
+"""Pure rules for runs. They use no I/O, clock or randomness."""

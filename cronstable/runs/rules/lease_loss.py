@@ -1,8 +1,4 @@
-"""What becomes of a run whose node may lead no more: ``onLeaseLost``.
-
-A node that cannot renew knows the instant from which another one may lead. A job that asks for it is ended before that,
-not after: the process group is gone by the deadline.
-"""
+"""Implements ``onLeaseLost``, which ends a run before the lease deadline, when another node could take over."""
 
 from __future__ import annotations
 
@@ -15,14 +11,13 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import ClusterPolicy, Job
 
 MARGIN: Final[Seconds] = 0.5
-"""From the last signal to the deadline: for the kernel, and for a loop that is late."""
-PART: Final = 1 / 3
-"""Of a term, at most: how long before the deadline SIGTERM may come. In all the time before that a renewal that comes
-late spares the run."""
+"""Seconds between SIGKILL and the lease deadline. This allows for kernel and event loop delays."""
+MAX_NOTICE_FRACTION: Final = 1 / 3
+"""The largest fraction of a term between SIGTERM and SIGKILL. A renewal before SIGTERM saves the run."""
 
 
 class OnLeaseLost(StrEnum):
-    """Values of the key, as users write them."""
+    """The values of the key ``onLeaseLost``."""
 
     CONTINUE = "continue"
     TERM = "term"
@@ -30,30 +25,24 @@ class OnLeaseLost(StrEnum):
 
 
 class Ending(Struct, frozen=True):
-    """``ask_at``: boot instant of the first signal, unless the lease is renewed before.
-
-    ``gone_by``: boot instant of SIGKILL to what is left of the group.
-    """
+    """The boot times for a run's first signal (``ask_at``) and SIGKILL (``gone_by``), unless the lease is renewed."""
 
     ask_at: float
     gone_by: float
 
 
 def on_lease_lost(job: Job) -> OnLeaseLost:
-    """What ``job`` asks for. A run that every node has of its own has no lease to lose."""
-    if "onLeaseLost" not in job.options.raw:
+    """Return the job's ``onLeaseLost`` setting. EveryNode jobs need no lease and always continue."""
+    if "onLeaseLost" not in job.options.raw or job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
         return OnLeaseLost.CONTINUE
-    if job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
-        return OnLeaseLost.CONTINUE
-    return OnLeaseLost(str(job.options.raw.get("onLeaseLost", OnLeaseLost.CONTINUE)))
+    return OnLeaseLost(str(job.options.raw["onLeaseLost"]))
 
 
 def ending(mode: OnLeaseLost, *, deadline: float, term: Seconds, kill_timeout: Seconds) -> Ending:
-    """When a run that does not continue has to be ended, given the deadline as it stands.
+    """Return when to signal a run so that it has ended before ``deadline``.
 
-    ``term``: seconds from a renewal to the deadline that it gave. SIGTERM comes ``kill_timeout`` before the end, but no
-    sooner than in the last third of the term.
+    SIGTERM precedes SIGKILL by ``kill_timeout``, capped at a third of ``term``, the seconds that one renewal grants.
     """
     gone_by = deadline - MARGIN
-    notice = min(kill_timeout, term * PART) if mode is OnLeaseLost.TERM else 0.0
+    notice = min(kill_timeout, term * MAX_NOTICE_FRACTION) if mode is OnLeaseLost.TERM else 0.0
     return Ending(gone_by - notice, gone_by)

@@ -1,9 +1,9 @@
-"""What a due run does about runs of the same job that still live: ``concurrencyPolicy`` (reference 2)."""
+"""Applies ``concurrencyPolicy`` when a job is due while it is still running."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeAlias, assert_never
+from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -12,29 +12,29 @@ from cronstable.model.runs import LiveRun
 
 
 class Start(Struct, frozen=True):
-    """Start beside whatever lives."""
+    """Start the run, alongside any active runs."""
 
 
 class Skip(Struct, frozen=True):
-    """Do not start; ``reason`` names the run that is in the way."""
+    """Skip the run. ``reason`` names the active run that blocks it."""
 
     reason: str
 
 
 class Replace(Struct, frozen=True):
-    """Cancel ``victims``, oldest first, wait until they are over, then start."""
+    """Cancel ``victims``, oldest first, and start the run when they have ended."""
 
     victims: tuple[LiveRun, ...]
 
 
 class Enqueue(Struct, frozen=True):
-    """Start once whatever lives is over."""
+    """Start the run when the active runs have ended."""
 
     behind: LiveRun
 
 
 class Full(Struct, frozen=True):
-    """Do not start: one run waits already, and no more than one may."""
+    """Skip the run, because another is already queued and the queue holds only one."""
 
     waiting: LiveRun
 
@@ -43,10 +43,9 @@ Overlap: TypeAlias = Start | Skip | Replace | Enqueue | Full
 
 
 def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waiting: LiveRun | None = None) -> Overlap:
-    """Decide for one job, given all its ``live`` runs in the order they started, the ``waiting`` one included.
+    """Decide how to handle a new run. ``live`` lists the job's active runs, oldest first, including ``waiting``.
 
-    The caller serialises this per job with the registration of the new run; else two starts at one instant both pass
-    (reference 13, row 52).
+    The caller must decide and register the new run atomically per job, or two simultaneous starts could both pass.
     """
     if not live:
         return Start()
@@ -54,10 +53,8 @@ def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waitin
         case ConcurrencyPolicy.ALLOW:
             return Start()
         case ConcurrencyPolicy.FORBID:
-            return Skip(f"concurrencyPolicy=Forbid and run {live[0].key.run_id} still lives")
+            return Skip(f"concurrencyPolicy=Forbid and run {live[0].key.run_id} is still running")
         case ConcurrencyPolicy.REPLACE:
             return Replace(tuple(live))
         case ConcurrencyPolicy.QUEUE:
             return Enqueue(live[-1]) if waiting is None else Full(waiting)
-        case _:
-            assert_never(policy)

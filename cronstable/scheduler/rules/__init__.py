@@ -1,1 +1,1 @@
-"""The decisions of ``scheduler``, as pure functions of values: no I/O, no clock, no randomness."""
+"""Pure rules for scheduling. They use no I/O, clock or randomness."""

@@ -1,9 +1,11 @@
-"""The agenda: when each job is due next, and what is due now. A heap of instants, no clock."""
+"""A priority queue of each job's next occurrence. See docs/design/schedules.md."""
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Mapping
+from itertools import zip_longest
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -11,13 +13,13 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Job
 
 REPLAY_LIMIT: Seconds = 10.0
-"""A slot up to this late is still run, each missed one in turn (reference 2.2)."""
+"""Seconds by which an occurrence may be late and still run."""
 BACKWARD_LIMIT: Seconds = 86_400.0
-"""A wall clock that went back further than this was wrong before: jobs are seeded anew from the new time."""
+"""If the wall clock jumps back by more seconds than this, scheduling restarts from the new time."""
 
 
 class Due(Struct, frozen=True):
-    """One occurrence to decide about. ``order`` is the job's place in the configuration."""
+    """A due occurrence. ``order`` is the job's position in the configuration."""
 
     scheduled_at: EpochSeconds
     order: int
@@ -25,7 +27,7 @@ class Due(Struct, frozen=True):
 
 
 class Missed(Struct, frozen=True):
-    """Slots of a job that are too old to run: those from ``first`` to ``last``."""
+    """The occurrences of a job from ``first`` to ``last``, which are too late to run."""
 
     job: Job
     first: EpochSeconds
@@ -33,7 +35,7 @@ class Missed(Struct, frozen=True):
 
 
 class Batch(Struct, frozen=True):
-    """What one look at the agenda found. ``rounds``: launch one after the other; within one, at the same time."""
+    """The result of one poll of the queue. Rounds are launched in order, and the runs of a round together."""
 
     rounds: tuple[tuple[Due, ...], ...] = ()
     missed: tuple[Missed, ...] = ()
@@ -47,10 +49,10 @@ class _Entry(Struct):
 
 
 class DueQueue:
-    """Next fires of a job set, as UTC instants (reference 2.2).
+    """Tracks the next occurrence of each job.
 
-    Rules: seeding looks strictly into the future; a slot is advanced before it is handed out, so it is handed out at
-    most once whatever the wall clock does; a reload keeps the next fire of a job whose schedule did not change.
+    A new job starts with its first future occurrence. A job is advanced before its occurrence is returned, so a clock
+    jump cannot return it twice. A reload keeps the next occurrence of a job whose schedule is unchanged.
     """
 
     def __init__(self) -> None:
@@ -58,7 +60,7 @@ class DueQueue:
         self._heap: list[tuple[EpochSeconds, int, str]] = []
 
     def load(self, jobs: Iterable[Job], wall: float) -> None:
-        """Take over a new job set at wall time ``wall``, by difference."""
+        """Replace the job set at wall time ``wall``."""
         old, self._entries = self._entries, {}
         for order, job in enumerate(jobs):
             if job.schedule.reboot or not job.options.enabled:
@@ -73,7 +75,7 @@ class DueQueue:
         self._rebuild()
 
     def reseed(self, wall: float) -> None:
-        """Forget every next fire and seed from ``wall``: the clock before was wrong."""
+        """Recompute every next occurrence from ``wall``, after a large clock correction."""
         for entry in self._entries.values():
             entry.next_at = entry.job.schedule.next_after(int(wall))
             entry.fired_at = None
@@ -85,50 +87,50 @@ class DueQueue:
 
     @property
     def next_at(self) -> EpochSeconds | None:
-        """When the first job is due, None when none ever is."""
+        """The earliest next occurrence of any job, or None."""
         return self._heap[0][0] if self._heap else None
 
     def next_fires(self) -> Mapping[str, EpochSeconds | None]:
-        """Next fire of every scheduled job, in configuration order."""
+        """Return the next occurrence of each scheduled job, in configuration order."""
         return {name: e.next_at for name, e in self._entries.items()}
 
     def take(self, wall: float) -> Batch:
-        """All that is due at ``wall``, advanced past it.
+        """Remove and return the occurrences that are due at ``wall``.
 
-        Slots up to ``REPLAY_LIMIT`` late are replayed one after the other. After a larger gap (suspend, a step of the
-        clock) only the newest slot runs, and only if it is that recent; the older ones are reported as missed.
+        A job that is at most ``REPLAY_LIMIT`` behind gets all its occurrences. A job that is further behind gets only
+        the newest, if that is within the limit. The others are reported as missed.
         """
         queues: list[list[Due]] = []
         missed: list[Missed] = []
         while self._heap and self._heap[0][0] <= wall:
             _, order, name = heapq.heappop(self._heap)
             entry = self._entries[name]
-            slots, lost = self._slots(entry, wall)
+            times, lost = self._advance(entry, wall)
             if lost is not None:
                 missed.append(lost)
-            if slots:
-                queues.append([Due(t, order, entry.job) for t in slots])
-                entry.fired_at = slots[-1]
+            if times:
+                queues.append([Due(t, order, entry.job) for t in times])
+                entry.fired_at = times[-1]
             elif lost is not None:
                 entry.fired_at = lost.last
             if entry.next_at is not None:
                 heapq.heappush(self._heap, (entry.next_at, order, name))
-        return Batch(_rounds(queues), tuple(missed))
+        return Batch(_split_into_rounds(queues), tuple(missed))
 
     @staticmethod
-    def _slots(entry: _Entry, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
+    def _advance(entry: _Entry, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
         first = entry.next_at
         if first is None:
             return [], None
         schedule = entry.job.schedule
         if wall - first <= REPLAY_LIMIT:
-            slots: list[EpochSeconds] = []
+            times: list[EpochSeconds] = []
             at: EpochSeconds | None = first
             while at is not None and at <= wall:
-                slots.append(at)
+                times.append(at)
                 at = schedule.next_after(at)
             entry.next_at = at
-            return slots, None
+            return times, None
         last = schedule.prev_before(int(wall) + 1) or first
         entry.next_at = schedule.next_after(int(wall))
         if wall - last <= REPLAY_LIMIT and last > first:
@@ -136,10 +138,7 @@ class DueQueue:
         return [], Missed(entry.job, first, last)
 
 
-def _rounds(queues: list[list[Due]]) -> tuple[tuple[Due, ...], ...]:
-    """Round k holds the k-th slot of every job: replays of one job never run beside each other."""
-    rounds: list[tuple[Due, ...]] = []
-    for k in range(max((len(q) for q in queues), default=0)):
-        due = [q[k] for q in queues if len(q) > k]
-        rounds.append(tuple(sorted(due, key=lambda d: (d.scheduled_at, d.order))))
-    return tuple(rounds)
+def _split_into_rounds(queues: list[list[Due]]) -> tuple[tuple[Due, ...], ...]:
+    """Put the k-th occurrence of each job into round k, so that a job's occurrences are launched in order."""
+    by_time = attrgetter("scheduled_at", "order")
+    return tuple(tuple(sorted(filter(None, due), key=by_time)) for due in zip_longest(*queues))

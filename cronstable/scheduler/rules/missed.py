@@ -1,7 +1,7 @@
-"""Missed runs: which occurrences of an outage are owed, and which of them are started after all (reference 4.4).
+"""Implements ``onMissed``: selects the occurrences to run after an outage.
 
-A job's watermark is the last occurrence that somebody decided about, whatever the decision was. What lies between it
-and the start of the daemon was missed. Without a watermark nothing was: a job's first run is never a missed one.
+A job's checkpoint is the last occurrence that was run or skipped. Occurrences between the checkpoint and the daemon's
+start were missed. A job without a checkpoint has missed nothing.
 """
 
 from __future__ import annotations
@@ -15,14 +15,15 @@ from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
 
-MOST: Final = 100
-"""Runs that ``run-all`` catches up after one start (reference 4.4)."""
+MAX_CATCH_UP_RUNS: Final = 100
+"""The most runs of a job that ``run-all`` catches up after one start."""
 
 
 class OnMissed(StrEnum):
-    """The key ``onMissed``."""
+    """The values of the key ``onMissed``."""
 
     SKIP = "skip"
     RUN_ONCE = "run-once"
@@ -30,7 +31,7 @@ class OnMissed(StrEnum):
 
 
 class MissedPolicy(Struct, frozen=True):
-    """What a job wants of its missed runs. ``deadline``: seconds after which a run is not worth starting any more."""
+    """A job's settings for missed runs. Occurrences more than ``deadline`` seconds old are not started."""
 
     mode: OnMissed = OnMissed.SKIP
     deadline: Seconds | None = None
@@ -38,7 +39,7 @@ class MissedPolicy(Struct, frozen=True):
 
 
 def missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
-    """The policy in the keys of a job."""
+    """Read the settings for missed runs from ``JobOptions.raw``."""
     jitter = raw.get("catchupJitterSeconds", 0)
     return MissedPolicy(
         OnMissed(str(raw.get("onMissed", OnMissed.SKIP))),
@@ -48,19 +49,19 @@ def missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
 
 
 def starting_deadline(raw: Mapping[str, Json]) -> Seconds | None:
-    """``startingDeadlineSeconds``; None for no deadline."""
+    """Return ``startingDeadlineSeconds``, or None if it is not set."""
     deadline = raw.get("startingDeadlineSeconds")
     return float(deadline) if isinstance(deadline, int | float) else None
 
 
 def delay(job: str, jitter: Seconds) -> Seconds:
-    """How long ``job`` waits before it catches up: the same after every start, and spread over jobs."""
+    """Return the delay before ``job`` catches up: a fraction of ``jitter`` derived from the job name."""
     digest = hashlib.sha256(f"catchup:{job}".encode("utf-8", "surrogatepass")).digest()
     return jitter * int.from_bytes(digest[:6], "big") / 2**48
 
 
 def definition(job: Job) -> str:
-    """What makes ``job`` another one when it changes: occurrences of a schedule that was not in force are not owed."""
+    """Return a string that identifies the job's schedule and zone. A checkpoint for another schedule is ignored."""
     zone = getattr(job.schedule.zone, "key", None) or str(job.schedule.zone)
     return f"{job.schedule.text}|{job.schedule.day_match}|{zone}"
 
@@ -73,17 +74,14 @@ class Gap(Struct, frozen=True):
 
 
 class Checkpoint(Struct, frozen=True):
-    """How far a job has come. ``through``: everything up to it is decided, but for what lies in ``gap``.
-
-    ``gap``: what a catch-up still has to decide about: whoever finds it goes on with it.
-    """
+    """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up ``gap``."""
 
     definition: str
     through: EpochSeconds
     gap: Gap | None = None
 
     def record(self, at: float) -> dict[str, Json]:
-        """As it is kept in ``catchup/<job>``. ``at``: wall seconds of now, for whoever collects what is old."""
+        """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
         kind = "close" if self.gap is None else "open"
         found: dict[str, Json] = {"kind": kind, "at": at, "definition": self.definition, "through": self.through}
         if self.gap is not None:
@@ -92,17 +90,12 @@ class Checkpoint(Struct, frozen=True):
 
     @classmethod
     def of(cls, record: Mapping[str, Json]) -> Checkpoint | None:
-        """The checkpoint in a record; None when it is none."""
-        known, through = record.get("definition"), record.get("through")
-        if not isinstance(known, str) or not isinstance(through, int):
-            return None
-        after, until = record.get("after"), record.get("until")
-        gap = Gap(after, until) if isinstance(after, int) and isinstance(until, int) else None
-        return cls(known, through, gap)
+        """Parse a stored checkpoint. Return None if it is damaged."""
+        return decode_as(cls, {**record, "gap": decode_as(Gap, record)})
 
 
 def gap_of(checkpoint: Checkpoint | None, job: Job, start: EpochSeconds) -> Gap | None:
-    """What was missed before ``start``, when the daemon began; None when nothing can have been."""
+    """Return the range of occurrences missed before the daemon's ``start``, or None if there are none."""
     if checkpoint is None or checkpoint.definition != definition(job):
         return None
     after = checkpoint.through if checkpoint.gap is None else min(checkpoint.gap.after, checkpoint.through)
@@ -110,32 +103,32 @@ def gap_of(checkpoint: Checkpoint | None, job: Job, start: EpochSeconds) -> Gap 
     return Gap(after, start) if last is not None and last > after else None
 
 
-class Owed(Struct, frozen=True):
-    """``run``: what is to be started, oldest first. ``more``: there would be more, were there no bound to it."""
+class CatchUpPlan(Struct, frozen=True):
+    """The missed occurrences to ``run``, oldest first. ``more`` is True if the limit cut off older ones."""
 
     run: tuple[EpochSeconds, ...] = ()
     more: bool = False
 
 
 PausedSince = Callable[[EpochSeconds], EpochSeconds | None]
-"""When the pause began in which an occurrence lies; None when it lies in none."""
+"""A function that returns the start of the pause covering an occurrence, or None."""
 
 
-def owed(schedule: Schedule, gap: Gap, policy: MissedPolicy, now: float, paused_since: PausedSince) -> Owed:
-    """What of ``gap`` is started now: the newest one, or the newest hundred."""
+def owed(schedule: Schedule, gap: Gap, policy: MissedPolicy, now: float, paused_since: PausedSince) -> CatchUpPlan:
+    """Select the newest occurrences in ``gap`` that the policy allows. Paused occurrences are left out."""
     if policy.mode is OnMissed.SKIP:
-        return Owed()
-    limit = 1 if policy.mode is OnMissed.RUN_ONCE else MOST
+        return CatchUpPlan()
+    limit = 1 if policy.mode is OnMissed.RUN_ONCE else MAX_CATCH_UP_RUNS
     found: list[EpochSeconds] = []
     at = schedule.prev_before(gap.until + 1)
     while at is not None and at > gap.after and (policy.deadline is None or now - at <= policy.deadline):
         since = paused_since(at)
         if since is not None:
-            # Backwards, and over a pause in one step: it may have lasted for years of a job that runs every second.
+            # Skip the whole pause in one step. It may cover millions of occurrences.
             at = schedule.prev_before(min(at, since))
             continue
         if len(found) == limit:
-            return Owed(tuple(reversed(found)), more=policy.mode is OnMissed.RUN_ALL)
+            return CatchUpPlan(tuple(reversed(found)), more=policy.mode is OnMissed.RUN_ALL)
         found.append(at)
         at = schedule.prev_before(at)
-    return Owed(tuple(reversed(found)))
+    return CatchUpPlan(tuple(reversed(found)))

@@ -1,4 +1,4 @@
-"""Pauses as intervals: what was paused when, also after it is over (claims.md 15)."""
+"""A job's pauses as time intervals. Past pauses are kept, so that catch-up does not run paused occurrences."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 
 
 class Interval(Struct, frozen=True):
-    """A pause, from ``since`` to ``until`` wall seconds; it may still last. The texts are for people."""
+    """A pause from ``since`` to ``until``, in wall seconds. The field names are the stored keys."""
 
     since: float
     until: float
@@ -22,59 +23,41 @@ class Interval(Struct, frozen=True):
     channel: str = ""
 
     def covers(self, at: float) -> bool:
-        """Whether it was in force at this instant."""
+        """Return True if the pause includes the wall time ``at``."""
         return self.since <= at < self.until
 
 
 def changed(intervals: Sequence[Interval], at: float, pause: Interval | None) -> tuple[Interval, ...]:
-    """At ``at`` what was in force ends, and ``pause`` begins, if there is one."""
-    kept = [replace(one, until=min(one.until, max(one.since, at))) for one in intervals]
+    """End any current pause at ``at``, and add ``pause`` if it is given."""
+    kept = [replace(span, until=min(span.until, max(span.since, at))) for span in intervals]
     if pause is not None:
         kept.append(pause)
-    return tuple(one for one in kept if one.since < one.until)
+    return tuple(span for span in kept if span.since < span.until)
 
 
 def forget(intervals: Sequence[Interval], before: float) -> tuple[Interval, ...]:
-    """Without those that were over ``before`` then."""
-    return tuple(one for one in intervals if one.until > before)
+    """Drop the pauses that ended by the wall time ``before``."""
+    return tuple(span for span in intervals if span.until > before)
 
 
 def paused_since(intervals: Iterable[Interval], at: EpochSeconds) -> EpochSeconds | None:
-    """When the pause began that covers the occurrence ``at``; None when none does."""
-    return min((math.ceil(one.since) for one in intervals if one.covers(at)), default=None)
+    """Return the start of the pause that covers the occurrence ``at``, or None."""
+    return min((math.ceil(span.since) for span in intervals if span.covers(at)), default=None)
 
 
 def record(at: float, pause: Interval | None) -> dict[str, Json]:
-    """A change as ``paused/<job>`` keeps it."""
-    if pause is None:
-        return {"kind": "resume", "at": at}
-    return {
-        "kind": "pause",
-        "at": at,
-        "since": pause.since,
-        "until": pause.until,
-        "note": pause.note,
-        "by": pause.by,
-        "channel": pause.channel,
-    }
+    """Return the record for the stream ``paused/<job>``. A ``pause`` of None records a resume."""
+    return {"kind": "resume", "at": at} if pause is None else {"kind": "pause", "at": at, **asdict(pause)}
 
 
 def replay(records: Iterable[Mapping[str, Json]]) -> tuple[float, tuple[Interval, ...]]:
-    """When the last change was made, and the intervals that all of them come to."""
+    """Apply stored pause and resume records in order. Return the time of the last change and the pauses."""
     intervals: tuple[Interval, ...] = ()
     last = float("-inf")
-    for one in records:
-        at = one.get("at")
-        if not isinstance(at, int | float):
-            continue
-        last = max(last, at)
-        intervals = changed(intervals, at, _interval(one) if one.get("kind") == "pause" else None)
+    for data in records:
+        if (at := decode_as(float, data.get("at"))) is not None:
+            pause = (
+                decode_as(Interval, data, lenient=("note", "by", "channel")) if data.get("kind") == "pause" else None
+            )
+            last, intervals = max(last, at), changed(intervals, at, pause)
     return last, intervals
-
-
-def _interval(one: Mapping[str, Json]) -> Interval | None:
-    since, until = one.get("since"), one.get("until")
-    if not isinstance(since, int | float) or not isinstance(until, int | float):
-        return None
-    texts = [text if isinstance(text := one.get(key), str) else "" for key in ("note", "by", "channel")]
-    return Interval(since, until, *texts)

@@ -1,7 +1,7 @@
-"""One ``@reboot`` run per boot of the operating system and host, where there is a state store (reference 11).
+"""Runs an ``@reboot`` job once per host and operating system boot, if a state store is configured.
 
-A daemon that is started again is no reboot. What tells is the identity that the kernel gives each boot, in a marker
-that is written before the run starts: a run may be lost by that, but never doubled.
+A marker with the kernel's boot id is written before the run starts, so restarting the daemon does not repeat the run. A
+crash between the two steps loses the run.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from msgspec import Struct
 from cronstable.model.job import Json
 
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
-"""Where Linux says which boot this is: a UUID, new each time, the same for all containers of a machine."""
-LONGEST: Final = 64
+"""The Linux file with a UUID that changes at each boot. All containers on a machine see the same value."""
+MAX_BOOT_ID_LENGTH: Final = 64
 
 
 def boot_id(text: str | None) -> str | None:
-    """The identity in what the kernel said, None when it said nothing that can be one."""
+    """Return the boot id in ``text``, or None if the text does not look like one."""
     found = (text or "").strip().lower()
-    plausible = 8 <= len(found) <= LONGEST and all(c in "0123456789abcdef-" for c in found)
+    plausible = 8 <= len(found) <= MAX_BOOT_ID_LENGTH and all(c in "0123456789abcdef-" for c in found)
     return found if plausible else None
 
 
 class Marker(Struct, frozen=True):
-    """The @reboot run of a job on ``host`` in the boot ``boot``, under the definition ``digest``. ``at``: wall seconds.
+    """A record, written at wall time ``at``, that the job with this ``digest`` ran on ``host`` during ``boot``.
 
-    ``survived``: it was started by the daemon before this one and lived on.
+    ``survived``: the previous daemon started the run, and it was still running.
     """
 
     host: str
@@ -39,24 +39,24 @@ class Marker(Struct, frozen=True):
     survived: bool = False
 
     def encode(self) -> dict[str, Json]:
-        """As it stands in the stream ``reboot/<job>``."""
+        """Return the record for the stream ``reboot/<job>``."""
         found: dict[str, Json] = {"host": self.host, "bootId": self.boot, "jobDigest": self.digest, "at": self.at}
         return found | {"survived": True} if self.survived else found
 
 
 class Start(Enum):
-    """What a daemon that just started does about an @reboot job."""
+    """A starting daemon's decision about an @reboot job."""
 
     RUN = "run"
     """Write the marker, then run."""
     RUN_UNMARKED = "run unmarked"
-    """Nobody can tell whether it ran in this boot, and it shall rather run twice than not at all."""
+    """The marker cannot be checked or written. Run the job, at the risk of running it twice."""
     RAN = "ran"
-    """It ran in this boot."""
+    """The job already ran during this boot."""
     SURVIVES = "survives"
-    """Its process, of the daemon before, still lives: write the marker, and do not run."""
+    """The previous daemon's run is still active. Write the marker and do not run."""
     UNKNOWN = "unknown"
-    """Nobody can tell whether it ran in this boot, and it shall not run on a guess."""
+    """The marker cannot be checked or written. Do not run the job."""
 
 
 def decide_start(
@@ -68,9 +68,9 @@ def decide_start(
     survives: bool,
     fail_closed: bool,
 ) -> Start:
-    """``records``: of the stream ``reboot/<job>``, None when they could not be read. ``boot``: of this boot, if known.
+    """Decide whether to run an @reboot job. A marker counts only if its host, boot and job digest all match.
 
-    A marker counts for its host, its boot and its definition alone.
+    ``records``: the stream ``reboot/<job>``, None if it could not be read. ``boot``: the current boot id, if known.
     """
     if survives:
         return Start.SURVIVES
@@ -82,7 +82,7 @@ def decide_start(
 
 
 def after_marking(written: bool, *, fail_closed: bool) -> Start:
-    """What becomes of ``RUN`` once the marker was tried to be written."""
+    """Decide whether to run the job after trying to write its marker."""
     if written:
         return Start.RUN
     return Start.UNKNOWN if fail_closed else Start.RUN_UNMARKED

@@ -1,1 +1,1 @@
-"""The decisions of ``state``, as pure functions of values: no I/O, no clock, no randomness."""
+"""Pure rules for stored state. They use no I/O, clock or randomness."""

@@ -1,27 +1,28 @@
-"""Records of a state store: their envelope, their kinds, and what is kept of each stream (reference 4)."""
+"""State store records: their envelope, stream names, retention counts and the run history format."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Annotated, Final, TypeAlias
 
+from msgspec import Meta, Struct
+
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 
 SCHEMA_VERSION: Final = "v1"
 LONGEST: Final = 1 << 20
-"""Bytes of one record at most, as the contract of the stores has it."""
-
-
-LONGEST_NAME: Final = 512
-"""Characters of the name of a stream at most, by the same contract."""
+"""The largest record that the state store contract allows, in bytes."""
+MAX_STREAM_NAME: Final = 512
+"""The longest stream name that the state store contract allows, in characters."""
 
 
 class WriteKind(StrEnum):
-    """What a write is about; dropped writes are counted under it (reference 8)."""
+    """The kind of a state write. Metrics count dropped writes by kind."""
 
     RUN_RECORD = "run-record"
     CHECKPOINT = "checkpoint"
@@ -45,17 +46,18 @@ KEEP: Final[Mapping[WriteKind, int]] = {
     WriteKind.PAUSE: 64,
     WriteKind.SLOT: 8,
 }
-"""Records kept in a stream of that kind; ``maxRunsPerJob`` says it of runs and of archived output."""
+"""The number of records kept per stream, by kind. For runs and archived output, ``maxRunsPerJob`` applies."""
 
 
 def encode(data: Mapping[str, Json]) -> bytes:
-    """The bytes of a record."""
+    """Wrap ``data`` in a versioned envelope and serialise it."""
     document = {"schemaVersion": SCHEMA_VERSION, "data": data}
     return json.dumps(document, separators=(",", ":"), ensure_ascii=True, allow_nan=False).encode("ascii")
 
 
 def decode(raw: bytes) -> Mapping[str, Json] | None:
-    """What a record says; None when it is torn, no record of ours, or of a version that this one cannot read."""
+    """Return the data of a record, or None if it is corrupt or has an unknown version."""
+    # msgspec's JSON parser would reject lone surrogates, which ``encode`` can write.
     try:
         document = json.loads(raw)
     except (ValueError, RecursionError):
@@ -67,24 +69,15 @@ def decode(raw: bytes) -> Mapping[str, Json] | None:
 
 
 def stream(prefix: str, *names: str) -> str:
-    """The stream ``prefix/name``, in a spelling that every store takes whatever a job is called.
-
-    Stores want no empty part between two ``/`` and 512 characters at most; another name is replaced by its hash.
-    """
+    """Return the stream name ``prefix/name``. A name that is too long or has an empty part is replaced by its hash."""
     text = "/".join((prefix, *names))
-    if all(text.split("/")) and len(text) <= LONGEST_NAME:
+    if all(text.split("/")) and len(text) <= MAX_STREAM_NAME:
         return text
     return f"{prefix}/~{hashlib.sha256('/'.join(names).encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
-# -- rows of the run history ------------------------------------------------------------------------------------------
-
-
 def run_row(record: RunRecord, node: str) -> Mapping[str, Json]:
-    """What ``runs/<job>`` keeps of a run or a skip: everything but its output. Times are seconds of wall clocks.
-
-    ``node``: who writes it down, and ran it unless the record says otherwise.
-    """
+    """Return the record for the stream ``runs/<job>``, without output. ``node`` is used if the run names no node."""
     used = record.resources
     row: dict[str, Json] = {
         "runId": record.key.run_id,
@@ -110,57 +103,51 @@ def run_row(record: RunRecord, node: str) -> Mapping[str, Json]:
     return {key: value for key, value in row.items() if value is not None}
 
 
+_Whole: TypeAlias = Annotated[float, Meta(gt=-1e30, lt=1e30)]
+"""A stored integer. Finite floats are accepted too, and truncated."""
+
+
+class _StoredResources(Struct, rename="camel"):
+    cpu_user: float = 0.0
+    cpu_system: float = 0.0
+    max_rss: _Whole = 0
+    samples: _Whole = 0
+
+
+class _StoredRun(Struct, rename="camel"):
+    outcome: Outcome
+    finished_at: float
+    run_id: str = ""
+    scheduled_at: _Whole | None = None
+    attempt: _Whole = 0
+    trigger: Trigger = Trigger.SCHEDULE
+    exit_code: _Whole | None = None
+    started_at: float | None = None
+    duration: float | None = None
+    fail_reason: str | None = None
+    skip_reason: str | None = None
+    resources: _StoredResources | None = None
+    node: str | None = None
+
+
 def run_of(job: str, row: Mapping[str, Json]) -> RunRecord | None:
-    """The run that a row tells of; None when it is not a row as ``run_row`` makes them."""
-    try:
-        key = RunKey(
-            str(row.get("runId", "")),
-            job,
-            _maybe(row, "scheduledAt", int),
-            int(_number(row.get("attempt", 0))),
-            Trigger(str(row.get("trigger", "schedule"))),
-        )
-        return RunRecord(
-            key,
-            Outcome(str(row["outcome"])),
-            _maybe(row, "exitCode", int),
-            _maybe(row, "startedAt", float),
-            _number(row["finishedAt"]),
-            _maybe(row, "duration", float),
-            fail_reason=_text(row, "failReason"),
-            skip_reason=_text(row, "skipReason"),
-            resources=_used(row.get("resources")),
-            node=_text(row, "node"),
-        )
-    except (KeyError, ValueError, TypeError):
+    """Parse a record of the stream ``runs/<job>``. Return None if it is damaged."""
+    run = decode_as(_StoredRun, row, lenient=("runId", "failReason", "skipReason", "resources", "node"))
+    if run is None:
         return None
-
-
-def _used(found: Json) -> Resources | None:
-    if not isinstance(found, dict):
-        return None
-    return Resources(
-        cpu_user=_number(found.get("cpuUser", 0)),
-        cpu_system=_number(found.get("cpuSystem", 0)),
-        max_rss=int(_number(found.get("maxRss", 0))),
-        taken=int(_number(found.get("samples", 0))),
+    used = run.resources
+    resources = Resources(used.cpu_user, used.cpu_system, int(used.max_rss), taken=int(used.samples)) if used else None
+    return RunRecord(
+        RunKey(
+            run.run_id, job, None if run.scheduled_at is None else int(run.scheduled_at), int(run.attempt), run.trigger
+        ),
+        run.outcome,
+        None if run.exit_code is None else int(run.exit_code),
+        run.started_at,
+        run.finished_at,
+        run.duration,
+        run.fail_reason,
+        run.skip_reason,
+        resources=resources,
+        node=run.node,
     )
-
-
-def _number(value: Json) -> float:
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError("a number was expected")
-    return float(value)
-
-
-Kind = TypeVar("Kind", int, float)
-
-
-def _maybe(row: Mapping[str, Json], key: str, kind: Callable[[float], Kind]) -> Kind | None:
-    value = row.get(key)
-    return None if value is None else kind(_number(value))
-
-
-def _text(row: Mapping[str, Json], key: str) -> str | None:
-    value = row.get(key)
-    return value if isinstance(value, str) else None

@@ -1,8 +1,8 @@
-"""What of a removed job may go: the rule over manifests (reference 4.7). Values in, verdicts out.
+"""Decides when the records of a removed job may be deleted.
 
-Each node writes which jobs it knows, every six hours, to ``manifests/<host>``. The records of a job go when no recent
-manifest names it, its newest record is older than the grace, and the manifests cover the whole grace without a hole:
-a fleet that comes back from a long rest has said nothing yet about the jobs of nodes that are still to come.
+Every six hours, each node lists its jobs in ``manifests/<host>``. A job's records are deleted when neither a manifest
+nor a record within the grace period mentions it. The manifests must also cover that whole period. Otherwise the first
+node back after a long shutdown would delete the jobs of nodes that have not started yet.
 """
 
 from __future__ import annotations
@@ -15,20 +15,21 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.state.rules.records import stream
 
 MANIFEST_EVERY: Final[Seconds] = 6 * 3600.0
-LARGEST_HOLE: Final[Seconds] = 24 * 3600.0
-"""Between two manifests of any node: three in a row may be missing."""
-OF_JOBS: Final = ("runs", "logs", "catchup", "retries", "reboot", "inflight", "slots", "paused")
-"""First parts of the streams that belong to a job."""
+MAX_MANIFEST_GAP: Final[Seconds] = 24 * 3600.0
+"""The longest time without a manifest from any node that still counts as covered."""
+JOB_STREAM_PREFIXES: Final = ("runs", "logs", "catchup", "retries", "reboot", "inflight", "slots", "paused")
+"""The prefixes of the streams that belong to a job."""
 
-_TIMES: Final = ("finishedAt", "at", "startedAt", "armedAt", "notBefore", "until", "decidedAt", "scheduledAt")
+_TIME_KEYS: Final = ("finishedAt", "at", "startedAt", "armedAt", "notBefore", "until", "decidedAt", "scheduledAt")
 
 
 class Manifest(Struct, frozen=True):
-    """Which jobs a node knew. ``at``: wall seconds."""
+    """The names of the jobs that a node had at wall time ``at``."""
 
     host: str
     job_set_id: str
@@ -36,30 +37,23 @@ class Manifest(Struct, frozen=True):
     at: float
 
     def row(self) -> Mapping[str, Json]:
-        """As it is kept."""
+        """Return the record for the stream ``manifests/<host>``."""
         names: list[Json] = [*sorted(self.names)]
         return {"host": self.host, "jobSetId": self.job_set_id, "names": names, "at": self.at}
 
 
 def manifest_of(row: Mapping[str, Json]) -> Manifest | None:
-    """The manifest that a row tells of; None when it tells of none."""
-    names, at = row.get("names"), row.get("at")
-    if not isinstance(names, list) or isinstance(at, bool) or not isinstance(at, int | float):
-        return None
-    if not all(isinstance(name, str) for name in names):
-        return None
-    return Manifest(
-        str(row.get("host", "")), str(row.get("jobSetId", "")), frozenset(str(name) for name in names), float(at)
-    )
+    """Parse a stored manifest. Return None if it is damaged."""
+    return decode_as(Manifest, {**row, "host": str(row.get("host", "")), "job_set_id": str(row.get("jobSetId", ""))})
 
 
 def manifests_kept(grace: Seconds | None) -> int:
-    """How many manifests a node keeps, so that they can cover ``grace``."""
+    """Return how many manifests a node must keep to cover the grace period."""
     return 4 + math.ceil((grace or 0.0) / MANIFEST_EVERY)
 
 
 class Retention(Struct, frozen=True):
-    """What the manifests say at one instant. ``grace`` in seconds, ``now`` in wall seconds."""
+    """The jobs ``named`` by manifests in the ``grace`` seconds before ``now``, and whether that period is covered."""
 
     grace: Seconds
     now: float
@@ -68,51 +62,46 @@ class Retention(Struct, frozen=True):
 
     @classmethod
     def of(cls, manifests: Iterable[Manifest], grace: Seconds, now: float) -> Retention:
-        """Read the manifests of all nodes. One from the future counts as recent: some clock is wrong."""
+        """Summarise the manifests of all nodes. A manifest dated in the future counts as recent."""
         found = list(manifests)
         named = frozenset(name for manifest in found if manifest.at > now - grace for name in manifest.names)
-        return cls(grace, now, named, _covered(sorted(manifest.at for manifest in found), now - grace, now))
+        return cls(grace, now, named, _is_covered(sorted(manifest.at for manifest in found), now - grace, now))
 
     def candidate(self, name: str) -> bool:
-        """Whether the stream ``name`` belongs to a job that nobody named for a whole grace."""
+        """Return True if the stream ``name`` belongs to a job that no manifest listed during the whole grace period."""
         prefix, _, rest = name.partition("/")
-        if not self.covered or not rest or prefix not in OF_JOBS:
+        if not self.covered or not rest or prefix not in JOB_STREAM_PREFIXES:
             return False
         if prefix == "catchup" and rest.startswith("~"):
-            # The hash of a job and a node: whose it is cannot be told.
+            # This name is a hash of job and node, so its job cannot be determined.
             return False
         return not any(
-            name == stream(prefix, job) or name.startswith(f"{prefix}/{job}/") for job in self._that_could_own(rest)
+            name == stream(prefix, job) or name.startswith(f"{prefix}/{job}/")
+            for job in self._find_possible_owners(rest)
         )
 
     def may_go(self, newest: Mapping[str, Json] | None) -> bool:
-        """Whether the newest record of a candidate is old enough. One that tells no time stays."""
-        if newest is None:
-            return False
-        at = record_time(newest)
+        """Return True if a stream's newest record is older than the grace period. A record without a time is not."""
+        at = None if newest is None else find_latest_time(newest)
         return at is not None and at <= self.now - self.grace
 
-    def _that_could_own(self, rest: str) -> Iterable[str]:
-        """Jobs of which ``rest`` may be the name: itself, its beginnings up to a ``/``, or any, when it is a hash."""
+    def _find_possible_owners(self, rest: str) -> Iterable[str]:
+        """Return the listed jobs that could own a stream whose name ends in ``rest``. A hash could belong to any."""
         if rest.startswith("~"):
             return self.named
         parts = rest.split("/")
         return [job for end in range(1, len(parts) + 1) if (job := "/".join(parts[:end])) in self.named]
 
 
-def record_time(data: Mapping[str, Json]) -> float | None:
-    """The latest wall time that a record tells, as seconds or RFC 3339; None when it tells none."""
-    times = [at for key in _TIMES if (at := _seconds(data.get(key))) is not None]
+def find_latest_time(data: Mapping[str, Json]) -> float | None:
+    """Return the latest wall time in a record, or None. Stored times are numbers or RFC 3339 text."""
+    times = [at for key in _TIME_KEYS if (at := _parse_time(data.get(key))) is not None]
     return max(times, default=None)
 
 
-def _seconds(value: Json) -> float | None:
-    if isinstance(value, bool):
-        return None
-    if isinstance(value, int | float):
-        return float(value)
+def _parse_time(value: Json) -> float | None:
     if not isinstance(value, str):
-        return None
+        return None if value is None else decode_as(float, value)
     try:
         at = datetime.fromisoformat(value)
     except ValueError:
@@ -120,11 +109,11 @@ def _seconds(value: Json) -> float | None:
     return at.timestamp() if at.tzinfo is not None else None
 
 
-def _covered(times: list[float], start: float, end: float) -> bool:
-    """Whether ``times`` begin before ``start`` and leave no hole up to ``end``."""
+def _is_covered(times: list[float], start: float, end: float) -> bool:
+    """Return True if the sorted ``times`` cover the period from ``start`` to ``end`` without a long gap."""
     last: float | None = None
     for at in times:
-        if last is not None and at > start and min(at, end) - max(last, start) > LARGEST_HOLE:
+        if last is not None and at > start and min(at, end) - max(last, start) > MAX_MANIFEST_GAP:
             return False
         last = at
-    return bool(times) and times[0] <= start and last is not None and end - max(last, start) <= LARGEST_HOLE
+    return bool(times) and times[0] <= start and last is not None and end - max(last, start) <= MAX_MANIFEST_GAP

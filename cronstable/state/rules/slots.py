@@ -1,7 +1,7 @@
-"""Slots: one node at a time runs a job whose ``concurrencyScope`` is ``cluster`` (reference 4.5).
+"""Slots, which let only one node at a time run a job with ``concurrencyScope: cluster``.
 
-A slot is the lease ``slots/<job>`` of the state store, held from the first local run of the job to its last. How one is
-entered is a generator that yields what is to be asked and is sent the answer; what is held is a value.
+A slot is the lease ``slots/<job>`` in the state store. A node holds it as long as the job has a run there. Acquiring it
+is a generator that yields requests and receives an ``Answer`` for each.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping
 from collections.abc import Set as AbstractSet
 from enum import Enum
-from typing import Final, TypeAlias, assert_never
+from typing import Final, Literal, TypeAlias, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,40 +17,38 @@ from msgspec.structs import replace
 from cronstable.election.rules.lease import CHALLENGER_MARGIN, bounded_ttl, dead_at
 from cronstable.election.rules.lease_state import Standing
 from cronstable.model.clock import Instant, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
 SHORTEST_TTL: Final[Seconds] = 5.0
-"""Of ``state.slotTtlSeconds`` (reference 4)."""
-LOOK_EVERY: Final[Seconds] = 1.0
-"""How often a slot that is waited for is tried for."""
+"""The minimum of ``state.slotTtlSeconds``."""
+SLOT_POLL_INTERVAL: Final[Seconds] = 1.0
+"""Seconds between tries to acquire an occupied slot."""
 RENEWALS: Final = 3
-"""Renewals within one ttl."""
-
-
-# -- entering ---------------------------------------------------------------------------------------------------------
+"""The number of renewals per ttl."""
 
 
 class Try(Struct, frozen=True):
-    """Ask for the lease; ``over``: in the place of this record, whose holder counts as dead. The answer: ``Answer``."""
+    """A request to acquire the lease. ``over`` is the record to replace, if its holder is presumed dead."""
 
     over: Seen | None = None
 
 
 class Adopt(Struct, frozen=True):
-    """Renew what this process seems to hold already, after a lost answer. The answer: ``Answer``."""
+    """A request to renew a lease that this process acquired without receiving the answer."""
 
     grant: Grant
 
 
 class AskToEnd(Struct, frozen=True):
-    """Append a cancel record for the holder of this very fence. The answer is worth nothing but its instant."""
+    """A request to append a record that asks the holder of ``fence`` to cancel its runs."""
 
     fence: int
 
 
 class Rest(Struct, frozen=True):
-    """Come back after so many seconds. The answer is worth nothing but its instant."""
+    """A request to sleep."""
 
     seconds: Seconds
 
@@ -59,7 +57,7 @@ SlotAsk: TypeAlias = Try | Adopt | AskToEnd | Rest
 
 
 class Answer(Struct, frozen=True):
-    """``observation``: None when the store did not answer. ``sent``, ``now``: before and after; ``sent`` in boot."""
+    """The result of a request ``sent`` at that boot time. ``observation`` is None if the store did not answer."""
 
     observation: Observation | None
     sent: float
@@ -67,7 +65,7 @@ class Answer(Struct, frozen=True):
 
 
 class Entered(Struct, frozen=True):
-    """The slot is ours until ``until`` (boot seconds) at least. ``dead``: who had it up to now, and did not let go."""
+    """The slot is held at least ``until`` that boot time. ``dead`` is the previous holder, if it never released it."""
 
     grant: Grant
     until: float
@@ -75,41 +73,40 @@ class Entered(Struct, frozen=True):
 
 
 class Occupied(Struct, frozen=True):
-    """Another node runs the job: ``holder``, by name."""
+    """The node named ``holder`` has the slot."""
 
     holder: str
 
 
 class NoAnswer(Struct, frozen=True):
-    """Nobody knows whose the slot is, so nobody is denied and nothing is held."""
+    """The store gave no usable answer. The slot is neither held nor known to be occupied."""
 
 
 Entry: TypeAlias = Entered | Occupied | NoAnswer
 
 
 class Patience(Enum):
-    """What whoever wants the slot does about a holder that lives."""
+    """The strategy for a slot whose holder is alive."""
 
     NONE = "none"
-    """Give up at once: ``Forbid``."""
+    """Give up at once. Used for ``Forbid``."""
     END_IT = "end it"
-    """Ask it to end its runs, and wait: ``Replace``."""
+    """Ask the holder to cancel its runs, then wait. Used for ``Replace``."""
     WAIT = "wait"
-    """Wait for it: a run that outlived its daemon, whose old slot is about to run out."""
+    """Wait. Used for a run that outlived its daemon, whose lease is about to expire."""
 
 
 def entering(
-    patience: Patience, ttl: Seconds, standing: Standing | None, wrote: AbstractSet[str], begun: Instant
+    when_occupied: Patience, ttl: Seconds, standing: Standing | None, own_nonces: AbstractSet[str], begun: Instant
 ) -> Generator[SlotAsk, Answer, tuple[Entry, Standing | None]]:
-    """Get the slot for the first local run. ``standing``: what was seen there last; the new one comes out.
+    """Acquire a slot. Return the result and the new ``standing``: the record last seen, and since when.
 
-    ``wrote``: nonces of this process; nothing else says that a record is its own.
-
-    A living holder is waited for up to twice ``ttl``, if at all. One whose record has run out by the wall clock is
-    waited for as long as claims.md 10 wants it to stand still.
+    Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
+    ``ttl``. A record that has expired by the wall clock is replaced only after it has stayed unchanged for long enough,
+    as in docs/design/election.md.
     """
     over: Seen | None = None
-    asked: int | None = None
+    cancelled_fence: int | None = None
     limit = 2 * ttl
     while True:
         answer = yield Try(over)
@@ -120,28 +117,28 @@ def entering(
                 return Entered(grant, answer.sent + min(grant.ttl, ttl), dead), None
             case Vacant():
                 standing = None
-                holder = "a node that just let go"
-            case Seen(record) if record.nonce in wrote:
+                holder = "a node that just released the slot"
+            case Seen(record) if record.nonce in own_nonces:
                 adopted = yield Adopt(Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at))
                 if isinstance(adopted.observation, Held):
                     grant = adopted.observation.grant
                     return Entered(grant, adopted.sent + min(grant.ttl, ttl)), None
                 return NoAnswer(), None
             case Seen(record):
-                refused = over is not None and _same(over.record, record)
-                if standing is None or not _same(standing.record, record):
+                refused = over is not None and _is_unchanged(over.record, record)
+                if standing is None or not _is_unchanged(standing.record, record):
                     standing = Standing(record, boot)
                 at = dead_at(standing, bounded_ttl(record, ttl, SHORTEST_TTL), answer.now)
                 if boot >= at and not refused:
                     over = Seen(record)
                     continue
                 holder = record.holder.name
-                if patience is Patience.NONE:
-                    if not _ran_out(record, answer.now):
+                if when_occupied is Patience.NONE:
+                    if not _has_expired(record, answer.now):
                         return Occupied(holder), standing
                     limit = 2 * bounded_ttl(record, ttl, SHORTEST_TTL) + CHALLENGER_MARGIN
-                elif patience is Patience.END_IT and asked != record.fence:
-                    asked = record.fence
+                elif when_occupied is Patience.END_IT and cancelled_fence != record.fence:
+                    cancelled_fence = record.fence
                     yield AskToEnd(record.fence)
             case Unreadable() | None:
                 return NoAnswer(), standing
@@ -150,26 +147,23 @@ def entering(
         if boot >= begun.boot + limit:
             return Occupied(holder), standing
         over = None
-        yield Rest(LOOK_EVERY)
+        yield Rest(SLOT_POLL_INTERVAL)
 
 
-def _same(a: LeaseRecord, b: LeaseRecord) -> bool:
+def _is_unchanged(a: LeaseRecord, b: LeaseRecord) -> bool:
     return (a.holder, a.fence, a.nonce, a.mark) == (b.holder, b.fence, b.nonce, b.mark)
 
 
-def _ran_out(record: LeaseRecord, now: Instant) -> bool:
-    """Whether its holder should have renewed it long since, going by the wall clock: a hint, and no proof."""
+def _has_expired(record: LeaseRecord, now: Instant) -> bool:
+    """Return True if the record has expired by the wall clock. This is only a hint, because clocks can differ."""
     return record.expires_at is not None and not now.wall <= record.expires_at + CHALLENGER_MARGIN
 
 
-# -- holding ----------------------------------------------------------------------------------------------------------
-
-
 class Slot(Struct, frozen=True):
-    """What this node has of one slot. ``refs``: local runs that count on it.
+    """This node's state for one slot. ``refs`` counts the local runs that use it.
 
-    ``grant``: None as long as nothing is held; ``until``: boot seconds up to which it surely stands. ``lost``: runs
-    live here and the slot is another's, or nobody knows; ``holder``: the other one, by name, where that is known.
+    ``grant``: the lease, if held. It is valid at least ``until`` that boot time.
+    ``lost``: runs are active here, but another node may have the slot. ``holder`` is that node's name, if known.
     """
 
     refs: int = 0
@@ -180,31 +174,31 @@ class Slot(Struct, frozen=True):
 
 
 class Kept(Struct, frozen=True):
-    """It is ours as before."""
+    """The renewal changed nothing that needs reporting."""
 
 
 class Lost(Struct, frozen=True):
-    """It is not ours any more, for now; the runs go on, and may overlap with those of another node. Said once."""
+    """The slot was just lost. Local runs continue and may overlap with those of another node."""
 
     holder: str | None
 
 
 class Regained(Struct, frozen=True):
-    """It is ours again: nobody had it in between."""
+    """A slot that seemed lost was renewed, so no other node held it in between."""
 
 
 Renewal: TypeAlias = Kept | Lost | Regained
 
 
 def enter(slot: Slot, entered: Entered | None) -> Slot:
-    """One more local run; ``entered`` when it brought the slot with it."""
+    """Add a local run to the slot. Pass ``entered`` if this run acquired the lease."""
     if entered is None:
         return replace(slot, refs=slot.refs + 1)
     return Slot(slot.refs + 1, entered.grant, entered.until)
 
 
 def leave(slot: Slot) -> tuple[Slot, Grant | None]:
-    """One local run less; with the last one goes the grant, which is to be released."""
+    """Remove a local run from the slot. After the last run, also return the grant to release."""
     if slot.refs > 1:
         return replace(slot, refs=slot.refs - 1), None
     return Slot(holder=slot.holder if slot.lost else None), slot.grant
@@ -213,7 +207,7 @@ def leave(slot: Slot) -> tuple[Slot, Grant | None]:
 def renewed(
     slot: Slot, observation: Observation | None, ttl: Seconds, sent: float, boot: float
 ) -> tuple[Slot, Renewal]:
-    """After a renewal that left at ``sent`` and came back at ``boot``, both boot seconds."""
+    """Apply the result of a renewal. ``sent`` and ``boot`` are the boot times of its request and answer."""
     grant = slot.grant
     match observation:
         case Held(new):
@@ -227,22 +221,22 @@ def renewed(
         case Seen() | Unreadable() | None:
             if slot.lost or boot < slot.until:
                 return slot, Kept()
-            # Somebody may have it by now, or not: it is tried for on, and the grant may still turn out to be good.
+            # Another node may hold the slot by now. Keep the grant, because a later renewal may still succeed.
             return replace(slot, lost=True), Lost(None)
-        case _:
-            assert_never(observation)
 
 
-# -- cancel records (stream ``slots/<job>``) --------------------------------------------------------------------------
+class _CancelRecord(Struct):
+    kind: Literal["cancel"]
+    fence: int
+    by: object = "another node"
 
 
 def cancel_record(fence: int, by: str, at: float) -> Mapping[str, Json]:
-    """Asks the holder of ``fence`` to end its runs. ``by``: the node that wants to run; ``at``: wall seconds."""
+    """Return the record for ``slots/<job>`` in which node ``by`` asks the holder of ``fence`` to cancel its runs."""
     return {"kind": "cancel", "fence": fence, "by": by, "at": at}
 
 
 def asked_to_end(record: Mapping[str, Json] | None, fence: int) -> str | None:
-    """Who wants the runs under ``fence`` ended, going by the newest record; None when nobody does."""
-    if record is None or record.get("kind") != "cancel" or record.get("fence") != fence:
-        return None
-    return str(record.get("by", "another node"))
+    """Return the name of the requesting node if ``record`` cancels the runs under ``fence``, otherwise None."""
+    cancel = decode_as(_CancelRecord, record)
+    return str(cancel.by) if cancel is not None and cancel.fence == fence else None

@@ -41,24 +41,24 @@ def test_each_limit_is_a_check_of_its_own(facts: Facts, check: Check, observed: 
         Facts(NOW, due=10_060, oldest_start=10_060.0, success_since=10_060.0),
     ],
 )
-def test_a_limit_that_is_just_reached_is_kept(facts: Facts) -> None:
+def test_reaching_a_limit_exactly_is_no_breach(facts: Facts) -> None:
     assert breaches(ALL, facts) == ()
 
 
-def test_the_words_name_the_key_and_what_was_seen() -> None:
+def test_description_names_the_key_and_observed_value() -> None:
     found = breaches(ALL, Facts(NOW, due=9_900, oldest_start=9_800.0, success_since=1.0, last_duration=1.0))
     assert [b.check for b in found] == list(Check)
     for breach in found:
         assert f"{breach.check.key}={breach.threshold:g}" in breach.words
 
 
-def test_the_limits_of_a_job_are_the_keys_that_it_has() -> None:
+def test_limits_are_read_from_the_job() -> None:
     assert limits_of({}) == {}
     assert limits_of({"sla": {"lateAfterSeconds": 5}}) == {Check.LATE_START: 5.0}
 
 
 @given(st.lists(st.sets(st.sampled_from(list(Check))), max_size=30))
-def test_a_check_is_told_once_until_it_recovers(rounds: list[set[Check]]) -> None:
+def test_breach_is_reported_once_until_recovery(rounds: list[set[Check]]) -> None:
     latched: frozenset[Check] = frozenset()
     told: set[Check] = set()
     for tripped in rounds:
@@ -70,7 +70,7 @@ def test_a_check_is_told_once_until_it_recovers(rounds: list[set[Check]]) -> Non
         assert latched == tripped == told
 
 
-def test_the_words_tell_what_is_over_from_what_goes_on() -> None:
+def test_description_distinguishes_past_and_ongoing_breaches() -> None:
     over = [b.words for b in breaches(ALL, Facts(NOW, late_start=61.0, long_run=101.0))]
     assert over == [
         "a run has started 61 s after its scheduled time (lateAfterSeconds=60)",

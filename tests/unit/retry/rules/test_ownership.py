@@ -1,7 +1,7 @@
-"""One owner of an attempt through all of it: three nodes on one store, in every order that chance finds (S6).
+"""Each attempt has one owner, checked on three randomly interleaved nodes that share a store.
 
-The model knows no gate: each node would start whatever it may. What keeps an attempt from being started twice is the
-records and the lock alone, with stalls, crashes at every step, lost answers and writes that land late.
+The model has no election, so only the records and the lock prevent a double start. It injects stalls, crashes, lost
+answers and late writes.
 """
 
 from __future__ import annotations
@@ -54,15 +54,15 @@ START = 1_800_000_000.0
 LAST = 3
 FACTS = Facts("digest", enabled=True, reboot=False, policy=RetryPolicy(LAST))
 PLACE = Place(1, "run0", 1_799_999_940, "digest", START, START - 10)
-MINE = Pending(PLACE, "node-a", "a1", START - 10)
+OWN = Pending(PLACE, "node-a", "a1", START - 10)
 LAUNCHED = Settled(Settling.LAUNCHED, "node-a", "a2", START, 1, "run0")
 OVER = Settled(Settling.SUPERSEDED_BY_RUN, "node-b", "b2", START, 1, "run0")
 HANDOFF = Handoff(PLACE, "node-a", "a3", START)
-THEIRS = replace(MINE, host="node-b", token="b1", claimed_from="node-a")
+THEIRS = replace(OWN, host="node-b", token="b1", claimed_from="node-a")
 
 
-def play(move: Generator[Ask, Answered, Any], *answers: Answered) -> tuple[list[Ask], Any]:
-    """Answer a move step by step; what it asked, and what came out."""
+def drive(move: Generator[Ask, Answered, Any], *answers: Answered) -> tuple[list[Ask], Any]:
+    """Drive an operation with scripted answers. Return its requests and its result."""
     asked = [next(move)]
     for answer in answers:
         try:
@@ -73,42 +73,40 @@ def play(move: Generator[Ask, Answered, Any], *answers: Answered) -> tuple[list[
 
 
 TAKES: list[tuple[tuple[Answered, ...], bool, Taken]] = [
-    ((Locked.YES, Tail((MINE,)), Written.YES, None), True, Taken.GO),
+    ((Locked.YES, Tail((OWN,)), Written.YES, None), True, Taken.GO),
     ((Locked.BUSY,), False, Taken.LATER),
     ((Locked.UNKNOWN,), True, Taken.LATER),
-    ((Locked.UNKNOWN, Tail((MINE,)), Written.YES), False, Taken.GO),
-    ((Locked.UNKNOWN, Tail((MINE, THEIRS))), False, Taken.GONE),
+    ((Locked.UNKNOWN, Tail((OWN,)), Written.YES), False, Taken.GO),
+    ((Locked.UNKNOWN, Tail((OWN, THEIRS))), False, Taken.GONE),
     ((Locked.YES, None, None), True, Taken.LATER),
     ((Locked.YES, None, None), False, Taken.GO),
-    ((Locked.YES, Tail((MINE, THEIRS)), None), False, Taken.GONE),
+    ((Locked.YES, Tail((OWN, THEIRS)), None), False, Taken.GONE),
     ((Locked.YES, Tail(()), None), False, Taken.GONE),
-    ((Locked.YES, Tail((MINE,)), Written.NOT_SENT, None), False, Taken.LATER),
-    ((Locked.YES, Tail((MINE,)), Written.UNKNOWN, None), True, Taken.LATER),
-    ((Locked.YES, Tail((MINE,)), Written.UNKNOWN, None), False, Taken.GO),
+    ((Locked.YES, Tail((OWN,)), Written.NOT_SENT, None), False, Taken.LATER),
+    ((Locked.YES, Tail((OWN,)), Written.UNKNOWN, None), True, Taken.LATER),
+    ((Locked.YES, Tail((OWN,)), Written.UNKNOWN, None), False, Taken.GO),
 ]
 
 
 @pytest.mark.parametrize(("answers", "fail_closed", "expected"), TAKES)
-def test_an_attempt_is_taken_only_from_a_store_that_says_it_is_ours(
-    answers: tuple[Answered, ...], fail_closed: bool, expected: Taken
-) -> None:
-    asked, taken = play(take(MINE, LAUNCHED, tries=(), landed=True, fail_closed=fail_closed), *answers)
+def test_launch_requires_stored_ownership(answers: tuple[Answered, ...], fail_closed: bool, expected: Taken) -> None:
+    asked, taken = drive(take(OWN, LAUNCHED, tries=(), landed=True, fail_closed=fail_closed), *answers)
     assert taken is expected
     assert (Unlock() in asked) == (answers[0] is Locked.YES)
 
 
-def test_what_the_store_never_acknowledged_is_ours_unless_somebody_else_wrote_after_it() -> None:
+def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
     def taken(*records: RetryRecord) -> Taken:
-        move = take(MINE, LAUNCHED, tries=(), landed=False, fail_closed=False)
+        move = take(OWN, LAUNCHED, tries=(), landed=False, fail_closed=False)
         answers = (Locked.YES, Tail(records), Written.YES, None)
         ours = THEIRS not in records
-        found = play(move, *(answers if ours else (*answers[:2], None)))[1]
+        found = drive(move, *(answers if ours else (*answers[:2], None)))[1]
         assert isinstance(found, Taken)
         return found
 
     assert taken() is Taken.GO
-    assert taken(MINE) is Taken.GO
-    assert taken(MINE, THEIRS) is Taken.GONE
+    assert taken(OWN) is Taken.GO
+    assert taken(OWN, THEIRS) is Taken.GONE
 
 
 @pytest.mark.parametrize(
@@ -119,38 +117,36 @@ def test_what_the_store_never_acknowledged_is_ours_unless_somebody_else_wrote_af
         (Written.UNKNOWN, False, Taken.GO),
     ],
 )
-def test_where_no_other_node_looks_an_attempt_needs_no_lock(
-    written: Written, fail_closed: bool, expected: Taken
-) -> None:
-    asked, taken = play(take_alone(LAUNCHED, fail_closed=fail_closed), written)
+def test_unshared_store_needs_no_lock(written: Written, fail_closed: bool, expected: Taken) -> None:
+    asked, taken = drive(take_alone(LAUNCHED, fail_closed=fail_closed), written)
     assert (asked, taken) == ([Write(LAUNCHED, locked=False)], expected)
 
 
-def test_a_claim_lands_only_on_the_record_that_was_seen() -> None:
-    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
-    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED)), None)[1] is None
-    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, None, None)[1] is None
-    assert play(take_over(MINE, THEIRS, OVER), Locked.BUSY)[1] is None
-    assert play(take_over(MINE, THEIRS, OVER), Locked.UNKNOWN)[1] is None
+def test_takeover_requires_an_unchanged_newest_record() -> None:
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((OWN,)), Written.YES, None)[1] is Written.YES
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((OWN, LAUNCHED)), None)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, None, None)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.BUSY)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.UNKNOWN)[1] is None
 
 
-def test_an_attempt_that_was_launched_is_not_brought_back_by_a_record_that_lands_late() -> None:
-    asked, written = play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((LAUNCHED, MINE)), Written.YES, None)
+def test_late_write_does_not_revive_a_launched_attempt() -> None:
+    asked, written = drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((LAUNCHED, OWN)), Written.YES, None)
     assert (asked[2], written) == (Write(OVER), None)
-    move = take(MINE, replace(LAUNCHED, token="a9"), tries=(), landed=False, fail_closed=False)
-    assert play(move, Locked.YES, Tail((LAUNCHED, MINE)), None)[1] is Taken.GONE
-    again = replace(MINE, token="a8", voids=("a2",))
-    assert play(take_over(again, THEIRS, OVER), Locked.YES, Tail((MINE, LAUNCHED, again)), Written.YES, None)[1] is (
+    move = take(OWN, replace(LAUNCHED, token="a9"), tries=(), landed=False, fail_closed=False)
+    assert drive(move, Locked.YES, Tail((LAUNCHED, OWN)), None)[1] is Taken.GONE
+    again = replace(OWN, token="a8", voids=("a2",))
+    assert drive(take_over(again, THEIRS, OVER), Locked.YES, Tail((OWN, LAUNCHED, again)), Written.YES, None)[1] is (
         Written.YES
     )
     other = replace(LAUNCHED, first_run_id="another")
-    assert play(take_over(MINE, THEIRS, OVER), Locked.YES, Tail((other, MINE)), Written.YES, None)[1] is Written.YES
+    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((other, OWN)), Written.YES, None)[1] is Written.YES
 
 
-def test_an_attempt_is_given_away_only_by_its_owner() -> None:
-    assert play(hand_over(MINE, HANDOFF, ()), Locked.YES, Tail((MINE,)), Written.YES, None)[1] is Written.YES
-    assert play(hand_over(MINE, HANDOFF, ()), Locked.YES, Tail((MINE, THEIRS)), None)[1] is None
-    assert play(hand_over(MINE, HANDOFF, ()), Locked.UNKNOWN)[1] is None
+def test_only_the_owner_can_hand_over() -> None:
+    assert drive(hand_over(OWN, HANDOFF, ()), Locked.YES, Tail((OWN,)), Written.YES, None)[1] is Written.YES
+    assert drive(hand_over(OWN, HANDOFF, ()), Locked.YES, Tail((OWN, THEIRS)), None)[1] is None
+    assert drive(hand_over(OWN, HANDOFF, ()), Locked.UNKNOWN)[1] is None
 
 
 # -- the model --------------------------------------------------------------------------------------------------------
@@ -158,21 +154,21 @@ def test_an_attempt_is_given_away_only_by_its_owner() -> None:
 
 @dataclass
 class Store:
-    """A stream and a lock. ``flying``: sent and not yet landed, with the latest instant at which they may."""
+    """A stream and a lock. ``in_transit`` holds the writes in transit, each with its latest arrival time."""
 
     now: float = START
     records: list[RetryRecord] = field(default_factory=list)
-    flying: list[tuple[float, RetryRecord]] = field(default_factory=list)
+    in_transit: list[tuple[float, RetryRecord]] = field(default_factory=list)
     owner: object = None
     until: float = 0.0
 
     def advance(self, seconds: float) -> None:
         self.now += seconds
-        for one in [one for one in self.flying if one[0] <= self.now]:
+        for one in [one for one in self.in_transit if one[0] <= self.now]:
             self.land(one)
 
     def land(self, one: tuple[float, RetryRecord]) -> None:
-        self.flying.remove(one)
+        self.in_transit.remove(one)
         self.records.append(one[1])
 
 
@@ -183,7 +179,7 @@ class World:
     store: Store = field(default_factory=Store)
     launches: list[tuple[int, str]] = field(default_factory=list)
     lost: bool = False
-    """A node died between taking an attempt and arming the next one: nobody can know (a claim without a start)."""
+    """True if a node died after taking an attempt and before recording the next, which loses the sequence."""
     serial: int = 0
 
     def token(self) -> str:
@@ -193,12 +189,12 @@ class World:
 
 @dataclass
 class Node:
-    """One daemon: what it remembers, and the move it is in the middle of."""
+    """One daemon, with its memory and its current operation."""
 
     world: World
     name: str
     choose: Any
-    mine: Pending | None = None
+    own: Pending | None = None
     due: float = 0.0
     landed: bool = True
     tries: tuple[Settled, ...] = ()
@@ -207,7 +203,7 @@ class Node:
     taken: bool = False
 
     def step(self) -> None:
-        """Go on by one question to the store."""
+        """Advance by one store request."""
         if self.doing is None:
             self.doing = self._next()
         try:
@@ -216,9 +212,9 @@ class Node:
             self.doing = None
 
     def crash(self) -> None:
-        """Everything in memory is gone; what was sent may land still."""
+        """Lose all memory. Writes in transit can still arrive."""
         self.world.lost |= self.taken
-        self.mine, self.tries, self.unsure, self.doing, self.taken = None, (), None, None, False
+        self.own, self.tries, self.unsure, self.doing, self.taken = None, (), None, None, False
         self.doing = self._boot()
 
     def _drive(self, move: Generator[Ask, Answered, Any]) -> Generator[None, None, Any]:
@@ -258,18 +254,18 @@ class Node:
             return end.value
 
     def _write(self, record: RetryRecord) -> Generator[None, None, Written]:
-        """A call that hangs is given up on, and may take effect long after."""
+        """Write a record. A write that times out can take effect much later."""
         store = self.world.store
         hangs = self.world.loses_answers and self.choose(5) == 0
         until = store.now + ASK_WITHIN
         one = (until + (60 if hangs else 0), record)
-        store.flying.append(one)
-        while one in store.flying and store.now < until:
+        store.in_transit.append(one)
+        while one in store.in_transit and store.now < until:
             yield
-            if not hangs and self.choose(2) and one in store.flying:
+            if not hangs and self.choose(2) and one in store.in_transit:
                 store.land(one)
         lost = self.world.loses_answers and self.choose(4) == 0
-        return Written.UNKNOWN if lost or one in store.flying else Written.YES
+        return Written.UNKNOWN if lost or one in store.in_transit else Written.YES
 
     def _boot(self) -> Generator[None, None, None]:
         store = self.world.store
@@ -277,53 +273,53 @@ class Node:
         yield
         match at_boot(newest, FACTS, host=self.name, boot_id=None, now=store.now):
             case Rearm(pending, delay):
-                self.mine, self.landed, self.due = pending, True, store.now + delay
+                self.own, self.landed, self.due = pending, True, store.now + delay
             case _:
                 pass
 
     def _next(self) -> Generator[None, None, None]:
-        if self.mine is None:
+        if self.own is None:
             yield from self._scan()
         elif self.world.store.now >= self.due:
-            yield from (self._give(self.mine) if self.choose(6) == 0 else self._take(self.mine))
+            yield from (self._give(self.own) if self.choose(6) == 0 else self._take(self.own))
         else:
             yield
 
-    def _take(self, mine: Pending) -> Generator[None, None, None]:
+    def _take(self, own: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
-        launched = Settled(Settling.LAUNCHED, self.name, world.token(), store.now, mine.place.attempt, "run0")
+        launched = Settled(Settling.LAUNCHED, self.name, world.token(), store.now, own.place.attempt, "run0")
         self.taken = True
         taken = yield from self._drive(
-            take(mine, launched, tries=self.tries, landed=self.landed, fail_closed=world.fail_closed)
+            take(own, launched, tries=self.tries, landed=self.landed, fail_closed=world.fail_closed)
         )
         self.tries = (*self.tries, launched)
         match taken:
             case Taken.GO if self.choose(6) == 0:
-                # Something keeps it from starting after all: it waits once more, and that is written down.
-                again = replace(mine, token=world.token(), voids=(*mine.voids, *(one.token for one in self.tries)))
-                self.mine, self.tries, self.due = again, (), store.now + 1
+                # The launch is blocked, so the attempt is recorded as pending again.
+                again = replace(own, token=world.token(), voids=(*own.voids, *(one.token for one in self.tries)))
+                self.own, self.tries, self.due = again, (), store.now + 1
                 self.landed = (yield from self._write(again)) is Written.YES
                 self.taken = False
             case Taken.GO:
                 yield
-                world.launches.append((mine.place.attempt, self.name))
-                yield from self._fail(mine)
+                world.launches.append((own.place.attempt, self.name))
+                yield from self._fail(own)
             case Taken.GONE:
-                self.mine, self.tries = None, ()
+                self.own, self.tries = None, ()
             case Taken.LATER:
-                # What may have landed will be found again, and by this process alone.
+                # Only this process can recognise its unconfirmed write.
                 self.due = store.now + 1
-        self.taken = self.taken and self.mine is not None and bool(self.tries)
+        self.taken = self.taken and self.own is not None and bool(self.tries)
 
-    def _fail(self, mine: Pending) -> Generator[None, None, None]:
-        """The attempt failed, as they all do here: arm the next one."""
+    def _fail(self, own: Pending) -> Generator[None, None, None]:
+        """Fail the attempt and schedule the next one."""
         world, store = self.world, self.world.store
         yield
-        self.mine, self.tries = None, ()
-        if mine.place.attempt < LAST:
-            place = replace(mine.place, attempt=mine.place.attempt + 1, not_before=store.now + 5, armed_at=store.now)
+        self.own, self.tries = None, ()
+        if own.place.attempt < LAST:
+            place = replace(own.place, attempt=own.place.attempt + 1, not_before=store.now + 5, armed_at=store.now)
             armed = Pending(place, self.name, world.token(), store.now)
-            self.mine, self.due = armed, place.not_before
+            self.own, self.due = armed, place.not_before
             self.landed = (yield from self._write(armed)) is Written.YES
         self.taken = False
 
@@ -339,15 +335,15 @@ class Node:
         over = Settled(Settling.SUPERSEDED_BY_RUN, self.name, world.token(), store.now)
         match (yield from self._drive(take_over(newest, record, over))):
             case Written.YES:
-                self.mine, self.landed, self.due, self.tries = record, True, store.now, ()
+                self.own, self.landed, self.due, self.tries = record, True, store.now, ()
             case Written.UNKNOWN:
                 self.unsure = record
 
-    def _give(self, mine: Pending) -> Generator[None, None, None]:
+    def _give(self, own: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
-        handoff = Handoff(mine.place, self.name, world.token(), store.now)
-        yield from self._drive(hand_over(mine, handoff, self.tries))
-        self.mine, self.tries, self.taken = None, (), False
+        handoff = Handoff(own.place, self.name, world.token(), store.now)
+        yield from self._drive(hand_over(own, handoff, self.tries))
+        self.own, self.tries, self.taken = None, (), False
 
 
 def attempts(world: World) -> list[int]:
@@ -355,10 +351,10 @@ def attempts(world: World) -> list[int]:
 
 
 def model(chance: Random, world: World) -> list[Node]:
-    """Let three nodes go on in random order, with stalls and crashes; each may be in the middle of anything."""
+    """Run three nodes in random order, with stalls and crashes at any step."""
     nodes = [Node(world, f"node-{letter}", chance.randrange) for letter in "abc"]
     armed = Pending(PLACE, "node-a", world.token(), START - 10)
-    nodes[0].mine, nodes[0].due = armed, PLACE.not_before
+    nodes[0].own, nodes[0].due = armed, PLACE.not_before
     world.store.records.append(armed)
     world.store.advance(chance.choice((0.0, OVERDUE)))
     for _ in range(120):
@@ -368,7 +364,7 @@ def model(chance: Random, world: World) -> list[Node]:
             case 0 | 1 | 2:
                 world.store.advance(chance.choice((1.0, 5.0, 10.0, 21.0, 31.0)))
             case _:
-                # Not one at a time for all: a node that stands still in the middle is what everything is about.
+                # Nodes advance unevenly, so that one can stall in the middle of an operation.
                 node = nodes[chance.randrange(3)]
                 for _ in range(chance.choice((1, 1, 2, 6))):
                     node.step()
@@ -395,14 +391,14 @@ def test_no_attempt_is_launched_twice_and_none_is_lost_while_a_node_lives(fail_c
             world.store.advance(1.0)
         done = attempts(world)
         assert len(set(done)) == len(done), seed
-        # In the end the newest record leaves nothing to do; all attempts were made unless one died in somebody's hands.
+        # Nothing is pending at the end, and all attempts ran unless a crash lost one.
         assert not isinstance(world.store.records[-1], Pending | Handoff), seed
         assert world.lost or sorted(done) == [1, 2, 3], seed
         whole += not world.lost
     assert whole > RUNS / 5
 
 
-def test_a_store_that_loses_answers_never_doubles_an_attempt_where_the_policy_is_to_wait() -> None:
+def test_lost_answers_never_double_an_attempt_when_fail_closed() -> None:
     for seed in range(RUNS):
         world = World(fail_closed=True, loses_answers=True)
         model(Random(seed), world)

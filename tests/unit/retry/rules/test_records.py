@@ -1,4 +1,4 @@
-"""Retry records: what stands in the store, which one decides, and what a starting or scanning node makes of it."""
+"""Retry records: their stored form, and the decisions at startup and during a scan."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from cronstable.retry.rules.records import (
     encode,
     in_microseconds,
     in_scan,
-    still_mine,
+    is_still_owned,
 )
 
 NOW = 1_800_000_000.0
@@ -56,7 +56,7 @@ RECORDS: st.SearchStrategy[RetryRecord] = st.one_of(
 
 
 @given(RECORDS)
-def test_a_record_comes_back_as_it_was_written(record: RetryRecord) -> None:
+def test_record_round_trips(record: RetryRecord) -> None:
     assert decode(encode(record)) == record
 
 
@@ -94,14 +94,14 @@ def test_a_pending_record_has_the_documented_fields() -> None:
         {"scheduledAt": "x"},
     ],
 )
-def test_what_is_no_record_leaves_nothing_to_do(change: dict[str, Any]) -> None:
+def test_damaged_record_is_rejected(change: dict[str, Any]) -> None:
     data = encode(MINE)
     assert decode(data) == MINE
     assert decode({**data, **change}) is None
     assert decode({key: value for key, value in data.items() if key not in change} | change) is None
 
 
-def test_a_settled_record_with_an_unknown_reason_is_no_record() -> None:
+def test_unknown_settle_reason_is_rejected() -> None:
     settled = encode(Settled(Settling.LAUNCHED, "node-a", "t", NOW))
     assert decode({**settled, "reason": "whatever"}) is None
 
@@ -110,9 +110,7 @@ def test_a_settled_record_with_an_unknown_reason_is_no_record() -> None:
 
 
 @pytest.mark.parametrize(("ahead", "delay"), [(5.0, 5.0), (0.0, 0.0), (-3600.0, 0.0), (3600.0, FACTS.policy.longest)])
-def test_an_own_attempt_is_waited_for_until_its_absolute_time_and_no_longer_than_its_policy_has_it(
-    ahead: float, delay: float
-) -> None:
+def test_own_attempt_resumes_at_its_time_capped_by_the_policy(ahead: float, delay: float) -> None:
     mine = replace(MINE, place=replace(PLACE, not_before=NOW + ahead))
     assert at_boot(mine, FACTS, host="node-a", boot_id=None, now=NOW) == Rearm(mine, delay)
 
@@ -127,12 +125,12 @@ SETTLED_BY = [
 ]
 
 
-def test_a_manual_run_in_between_does_not_end_a_ladder_that_is_taken_up_again() -> None:
+def test_manual_run_does_not_supersede_a_resumed_sequence() -> None:
     assert isinstance(at_boot(MINE, replace(FACTS, last_start=NOW - 4), host="node-a", boot_id=None, now=NOW), Rearm)
 
 
 @pytest.mark.parametrize(("facts", "reason"), [one for one in SETTLED_BY if one[0].last_start is None])
-def test_an_own_attempt_that_makes_no_sense_any_more_is_settled_at_boot(facts: Facts, reason: Settling) -> None:
+def test_obsolete_own_attempt_is_settled_at_boot(facts: Facts, reason: Settling) -> None:
     assert at_boot(MINE, facts, host="node-a", boot_id=None, now=NOW) == Settle(reason)
 
 
@@ -164,7 +162,7 @@ def test_an_attempt_of_a_reboot_job_is_settled_only_after_a_real_reboot(
         Settled(Settling.LAUNCHED, "node-a", "t", NOW),
     ],
 )
-def test_what_is_not_an_own_wait_is_left_alone_at_boot(newest: RetryRecord | None) -> None:
+def test_other_records_are_left_alone_at_boot(newest: RetryRecord | None) -> None:
     assert at_boot(newest, FACTS, host="node-a", boot_id=None, now=NOW) == Leave()
 
 
@@ -185,12 +183,12 @@ def test_an_attempt_of_another_node_is_claimed_only_when_it_is_overdue() -> None
     assert scan(MINE, now=due) == Claim(PLACE, "node-a")
 
 
-def test_where_the_other_node_cannot_start_it_any_more_nothing_is_waited_for_but_the_attempts_own_time() -> None:
+def test_takeover_without_grace_happens_at_the_due_time() -> None:
     assert scan(MINE, now=NOW + 4.9, grace=0.0) == Leave(NOW + 5)
     assert scan(MINE, now=NOW + 5.0, grace=0.0) == Claim(PLACE, "node-a")
 
 
-def test_an_own_record_of_unknown_fate_is_claimed_at_once() -> None:
+def test_own_unconfirmed_record_is_claimed_at_once() -> None:
     assert in_scan(MINE, FACTS, unsure=MINE, grace=OVERDUE, now=NOW) == Claim(PLACE, "node-a")
     assert isinstance(in_scan(MINE, FACTS, unsure=replace(MINE, token="x"), grace=OVERDUE, now=NOW), Leave)
 
@@ -205,25 +203,25 @@ def test_a_claim_is_validated_and_a_different_configuration_is_no_reason_to_sett
 
 
 @pytest.mark.parametrize("newest", [None, Settled(Settling.CANCELLED, "node-b", "t", NOW)])
-def test_nothing_is_claimed_where_nothing_is_left_to_do(newest: RetryRecord | None) -> None:
+def test_nothing_is_claimed_without_a_pending_attempt(newest: RetryRecord | None) -> None:
     assert scan(newest, now=NOW + 1000) == Leave()
 
 
-def test_a_run_is_compared_with_the_instant_of_arming_wherever_the_record_has_been_since() -> None:
+def test_superseding_uses_the_original_arming_time() -> None:
     handed = Handoff(PLACE, "node-b", "t", NOW + 50)
     assert scan(handed, replace(FACTS, last_start=NOW - 4), now=NOW + 60) == Settle(Settling.SUPERSEDED_BY_RUN)
     assert scan(handed, replace(FACTS, last_start=NOW - 6), now=NOW + 60) == Claim(PLACE, "node-b")
 
 
-# -- whose it is
+# -- ownership
 
 
-def test_the_newest_record_decides_whose_an_attempt_is() -> None:
+def test_newest_record_determines_the_owner() -> None:
     launched = Settled(Settling.LAUNCHED, "node-a", "t", NOW, 2)
     theirs = replace(MINE, host="node-b", token="other")
-    assert still_mine([theirs, MINE], MINE, [])
-    assert still_mine([MINE, launched], MINE, [launched])
-    assert not still_mine([MINE, launched], MINE, [])
-    assert not still_mine([MINE, theirs], MINE, [launched])
-    assert not still_mine([MINE, theirs, launched], MINE, [launched])
-    assert not still_mine([], MINE, [])
+    assert is_still_owned([theirs, MINE], MINE, [])
+    assert is_still_owned([MINE, launched], MINE, [launched])
+    assert not is_still_owned([MINE, launched], MINE, [])
+    assert not is_still_owned([MINE, theirs], MINE, [launched])
+    assert not is_still_owned([MINE, theirs, launched], MINE, [launched])
+    assert not is_still_owned([], MINE, [])

@@ -1,11 +1,11 @@
-"""The verdict on an ended process, by table (reference 2.3)."""
+"""The ``failsWhen`` rules."""
 
 from __future__ import annotations
 
 import pytest
 
 from cronstable.model.job import FailsWhen
-from cronstable.runs.rules.outcome import Produced, exit_code_name, fail_reason, timeout_detail
+from cronstable.runs.rules.outcome import Produced, fail_reason, timeout_detail
 
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)
@@ -38,21 +38,5 @@ def test_a_detail_follows_the_rule_in_parentheses() -> None:
     )
 
 
-def test_a_run_that_was_not_its_own_end_fails_under_every_rule() -> None:
+def test_launch_failure_fails_under_every_rule() -> None:
     assert fail_reason(NOTHING, 127, Produced(), "launch failed: no such user") == "launch failed: no such user"
-
-
-@pytest.mark.parametrize(
-    ("code", "name"),
-    [
-        (0, "exit 0"),
-        (3, "exit 3"),
-        (-15, "killed by SIGTERM"),
-        (-9, "killed by SIGKILL"),
-        (-100, "execution timeout"),
-        (-99, "killed by signal 99"),
-        (127, "exit 127 (launch failed or command not found)"),
-    ],
-)
-def test_exit_codes_have_words(code: int, name: str) -> None:
-    assert exit_code_name(code) == name

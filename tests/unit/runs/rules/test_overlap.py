@@ -22,7 +22,9 @@ def test_allow_starts_beside_others() -> None:
 
 
 def test_forbid_skips_and_names_the_run_in_the_way() -> None:
-    assert decide_overlap(ConcurrencyPolicy.FORBID, [OLD]) == Skip("concurrencyPolicy=Forbid and run old still lives")
+    assert decide_overlap(ConcurrencyPolicy.FORBID, [OLD]) == Skip(
+        "concurrencyPolicy=Forbid and run old is still running"
+    )
 
 
 def test_replace_cancels_all_living_runs_oldest_first() -> None:

@@ -1,4 +1,4 @@
-"""Which missed runs are owed: pure rules over schedules, pauses and watermarks."""
+"""The selection of missed runs from schedules, pauses and checkpoints."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.scheduler.rules.missed import (
-    MOST,
+    MAX_CATCH_UP_RUNS,
     Checkpoint,
     Gap,
     MissedPolicy,
@@ -41,28 +41,28 @@ def run(text: str, gap: Gap, policy: MissedPolicy, now: float, paused: Any = nev
     return [at - NOON for at in owed(job(text).schedule, gap, policy, now, paused).run]
 
 
-def test_of_a_long_outage_run_once_owes_the_newest_slot_only() -> None:
+def test_run_once_selects_only_the_newest_occurrence() -> None:
     assert run("* * * * *", Gap(NOON - 36_000, NOON), ONCE, NOON) == [0]
     assert run("* * * * *", Gap(NOON, NOON), ONCE, NOON) == []
     assert run("* * * * *", Gap(NOON - 36_000, NOON), MissedPolicy(), NOON) == []
 
 
-def test_run_all_owes_every_slot_oldest_first_and_a_hundred_at_most() -> None:
+def test_run_all_selects_at_most_100_oldest_first() -> None:
     assert run("*/10 * * * *", Gap(NOON - 1800, NOON), ALL, NOON) == [-1200, -600, 0]
     found = owed(job().schedule, Gap(NOON - 36_000, NOON), ALL, NOON, never)
-    assert len(found.run) == MOST
+    assert len(found.run) == MAX_CATCH_UP_RUNS
     assert found.run[-1] == NOON
     assert found.more
-    assert not owed(job().schedule, Gap(NOON - 60 * MOST, NOON), ALL, NOON, never).more
+    assert not owed(job().schedule, Gap(NOON - 60 * MAX_CATCH_UP_RUNS, NOON), ALL, NOON, never).more
 
 
-def test_what_is_later_than_the_deadline_is_not_owed() -> None:
+def test_occurrences_past_the_deadline_are_excluded() -> None:
     late = MissedPolicy(OnMissed.RUN_ALL, deadline=600.0)
     assert run("*/5 * * * *", Gap(NOON - 36_000, NOON), late, NOON + 10) == [-300, 0]
     assert run("@daily", Gap(NOON - 864_000, NOON), MissedPolicy(OnMissed.RUN_ONCE, deadline=60.0), NOON) == []
 
 
-def test_a_pause_owes_nothing_and_is_passed_in_one_step() -> None:
+def test_pause_is_skipped_in_one_step() -> None:
     year = 365 * 86_400
     intervals = (Interval(NOON - year, NOON - 5.5),)
     found = run("* * * * * * *", Gap(NOON - year - 2, NOON), ALL, NOON, lambda at: paused_since(intervals, at))
@@ -72,14 +72,14 @@ def test_a_pause_owes_nothing_and_is_passed_in_one_step() -> None:
     )
 
 
-def test_without_a_watermark_nothing_was_missed() -> None:
+def test_nothing_is_missed_without_a_checkpoint() -> None:
     one = job()
     assert gap_of(None, one, NOON) is None
     assert gap_of(Checkpoint(definition(one), NOON - 600), one, NOON) == Gap(NOON - 600, NOON)
     assert gap_of(Checkpoint(definition(one), NOON), one, NOON + 30) is None
 
 
-def test_a_watermark_of_another_schedule_or_zone_says_nothing() -> None:
+def test_checkpoint_of_another_schedule_or_zone_is_ignored() -> None:
     one = job()
     assert gap_of(Checkpoint(definition(job("*/2 * * * *")), NOON - 600), one, NOON) is None
     changed_command = Job("a", "false", one.schedule, one.options)
@@ -97,7 +97,7 @@ KEYS = st.sampled_from(["definition", "through", "after", "until", "kind"])
 
 
 @given(st.dictionaries(KEYS, st.none() | st.text() | st.integers()))
-def test_any_record_is_a_checkpoint_or_none(found: dict[str, Any]) -> None:
+def test_checkpoint_decoding_never_raises(found: dict[str, Any]) -> None:
     checkpoint = Checkpoint.of(found)
     assert checkpoint is None or Checkpoint.of(checkpoint.record(1.5)) == checkpoint
 
@@ -124,7 +124,7 @@ def test_the_policy_of_a_job_is_in_its_keys() -> None:
 # -- pauses -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_pause_that_ended_early_covers_what_it_covered() -> None:
+def test_resume_keeps_the_elapsed_part_of_a_pause() -> None:
     intervals = changed((), 100, Interval(100, 1000, "tea"))
     intervals = changed(intervals, 400, None)
     assert intervals == (Interval(100, 400, "tea"),)
@@ -142,7 +142,7 @@ def test_a_second_pause_takes_the_place_of_the_first() -> None:
     assert paused_since(intervals, 500) is None
 
 
-def test_changes_come_to_the_same_intervals_when_they_are_read_again() -> None:
+def test_replay_restores_the_same_intervals() -> None:
     intervals: tuple[Interval, ...] = ()
     records = []
     for at, pause in [(10.0, Interval(10, 99, "a", "ann", "api")), (20.0, None), (30.0, Interval(30, 40))]:

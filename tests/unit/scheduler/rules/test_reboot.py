@@ -1,4 +1,4 @@
-"""The marker rules of @reboot: once per boot of the operating system, host and definition (reference 11)."""
+"""An @reboot job runs once per operating system boot, host and job definition."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ def test_a_marker_counts_for_its_host_its_boot_and_its_definition_alone(other: M
 
 
 @pytest.mark.parametrize(("fail_closed", "expected"), [(False, Start.RUN_UNMARKED), (True, Start.UNKNOWN)])
-def test_what_cannot_be_verified_runs_or_not_as_configured(fail_closed: bool, expected: Start) -> None:
+def test_unverifiable_marker_follows_the_failure_policy(fail_closed: bool, expected: Start) -> None:
     assert decide(None, fail_closed=fail_closed) is expected
     assert decide([MARK.encode()], boot=None, fail_closed=fail_closed) is expected
     assert after_marking(False, fail_closed=fail_closed) is expected
     assert after_marking(True, fail_closed=fail_closed) is Start.RUN
 
 
-def test_a_living_process_of_the_daemon_before_is_this_boots_run_whatever_the_store_says() -> None:
+def test_surviving_process_counts_as_this_boots_run() -> None:
     for records in (None, [], [MARK.encode()]):
         assert decide(records, survives=True, fail_closed=True) is Start.SURVIVES
 
 
-def test_a_marker_of_a_survivor_says_so_and_counts_like_any_other() -> None:
+def test_survivor_marker_is_flagged_and_counts() -> None:
     survivor = Marker("node-a", "b1", "digest", 5.0, survived=True).encode()
     assert survivor["survived"] is True
     assert "survived" not in MARK.encode()
@@ -67,9 +67,9 @@ def test_a_marker_of_a_survivor_says_so_and_counts_like_any_other() -> None:
         ("abc", None),
     ],
 )
-def test_only_what_can_be_an_identity_of_a_boot_is_one(text: str | None, expected: str | None) -> None:
+def test_boot_id_validation(text: str | None, expected: str | None) -> None:
     assert boot_id(text) == expected
 
 
-def test_a_record_that_is_no_marker_says_nothing() -> None:
+def test_foreign_record_is_ignored() -> None:
     assert decide([{}, {"host": "node-a"}, {"host": 1, "bootId": [], "jobDigest": {}}]) is Start.RUN

@@ -1,4 +1,4 @@
-"""What of a removed job may go (reference 4.7)."""
+"""When the records of a removed job may be deleted."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import pytest
 from cronstable.model.job import Json
 from cronstable.state.rules.records import stream
 from cronstable.state.rules.retention import (
-    LARGEST_HOLE,
     MANIFEST_EVERY,
+    MAX_MANIFEST_GAP,
     Manifest,
     Retention,
+    find_latest_time,
     manifest_of,
     manifests_kept,
-    record_time,
 )
 
 DAY = 86_400.0
@@ -31,12 +31,12 @@ def history(
     return [Manifest(host, "id", names, until - every * number) for number in range(count, -1, -1)]
 
 
-def said(*manifests: Manifest) -> Retention:
+def make_retention(*manifests: Manifest) -> Retention:
     return Retention.of(manifests, GRACE, NOW)
 
 
-def test_a_job_that_nobody_names_any_more_may_go_once_its_newest_record_is_old() -> None:
-    retention = said(*history(frozenset({"kept"})))
+def test_unlisted_job_expires_when_its_newest_record_is_old() -> None:
+    retention = make_retention(*history(frozenset({"kept"})))
     assert retention.candidate("runs/gone")
     assert retention.may_go({"finishedAt": NOW - GRACE})
     assert not retention.may_go({"finishedAt": NOW - GRACE + 1})
@@ -45,43 +45,45 @@ def test_a_job_that_nobody_names_any_more_may_go_once_its_newest_record_is_old()
 
 def test_a_job_that_any_node_named_within_the_grace_stays() -> None:
     manifests = history(frozenset({"kept"}))
-    assert not said(*manifests, Manifest("b", "id", frozenset({"rare"}), NOW - GRACE + 1)).candidate("runs/rare")
-    assert said(*manifests, Manifest("b", "id", frozenset({"rare"}), NOW - GRACE)).candidate("runs/rare")
+    assert not make_retention(*manifests, Manifest("b", "id", frozenset({"rare"}), NOW - GRACE + 1)).candidate(
+        "runs/rare"
+    )
+    assert make_retention(*manifests, Manifest("b", "id", frozenset({"rare"}), NOW - GRACE)).candidate("runs/rare")
 
 
-def test_nothing_goes_before_the_manifests_cover_a_whole_grace() -> None:
-    assert not said().covered
-    assert not said(*history(frozenset(), days=6.9)).covered
-    assert said(*history(frozenset(), days=7)).covered
-    assert not said(*history(frozenset(), days=6.9)).candidate("runs/gone")
+def test_nothing_expires_until_manifests_cover_the_grace_period() -> None:
+    assert not make_retention().covered
+    assert not make_retention(*history(frozenset(), days=6.9)).covered
+    assert make_retention(*history(frozenset(), days=7)).covered
+    assert not make_retention(*history(frozenset(), days=6.9)).candidate("runs/gone")
 
 
-def test_a_fleet_that_rested_waits_a_whole_grace_again() -> None:
+def test_long_shutdown_restarts_the_grace_period() -> None:
     old = history(frozenset({"x"}), until=NOW - 30 * DAY)
-    assert not said(*old, *history(frozenset({"x"}), days=1)).covered
-    assert said(*old, *history(frozenset({"x"}), days=7)).covered
+    assert not make_retention(*old, *history(frozenset({"x"}), days=1)).covered
+    assert make_retention(*old, *history(frozenset({"x"}), days=7)).covered
 
 
-@pytest.mark.parametrize(("hole", "covered"), [(LARGEST_HOLE, True), (LARGEST_HOLE + 60, False)])
-def test_a_hole_of_a_day_is_no_rest_and_a_longer_one_is(hole: float, covered: bool) -> None:
+@pytest.mark.parametrize(("hole", "covered"), [(MAX_MANIFEST_GAP, True), (MAX_MANIFEST_GAP + 60, False)])
+def test_manifest_gap_of_up_to_a_day_is_tolerated(hole: float, covered: bool) -> None:
     late = history(frozenset(), days=3)
     early = history(frozenset(), days=6, until=late[0].at - hole)
-    assert said(*early, *late).covered is covered
-    assert said(*history(frozenset(), days=9, until=NOW - hole)).covered is covered
+    assert make_retention(*early, *late).covered is covered
+    assert make_retention(*history(frozenset(), days=9, until=NOW - hole)).covered is covered
 
 
-def test_what_one_node_leaves_out_another_fills() -> None:
+def test_manifests_of_all_nodes_count_towards_coverage() -> None:
     a = history(frozenset({"x"}), days=4, until=NOW - 4 * DAY)
     b = history(frozenset({"y"}), days=4, host="b")
-    assert said(*a, *b).covered
-    assert not said(*a, *b).candidate("runs/x")
-    assert not said(*a, *b).candidate("runs/y")
+    assert make_retention(*a, *b).covered
+    assert not make_retention(*a, *b).candidate("runs/x")
+    assert not make_retention(*a, *b).candidate("runs/y")
 
 
 def test_a_manifest_from_the_future_names_its_jobs_and_fills_no_hole() -> None:
     future = Manifest("b", "id", frozenset({"x"}), NOW + 90 * DAY)
-    assert not said(*history(frozenset()), future).candidate("runs/x")
-    assert not said(*history(frozenset(), days=9, until=NOW - 2 * DAY), future).covered
+    assert not make_retention(*history(frozenset()), future).candidate("runs/x")
+    assert not make_retention(*history(frozenset(), days=9, until=NOW - 2 * DAY), future).covered
 
 
 @pytest.mark.parametrize(
@@ -108,13 +110,13 @@ def test_a_manifest_from_the_future_names_its_jobs_and_fills_no_hole() -> None:
         (stream("catchup", "gone" * 200, "node"), False),
     ],
 )
-def test_only_streams_of_a_job_that_nobody_names_are_candidates(name: str, may: bool) -> None:
-    retention = said(*history(frozenset({"kept", "team/kept", "long" * 200})))
+def test_only_streams_of_unlisted_jobs_are_candidates(name: str, may: bool) -> None:
+    retention = make_retention(*history(frozenset({"kept", "team/kept", "long" * 200})))
     assert retention.candidate(name) is may
 
 
-def test_a_record_that_tells_no_time_stays() -> None:
-    retention = said(*history(frozenset()))
+def test_record_without_a_time_is_kept() -> None:
+    retention = make_retention(*history(frozenset()))
     assert not retention.may_go(None)
     assert not retention.may_go({})
     assert not retention.may_go({"at": True, "finishedAt": "yesterday"})
@@ -124,10 +126,12 @@ def test_a_record_that_tells_no_time_stays() -> None:
 
 def test_the_latest_time_of_a_record_counts() -> None:
     at = datetime(2026, 1, 1, tzinfo=UTC)
-    assert record_time({"at": at.isoformat(), "notBefore": at.timestamp() + 60, "other": 9e12}) == at.timestamp() + 60
+    assert (
+        find_latest_time({"at": at.isoformat(), "notBefore": at.timestamp() + 60, "other": 9e12}) == at.timestamp() + 60
+    )
 
 
-def test_a_manifest_comes_back_from_its_row_and_other_rows_are_none() -> None:
+def test_manifest_round_trips_and_damage_is_rejected() -> None:
     manifest = Manifest("a", "id", frozenset({"x", "y"}), 5.0)
     assert manifest_of(manifest.row()) == manifest
     rows: list[dict[str, Json]] = [{}, {"names": "x", "at": 5}, {"names": [], "at": True}, {"names": []}]

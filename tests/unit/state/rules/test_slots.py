@@ -1,4 +1,4 @@
-"""Slots: who gets one, who waits for one, what is said when one is lost, and never two nodes that both have it."""
+"""Slots: acquiring, waiting, renewing, and mutual exclusion."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def record(expires: float | None = TTL, nonce: str = "x1", fence: int = 3) -> Le
     return LeaseRecord(OTHER, fence, nonce, TTL, None if expires is None else WALL + expires, mark=nonce)
 
 
-class Door:
-    """The store as a table of answers by time; each question takes no time, and a rest takes what it asks for."""
+class ScriptedStore:
+    """A store whose answers depend on the time. Only sleep requests advance the clock."""
 
     def __init__(self, *answers: tuple[float, Observation | None], wrote: frozenset[str] = frozenset()) -> None:
         self.answers = answers
@@ -85,92 +85,90 @@ class Door:
         return Held(replace(MINE, fence=over.record.fence + 1)) if over is not None and found == over else found
 
 
-def test_a_free_slot_is_entered_and_is_ours_for_its_ttl_from_before_the_question() -> None:
-    assert Door((0, Held(MINE))).enter(FORBID) == Entered(MINE, TTL)
+def test_free_slot_is_held_for_its_ttl_from_the_request() -> None:
+    assert ScriptedStore((0, Held(MINE))).enter(FORBID) == Entered(MINE, TTL)
 
 
 def test_forbid_gives_up_at_once_before_a_living_holder_and_names_it() -> None:
-    door = Door((0, Seen(record())))
-    assert door.enter(FORBID) == Occupied("node-b")
-    assert door.boot == 0
-    assert door.asked == [Try()]
+    store = ScriptedStore((0, Seen(record())))
+    assert store.enter(FORBID) == Occupied("node-b")
+    assert store.boot == 0
+    assert store.asked == [Try()]
 
 
-def test_forbid_waits_for_a_holder_that_ran_out_and_takes_its_place_once_it_stood_still() -> None:
-    door = Door((0, Seen(record(expires=-5))))
-    entered = door.enter(FORBID)
+def test_forbid_takes_over_an_expired_record_that_stays_unchanged() -> None:
+    store = ScriptedStore((0, Seen(record(expires=-5))))
+    entered = store.enter(FORBID)
     assert isinstance(entered, Entered)
     assert entered.grant.fence == 4
-    assert TTL <= door.boot <= TTL + 1
+    assert TTL <= store.boot <= TTL + 1
 
 
-def test_a_record_that_was_seen_long_ago_need_not_stand_still_once_more() -> None:
+def test_earlier_observation_counts_towards_takeover() -> None:
     dead = record(expires=-100)
-    door = Door((0, Seen(dead)))
-    assert isinstance(door.enter(FORBID, Standing(dead, -60.0)), Entered)
-    assert door.boot == 0
+    store = ScriptedStore((0, Seen(dead)))
+    assert isinstance(store.enter(FORBID, Standing(dead, -60.0)), Entered)
+    assert store.boot == 0
 
 
 def test_forbid_gives_up_when_the_holder_turns_out_to_live() -> None:
-    door = Door((0, Seen(record(expires=-5))), (10, Seen(record(expires=40, nonce="x2"))))
-    assert door.enter(FORBID) == Occupied("node-b")
-    assert door.boot == 10
-    assert door.standing == Standing(record(expires=40, nonce="x2"), 10.0)
+    store = ScriptedStore((0, Seen(record(expires=-5))), (10, Seen(record(expires=40, nonce="x2"))))
+    assert store.enter(FORBID) == Occupied("node-b")
+    assert store.boot == 10
+    assert store.standing == Standing(record(expires=40, nonce="x2"), 10.0)
 
 
-def test_replace_asks_the_holder_of_this_very_fence_to_end_and_enters_when_it_has() -> None:
-    door = Door((0, Seen(record())), (10, Seen(record(nonce="x2", expires=40))), (12, Held(MINE)))
-    assert door.enter(REPLACE) == Entered(MINE, 12 + TTL)
-    assert [ask for ask in door.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3)]
+def test_replace_cancels_the_current_fence_and_then_acquires() -> None:
+    store = ScriptedStore((0, Seen(record())), (10, Seen(record(nonce="x2", expires=40))), (12, Held(MINE)))
+    assert store.enter(REPLACE) == Entered(MINE, 12 + TTL)
+    assert [ask for ask in store.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3)]
 
 
-def test_replace_asks_again_when_another_one_was_faster() -> None:
-    door = Door((0, Seen(record())), (10, Seen(record(fence=4, nonce="y1", expires=40))), (12, Held(MINE)))
-    assert isinstance(door.enter(REPLACE), Entered)
-    assert [ask for ask in door.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3), AskToEnd(4)]
+def test_replace_cancels_again_for_a_new_holder() -> None:
+    store = ScriptedStore((0, Seen(record())), (10, Seen(record(fence=4, nonce="y1", expires=40))), (12, Held(MINE)))
+    assert isinstance(store.enter(REPLACE), Entered)
+    assert [ask for ask in store.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3), AskToEnd(4)]
 
 
 def test_replace_gives_up_after_twice_the_ttl() -> None:
     answers = [(float(n), Seen(record(nonce=f"x{n}", expires=n + TTL))) for n in range(0, 200, 10)]
-    door = Door(*answers)
-    assert door.enter(REPLACE) == Occupied("node-b")
-    assert 2 * TTL <= door.boot <= 2 * TTL + 1
+    store = ScriptedStore(*answers)
+    assert store.enter(REPLACE) == Occupied("node-b")
+    assert 2 * TTL <= store.boot <= 2 * TTL + 1
 
 
 @pytest.mark.parametrize("policy", [FORBID, REPLACE])
 @pytest.mark.parametrize("observation", [None, Unreadable("torn")])
-def test_a_store_without_an_answer_denies_nobody_and_grants_nothing(
-    policy: Patience, observation: Observation | None
-) -> None:
-    assert Door((0, observation)).enter(policy) == NoAnswer()
+def test_unavailable_store_neither_grants_nor_denies(policy: Patience, observation: Observation | None) -> None:
+    assert ScriptedStore((0, observation)).enter(policy) == NoAnswer()
 
 
-def test_a_survivor_waits_for_the_slot_of_its_own_dead_daemon_and_asks_nobody_to_end() -> None:
-    door = Door((0, Seen(record())))
-    entered = door.enter(Patience.WAIT)
+def test_survivor_waits_for_its_old_slot_without_cancelling() -> None:
+    store = ScriptedStore((0, Seen(record())))
+    entered = store.enter(Patience.WAIT)
     assert isinstance(entered, Entered)
-    assert TTL <= door.boot <= TTL + 2
-    assert not any(isinstance(ask, AskToEnd) for ask in door.asked)
+    assert TTL <= store.boot <= TTL + 2
+    assert not any(isinstance(ask, AskToEnd) for ask in store.asked)
 
 
-def test_a_slot_that_is_let_go_at_this_moment_is_tried_for_again() -> None:
-    door = Door((0, Vacant(3)), (1, Held(MINE)))
-    assert isinstance(door.enter(FORBID), Entered)
-    assert door.boot == 1
+def test_just_released_slot_is_tried_again() -> None:
+    store = ScriptedStore((0, Vacant(3)), (1, Held(MINE)))
+    assert isinstance(store.enter(FORBID), Entered)
+    assert store.boot == 1
 
 
-def test_an_answer_that_was_lost_is_found_again_by_its_nonce_and_never_by_name_or_token() -> None:
+def test_lost_answer_is_recovered_by_nonce_only() -> None:
     own = LeaseRecord(ME, 7, "n1", TTL, WALL + TTL)
-    assert Door((0, Seen(own)), wrote=frozenset({"n1"})).enter(FORBID) == Entered(
+    assert ScriptedStore((0, Seen(own)), wrote=frozenset({"n1"})).enter(FORBID) == Entered(
         Grant(ME, 7, "n1", TTL, WALL + TTL), TTL
     )
-    assert Door((0, Seen(own))).enter(FORBID) == Occupied("node-a")
+    assert ScriptedStore((0, Seen(own))).enter(FORBID) == Occupied("node-a")
 
 
 # -- holding
 
 
-def test_the_slot_is_let_go_with_the_last_local_run() -> None:
+def test_slot_is_released_with_the_last_local_run() -> None:
     slot = enter(Slot(), Entered(MINE, 30.0))
     slot = enter(slot, None)
     slot, released = leave(slot)
@@ -179,28 +177,28 @@ def test_the_slot_is_let_go_with_the_last_local_run() -> None:
 
 
 def test_a_renewal_counts_from_before_it_was_sent() -> None:
-    held, said = renewed(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
-    assert (held.until, said) == (40.0, Kept())
+    held, result = renewed(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
+    assert (held.until, result) == (40.0, Kept())
 
 
-def test_a_lost_slot_is_said_once_and_its_runs_go_on() -> None:
-    slot, said = renewed(Slot(1, MINE, 30.0), Seen(record()), TTL, 10.0, 10.0)
-    assert said == Lost("node-b")
+def test_lost_slot_is_reported_once_and_runs_continue() -> None:
+    slot, result = renewed(Slot(1, MINE, 30.0), Seen(record()), TTL, 10.0, 10.0)
+    assert result == Lost("node-b")
     assert (slot.refs, slot.grant, slot.lost, slot.holder) == (1, None, True, "node-b")
     assert leave(slot)[1] is None
 
 
-def test_silence_is_a_loss_only_when_the_ttl_is_over_and_an_answer_can_still_heal_it() -> None:
+def test_unanswered_renewal_loses_the_slot_after_the_ttl_and_can_recover() -> None:
     slot = Slot(1, MINE, 30.0)
     for boot in (10.0, 20.0, 29.9):
-        slot, said = renewed(slot, None, TTL, boot, boot)
-        assert said == Kept()
-    slot, said = renewed(slot, None, TTL, 30.0, 30.0)
-    assert said == Lost(None)
-    slot, said = renewed(slot, None, TTL, 40.0, 40.0)
-    assert said == Kept()
-    slot, said = renewed(slot, Held(MINE), TTL, 50.0, 50.0)
-    assert (said, slot.lost, slot.until) == (Regained(), False, 80.0)
+        slot, result = renewed(slot, None, TTL, boot, boot)
+        assert result == Kept()
+    slot, result = renewed(slot, None, TTL, 30.0, 30.0)
+    assert result == Lost(None)
+    slot, result = renewed(slot, None, TTL, 40.0, 40.0)
+    assert result == Kept()
+    slot, result = renewed(slot, Held(MINE), TTL, 50.0, 50.0)
+    assert (result, slot.lost, slot.until) == (Regained(), False, 80.0)
 
 
 def test_a_vanished_slot_is_lost() -> None:
@@ -220,7 +218,7 @@ def test_only_the_holder_of_the_named_fence_is_asked_to_end() -> None:
 
 @dataclass
 class Lease:
-    """A linearisable lease: what a state store keeps."""
+    """A linearisable lease, as in a state store."""
 
     stands: LeaseRecord | None = None
     fence: int = 0
@@ -329,7 +327,7 @@ class Node:
         return Instant(WALL + self.skew + self.boot, self.boot)
 
 
-def test_never_do_two_nodes_both_hold_a_slot_whatever_their_wall_clocks_say() -> None:
+def test_slot_is_exclusive_despite_clock_skew() -> None:
     entered = 0
     for seed in range(300):
         chance, lease = Random(seed), Lease()
@@ -350,7 +348,7 @@ def test_never_do_two_nodes_both_hold_a_slot_whatever_their_wall_clocks_say() ->
     assert entered > 1000
 
 
-def test_a_slot_of_a_dead_node_is_had_by_another_one_in_the_end() -> None:
+def test_slot_of_a_dead_node_is_eventually_taken_over() -> None:
     lease = Lease()
     chance = Random(1)
     dead, alive = (Node(name, lease, chance, 0.0) for name in "ab")
