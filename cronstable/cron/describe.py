@@ -1,5 +1,7 @@
 """Describes a schedule in English."""
 
+from __future__ import annotations
+
 from cronstable.cron.expression import Schedule
 from cronstable.cron.phrases import describe_columns
 

@@ -71,9 +71,6 @@ class Process(Protocol):
     async def started(self) -> None:
         """Wait until the exec helper has executed the command. Raise SpawnFailed if it could not."""
 
-    def when_over(self, call: Callable[[], None]) -> None:
-        """Invoke ``call`` when the process exits, or at once if it already has."""
-
     async def wait(self) -> int | None:
         """Wait for the exit code. Return -N after signal N, and None if other code reaped the process."""
 
@@ -201,8 +198,7 @@ class PosixProcess:
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
         self._status = _Pipe(self._loop, status) if status is not None else None
         self._unreaped = unreaped
-        self._ended = False
-        self._exit_callbacks: list[Callable[[], None]] = []
+        self._exited = asyncio.Event()
         self._code: int | None = None
         self._reaped = False
         self._released = False
@@ -233,24 +229,12 @@ class PosixProcess:
     def _on_exit(self, code: int | None, reaped: bool) -> None:
         self._code = code
         self._reaped = reaped
-        self._ended = True
-        for call in self._exit_callbacks:
-            call()
-        self._exit_callbacks.clear()
+        self._exited.set()
         if self._released:
             self._reap()
 
-    def when_over(self, call: Callable[[], None]) -> None:
-        if self._ended:
-            call()
-        else:
-            self._exit_callbacks.append(call)
-
     async def wait(self) -> int | None:
-        if not self._ended:
-            exited = asyncio.Event()
-            self.when_over(exited.set)
-            await exited.wait()
+        await self._exited.wait()
         return self._code
 
     def _reap(self) -> None:
@@ -267,7 +251,7 @@ class PosixProcess:
         self._released = True
         for pipe in [*self._pipes.values(), *([self._status] if self._status else [])]:
             pipe.close()
-        if self._ended:
+        if self._exited.is_set():
             self._reap()
 
     @property
@@ -302,7 +286,9 @@ class PosixProcess:
                 os.killpg(self.pid, signum)
 
     def group_alive(self) -> bool:
-        return not self._ended or any(pid != self.pid and _is_running_in(self.pid, pid) for pid in _list_pids())
+        return not self._exited.is_set() or any(
+            pid != self.pid and _is_running_in(self.pid, pid) for pid in _list_pids()
+        )
 
     def renice(self, nice: int) -> None:
         os.setpriority(os.PRIO_PGRP, self.pid, nice)

@@ -129,7 +129,7 @@ def test_exit_codes_survive_while_orphans_are_reaped(wanted: dict[str, Any]) -> 
 
 def test_as_pid_1_orphans_are_collected_and_no_exit_code_is_stolen(case: Callable[[str], dict[str, Any]]) -> None:
     if not can_have_a_pid_namespace():
-        pytest.skip("this machine lets nobody make a PID namespace")
+        pytest.skip("this machine does not allow creating a PID namespace")
     wanted = case("exec-reaper-does-not-steal-exit-codes")
     namespace = ("unshare", "--fork", "--pid", "--mount-proc")
     result = outcome(*namespace, sys.executable, "-c", PROGRAM, "init", str(wanted["input"]["runs"]), orphan(case))

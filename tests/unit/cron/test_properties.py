@@ -155,22 +155,24 @@ def parse(line: Line, zone: tzinfo) -> Schedule:
     return Schedule.parse(line.text, job_name="job", zone=zone)
 
 
-CHANGES: dict[str, tuple[ClockChange, ...]] = {name: find_changes(zone, START, END) for name, zone in ZONES.items()}
-CHANGES = [(name, change) for name, changes in CHANGES.items() for change in changes]
+CHANGES_BY_ZONE: dict[str, tuple[ClockChange, ...]] = {
+    name: find_changes(zone, START, END) for name, zone in ZONES.items()
+}
+CHANGES = [(name, change) for name, changes in CHANGES_BY_ZONE.items() for change in changes]
 
 
 def test_the_zones_have_gaps_and_folds_to_test_with() -> None:
     assert {change.is_gap for _, change in CHANGES} == {True, False}
     assert len(CHANGES) >= 30
-    assert CHANGES["UTC"] == ()
+    assert CHANGES_BY_ZONE["UTC"] == ()
 
 
 @settings(max_examples=250, deadline=None)
-@given(line=NIGHTLY, change=st.sampled_from(CHANGES), shift=st.integers(-3 * 3600, 3 * 3600))
+@given(line=NIGHTLY, case=st.sampled_from(CHANGES), shift=st.integers(-3 * 3600, 3 * 3600))
 def test_around_a_clock_change_both_directions_agree_with_the_oracle(
-    line: Line, change: tuple[str, ClockChange], shift: int
+    line: Line, case: tuple[str, ClockChange], shift: int
 ) -> None:
-    name, change = change
+    name, change = case
     start, end = change.at + shift, change.at + 5 * 3600
     schedule = parse(line, ZONES[name])
     expected = oracle(line, ZONES[name], start, end)
@@ -209,13 +211,13 @@ def test_the_next_occurrence_is_the_first_matching_day_of_the_calendar(line: Lin
 @given(
     second=column(0, 59),
     line=NIGHTLY,
-    change=st.sampled_from(CHANGES),
+    case=st.sampled_from(CHANGES),
     shift=st.integers(-600, 600),
 )
 def test_second_by_second_around_a_clock_change(
-    second: Field, line: Line, change: tuple[str, ClockChange], shift: int
+    second: Field, line: Line, case: tuple[str, ClockChange], shift: int
 ) -> None:
-    name, change = change
+    name, change = case
     zone = ZONES[name]
     start, end = change.at + shift, change.at + shift + 400
     schedule = Schedule.parse(f"{second.text} {line.text} *", job_name="job", zone=zone)
@@ -327,11 +329,11 @@ def test_a_fixed_offset_is_a_zone_without_changes(line: Line, hours: int, t: int
 
 
 @settings(max_examples=60, deadline=None)
-@given(line=NIGHTLY, change=st.sampled_from(CHANGES), flips=st.lists(st.integers(-DAY, DAY), min_size=1, max_size=20))
+@given(line=NIGHTLY, case=st.sampled_from(CHANGES), flips=st.lists(st.integers(-DAY, DAY), min_size=1, max_size=20))
 def test_nodes_that_take_over_at_any_moment_compute_the_same_occurrences(
-    line: Line, change: tuple[str, ClockChange], flips: list[int]
+    line: Line, case: tuple[str, ClockChange], flips: list[int]
 ) -> None:
-    name, change = change
+    name, change = case
     start, end = change.at - DAY, change.at + DAY
     whole = parse(line, ZONES[name]).fires(start, end, 10_000)
     pieces: list[int] = []

@@ -100,7 +100,7 @@ def test_job_index_matches_a_full_scan(capacity: int, additions: list[tuple[str,
 def test_skip_becomes_final_after_the_catch_up_window() -> None:
     skip = record("a", 100, decision=SKIP, provisional=True)
     assert [settled(skip, wall, 60.0).provisional for wall in (100.0, 160.0, 160.5)] == [True, True, False]
-    assert settled(skip, 100.25, 0.0) == record("a", 100, decision=SKIP), "nobody catches up on it"
+    assert settled(skip, 100.25, 0.0) == record("a", 100, decision=SKIP), "there is no catch-up window"
     waits = record("a", 100, decision=Decision(Verdict.DEFER, Reason.QUEUED), provisional=True)
     boot = record("a", None, decision=SKIP, provisional=True)
     final = record("a", 100, decision=SKIP)

@@ -62,6 +62,6 @@ def test_late_record_does_not_replace_a_newer_run() -> None:
 
 
 def test_real_outcome_wins_over_unknown() -> None:
-    told, guessed = row(10, Outcome.FAILURE, "x"), row(50, Outcome.UNKNOWN, "x")
-    assert last_run(last_run(None, [told]), [guessed]) == LastRun(told, told)
-    assert last_run(last_run(None, [guessed]), [told]) == LastRun(told, told)
+    reported, guessed = row(10, Outcome.FAILURE, "x"), row(50, Outcome.UNKNOWN, "x")
+    assert last_run(last_run(None, [reported]), [guessed]) == LastRun(reported, reported)
+    assert last_run(last_run(None, [guessed]), [reported]) == LastRun(reported, reported)

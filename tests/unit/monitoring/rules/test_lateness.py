@@ -60,14 +60,14 @@ def test_limits_are_read_from_the_job() -> None:
 @given(st.lists(st.sets(st.sampled_from(list(Check))), max_size=30))
 def test_breach_is_reported_once_until_recovery(rounds: list[set[Check]]) -> None:
     latched: frozenset[Check] = frozenset()
-    told: set[Check] = set()
+    reported: set[Check] = set()
     for tripped in rounds:
         latched, fresh, over = latch(latched, [Breach(c, 1.0, 2.0) for c in sorted(tripped)])
         new = {breach.check for breach in fresh}
-        assert not new & told
-        assert set(over) <= told
-        told = (told | new) - set(over)
-        assert latched == tripped == told
+        assert not new & reported
+        assert set(over) <= reported
+        reported = (reported | new) - set(over)
+        assert latched == tripped == reported
 
 
 def test_description_distinguishes_past_and_ongoing_breaches() -> None:
