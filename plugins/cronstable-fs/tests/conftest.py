@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import pytest
 from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
-from cronstable_fs.process_locks import KERNEL
+from cronstable_fs.process_locks import BOOT_ID_PATH
 
 from cronstable.api import Grant, Held, Holder, Instant, Seen
 from cronstable.system.files import SystemFiles
@@ -33,7 +33,7 @@ def anyio_backend() -> str:
 
 
 class ManualClock:
-    """Stands still, except that sleeping moves it. Each node has its own; ``wall`` may be skewed."""
+    """One node's clock, which advances only during sleeps. ``wall`` may be skewed."""
 
     def __init__(self, wall: float = 1_800_000_000.0, boot: float = 1000.0) -> None:
         self.wall, self.boot = wall, boot
@@ -55,20 +55,20 @@ class Died(BaseException):
 
 @dataclass
 class Server:
-    """The file server's side of the locks. ``owners``: inode to the descriptor that has the lock."""
+    """The file server's lock table. ``owners`` maps each inode to the descriptor that has locked it."""
 
     owners: dict[int, tuple[str, int]] = field(default_factory=dict)
 
     def forget(self) -> None:
-        """What a restart does."""
+        """Drop all locks, as a server restart does."""
         self.owners.clear()
 
 
 class Disk:
-    """One node's ``FileSystem`` over a real directory, with locks kept by ``Server``.
+    """One node's ``FileSystem`` on a real directory, with locks kept by ``Server``.
 
-    ``before(n, name)`` runs ahead of call number n (from 1) of this node, ``after(n, name)`` behind it; both may raise.
-    ``kernel``: a file in the place of the one that names the kernel.
+    The hooks ``before(n, name)`` and ``after(n, name)`` run around call number n (from 1) and may raise. ``kernel`` is
+    a file that replaces the boot id.
     """
 
     def __init__(self, server: Server, node: str) -> None:
@@ -100,7 +100,7 @@ class Disk:
         return result
 
     def die(self) -> None:
-        """The kernel closes what a dead process had open, and that frees its locks."""
+        """Close all descriptors and free their locks, as the kernel does when a process dies."""
         self.dead = True
         for fd in list(self.fds):
             self._drop(fd)
@@ -114,7 +114,7 @@ class Disk:
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
         def call() -> int:
-            fd = self.real.open(path if path != KERNEL else str(self.kernel or path), flags, mode)
+            fd = self.real.open(path if path != BOOT_ID_PATH else str(self.kernel or path), flags, mode)
             self.fds.add(fd)
             return fd
 
@@ -127,7 +127,7 @@ class Disk:
         return self._call("write", lambda: self.real.write(fd, data))
 
     def fsync(self, fd: int) -> None:
-        # Counted and failed like any call, but nothing here outlives the power: a real sync would only cost time.
+        # The call is counted and can fail, but a real sync would only slow the test.
         self._call("fsync", lambda: None)
 
     def close(self, fd: int) -> None:
@@ -140,15 +140,15 @@ class Disk:
             try:
                 self._call("close", call)
             except OSError:
-                # A failed close has closed all the same.
+                # A close that fails still closes the descriptor.
                 if fd in self.fds:
                     call()
                 raise
 
     def lock(self, fd: int) -> bool:
         def call() -> bool:
-            mine = (self.node, fd)
-            return self.server.owners.setdefault(os.fstat(fd).st_ino, mine) == mine
+            own = (self.node, fd)
+            return self.server.owners.setdefault(os.fstat(fd).st_ino, own) == own
 
         return self._call("lock", call)
 
@@ -181,7 +181,7 @@ class Disk:
 
 
 def drive(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that never really waits, wherever we are: also inside another one's system call."""
+    """Run a coroutine that never suspends. This also works inside another coroutine's system call."""
     try:
         coroutine.send(None)
     except StopIteration as end:
@@ -194,8 +194,8 @@ def drive(coroutine: Coroutine[Any, Any, T]) -> T:
 class Node:
     """One process: a store with its own clock, view of the disk and identity."""
 
-    def __init__(self, root: Path, server: Server, name: str, *, signs: bool = False) -> None:
-        self.name, self.signs = name, signs
+    def __init__(self, root: Path, server: Server, name: str, *, use_process_locks: bool = False) -> None:
+        self.name, self.use_process_locks = name, use_process_locks
         self.clock = ManualClock()
         self.disk = Disk(server, name)
         self.host = FakeHost(self.clock, name, fs=self.disk)
@@ -211,7 +211,7 @@ class Node:
             ttl=15.0,
             op_timeout=OP_TIMEOUT,
             platform=platform,
-            signs=self.signs,
+            use_process_locks=self.use_process_locks,
         )
 
     def acquire(self, over: Seen | None = None, nonce: str | None = None) -> Any:
@@ -251,13 +251,13 @@ class Share:
         return Node(self.root, self.server, name)
 
     def mortal(self, name: str, kind: str = "ext4") -> Node:
-        """A node that shows a sign of life, on a mount of this kind."""
-        node = Node(self.root, self.server, name, signs=True)
+        """Create a node that uses process locks, on a mount of the given type."""
+        node = Node(self.root, self.server, name, use_process_locks=True)
         node.disk.mount_table = f"/dev/vda / {kind} rw 0 0\n"
         return node
 
-    def signs(self) -> list[str]:
-        """The files of those that live, or of the dead."""
+    def list_process_locks(self) -> list[str]:
+        """Return the process lock files."""
         directory = self.root / "default" / "life" / "cluster%2Fleader"
         return sorted(os.listdir(directory)) if directory.exists() else []
 
@@ -328,18 +328,18 @@ def run() -> Callable[[Coroutine[Any, Any, T]], T]:
 
 @pytest.fixture
 def errnos() -> tuple[int, ...]:
-    """What disks and mounts say on a bad day."""
+    """Return the errors that failing disks and mounts produce."""
     return (errno.ENOSPC, errno.EROFS, errno.EIO, errno.ESTALE, errno.EACCES, errno.ETIMEDOUT, errno.ENOTCONN)
 
 
 class Storm:
-    """Several worker processes on one lease, and what their answers must add up to."""
+    """Runs several worker processes on one lease and checks their results."""
 
     def __init__(self, scratch: Path) -> None:
         self.scratch = scratch
 
     def blow(self, paths: list[Path], operations: int, seed: int = 1) -> list[dict[str, Any]]:
-        """Run one worker per path to its end; all ``Held`` answers, in no order."""
+        """Run one worker per path, and return all ``Held`` results, unordered."""
         script = Path(__file__).with_name("worker.py")
         outputs = [self.scratch / f"worker-{number}.out" for number in range(len(paths))]
         workers = []
@@ -361,7 +361,7 @@ class Storm:
         return [line for line in lines if line["kind"] != "end"]
 
     def judge(self, helds: list[dict[str, Any]]) -> None:
-        """Terms as one sequence: each fence is won once, and nobody holds an older one once a newer one was won."""
+        """Check that each fence is won once, and that no older fence is held after a newer one was won."""
         wins = sorted((held for held in helds if held["kind"] == "win"), key=lambda held: held["fence"])
         assert len({win["fence"] for win in wins}) == len(wins), "a fence was given out twice"
         winner = {win["fence"]: win["who"] for win in wins}

@@ -1,7 +1,7 @@
-"""A process that takes a lease, says so, and then does what it is told: one word a line, answered by ``done WORD PID``.
+"""A process that acquires a lease and then runs commands from stdin: ``holder.py PATH``.
 
-Run as a script: ``holder.py PATH``. ``fork``: a child without exec, that waits. ``child``: one with exec, that waits.
-``exec``: become another program, in place. ``PID`` is that of the child, or our own.
+Each command is answered with ``done COMMAND PID``. ``fork`` starts a child without exec, ``child`` starts one with
+exec, and ``exec`` replaces this program. ``PID`` is the child's, if there is one.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from cronstable.testing.host import FakeHost
 
 
 def store_at(path: str, name: str) -> FilesystemLeaseStore:
-    """A store as a daemon has it, with the real clock, disk and threads."""
+    """Return a store with the real clock, disk and threads."""
     host: Any = FakeHost(SystemClock(), name, fs=SystemFiles())
     host.threads, host.ids = ThreadLanes(), SystemIds()
     return FilesystemLeaseStore(
-        host, Layout.of(path, "default", "life"), "life", ttl=3600.0, op_timeout=30.0, signs=True
+        host, Layout.of(path, "default", "life"), "life", ttl=3600.0, op_timeout=30.0, use_process_locks=True
     )
 
 
@@ -38,15 +38,15 @@ async def acquire(path: str, name: str) -> Observation:
     return await store_at(path, name).acquire(Holder(name, ids.token()), 3600.0, nonce=ids.token())
 
 
-def obey(word: str) -> int:
-    """Do what is told; the process to speak of."""
+def run_command(word: str) -> int:
+    """Run a command and return the pid to report."""
     if word == "fork":
         pid = os.fork()
         if pid == 0:
             signal.pause()
         return pid
     if word == "child":
-        # As a job is started, but for closing what is open: that must not matter.
+        # Start it like a job, but without closing descriptors: close-on-exec must be enough.
         return subprocess.Popen(["sleep", "3600"], close_fds=False).pid
     if word == "exec":
         again = f"print('done exec', {os.getpid()}, flush=True); import signal; signal.pause()"
@@ -55,12 +55,12 @@ def obey(word: str) -> int:
 
 
 def main() -> None:
-    """Hold on until killed."""
+    """Hold the lease until killed."""
     answer = anyio.run(acquire, sys.argv[1], "holder")
     print("held" if isinstance(answer, Held) else answer, flush=True)
     for line in sys.stdin:
         word = line.strip()
-        print("done", word, obey(word), flush=True)
+        print("done", word, run_command(word), flush=True)
     os._exit(3)
 
 

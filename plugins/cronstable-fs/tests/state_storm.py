@@ -1,7 +1,7 @@
-"""A process that appends to one stream, trims it and puts records aside at random, or one that only follows it.
+"""A process that randomly changes one stream, or follows it, until it is killed.
 
-Run as a script: ``state_storm.py ROOT NAME`` writes what was acknowledged to ``ROOT/acks``, a line (name, data) each;
-``state_storm.py ROOT`` writes what it reads to ``ROOT/seen``. Both until they are killed.
+``state_storm.py ROOT NAME`` appends, trims and quarantines, and logs acknowledged records to ``ROOT/acks``.
+``state_storm.py ROOT`` logs the records that it reads to ``ROOT/seen``.
 """
 
 from __future__ import annotations
@@ -23,33 +23,33 @@ from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 
 
-class Unsynced(SystemFiles):
-    """Nothing here outlives the power."""
+class UnsyncedFileSystem(SystemFiles):
+    """A file system that skips fsync for speed."""
 
     def fsync(self, fd: int) -> None:
         return None
 
 
-async def opened(root: str) -> FilesystemStateStore:
-    host: Any = FakeHost(SystemClock(), "storm", fs=Unsynced())
+async def open_store(root: str) -> FilesystemStateStore:
+    host: Any = FakeHost(SystemClock(), "storm", fs=UnsyncedFileSystem())
     host.threads, host.ids, host.rng = ThreadLanes(), SystemIds(), SystemRng()
     store = FilesystemStateStore(host, StateSettings(root, topology=Topology.SHARED), op_timeout=30.0)
     await store.open()
     return store
 
 
-def told(file: int, name: str, data: bytes) -> None:
+def write_log(file: int, name: str, data: bytes) -> None:
     os.write(file, json.dumps([name, data.decode()]).encode() + b"\n")
 
 
 async def work(root: str, who: str) -> None:
-    store, dice = await opened(root), random.Random(who)
+    store, dice = await open_store(root), random.Random(who)
     acks = os.open(os.path.join(root, "acks"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     number = 0
     while True:
         number += 1
         data = f"{who} {number}".encode()
-        told(acks, await store.append("s", data), data)
+        write_log(acks, await store.append("s", data), data)
         if dice.random() < 0.2:
             await store.trim("s", dice.choice([0, 1, 3, 20]))
         if dice.random() < 0.1:
@@ -58,12 +58,12 @@ async def work(root: str, who: str) -> None:
 
 
 async def follow(root: str) -> None:
-    store, after = await opened(root), ""
+    store, after = await open_store(root), ""
     seen = os.open(os.path.join(root, "seen"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     while True:
         for record in await store.read("s", after=after):
             after = record.name
-            told(seen, record.name, record.data)
+            write_log(seen, record.name, record.data)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""A process that works on a state store and is killed at a system call, again and again, each time one call later.
+"""Runs a state store workload repeatedly, and kills it one system call later each time: ``state_writer.py ROOT``.
 
-Run as a script: ``state_writer.py ROOT``. Process number n works on ``ROOT/n`` and sends itself SIGKILL instead of its
-n-th call that changes the file system (half way through, when that is a write): between two of those the disk is the
-same, wherever the process dies. What it was about to do, and what it was told, stands in ``ROOT/n.log``. The script
-ends when a process came through; it prints how many there were.
+Process n works in ``ROOT/n`` and sends itself SIGKILL at its n-th change of the file system, halfway through if that is
+a write. It logs each step and its result to ``ROOT/n.log``. When a process survives, the script prints the number of
+processes and exits.
 """
 
 from __future__ import annotations
@@ -24,8 +23,8 @@ from cronstable.system.files import SystemFiles
 from cronstable.testing.host import FakeHost
 
 
-class Killing(SystemFiles):
-    """The calls of ``os``, of which one is the last. Nothing here outlives the power, so nothing is really synced."""
+class KillingFileSystem(SystemFiles):
+    """A file system that kills the process at a chosen call, and skips fsync for speed."""
 
     def __init__(self, last: int) -> None:
         super().__init__()
@@ -54,7 +53,7 @@ class Killing(SystemFiles):
 
 
 def counted(name: str) -> Any:
-    def call(self: Killing, *args: Any) -> Any:
+    def call(self: KillingFileSystem, *args: Any) -> Any:
         if self.count():
             self.die()
         return getattr(SystemFiles, name)(self, *args)
@@ -63,11 +62,11 @@ def counted(name: str) -> Any:
 
 
 for _name in ("replace", "link", "unlink", "makedirs"):
-    setattr(Killing, _name, counted(_name))
+    setattr(KillingFileSystem, _name, counted(_name))
 
 
 def drive(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    """Nothing waits here: calls run in line, and no lock is ever taken by somebody else."""
+    """Run a coroutine that never suspends: calls run inline and no lock is contended."""
     try:
         coroutine.send(None)
     except StopIteration as end:
@@ -75,11 +74,11 @@ def drive(coroutine: Coroutine[Any, Any, Any]) -> Any:
     raise AssertionError("it waits for something")
 
 
-class Work:
-    """What is done, with a line before each step and one behind it."""
+class Workload:
+    """The workload. It logs a line before and after each step."""
 
     def __init__(self, path: str, log: int, last: int) -> None:
-        host: Any = FakeHost(SystemClock(), "writer", fs=Killing(last))
+        host: Any = FakeHost(SystemClock(), "writer", fs=KillingFileSystem(last))
         host.ids = SystemIds()
         self.store = FilesystemStateStore(host, StateSettings(path))
         self.log = log
@@ -141,7 +140,7 @@ def main(root: str) -> int:
         log = os.open(os.path.join(root, f"{number}.log"), os.O_WRONLY | os.O_CREAT, 0o600)
         child = os.fork()
         if child == 0:
-            Work(os.path.join(root, str(number)), log, number).run()
+            Workload(os.path.join(root, str(number)), log, number).run()
             os._exit(0)
         os.close(log)
         _, status = os.waitpid(child, 0)

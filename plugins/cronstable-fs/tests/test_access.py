@@ -1,4 +1,4 @@
-"""What is said of a lock that was not had in time."""
+"""Error messages and counters for busy locks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from cronstable_fs.access import Access
-from cronstable_fs.layout import Layout
+from cronstable_fs.layout import LockedPaths
 from cronstable_fs.locked_file import BUSY
 
 from cronstable.api import StoreUnavailable
@@ -18,7 +18,7 @@ from cronstable.testing.host import FakeHost
 
 
 class Lane:
-    """A thread that answers "busy" so many times, and then not in time."""
+    """A thread pool that reports a busy lock a set number of times and then times out."""
 
     def __init__(self, refusals: int) -> None:
         self.refusals = refusals
@@ -31,18 +31,19 @@ class Lane:
 
 
 @pytest.mark.parametrize(
-    ("refusals", "said"), [(0, "no answer from the mount"), (1, "the lock was not free"), (3, "the lock was not free")]
+    ("refusals", "message"),
+    [(0, "no answer from the mount"), (1, "the lock was not free"), (3, "the lock was not free")],
 )
-def test_a_mount_that_said_that_the_lock_is_held_has_answered(tmp_path: Path, refusals: int, said: str) -> None:
-    async def story() -> None:
+def test_timeout_after_a_busy_lock_is_not_reported_as_a_hung_mount(tmp_path: Path, refusals: int, message: str) -> None:
+    async def scenario() -> None:
         host: Any = FakeHost(VirtualClock.of_loop(), "a", fs=SystemFiles())
         host.threads = Lane(refusals)
-        access = Access(host, str(tmp_path), (), op_timeout=1.0, lane="fs", platform="linux", made=True)
-        place = Layout.of(str(tmp_path), "default", "e").place(100)
-        with pytest.raises(StoreUnavailable, match=said):
-            await access.locked("write", place, lambda section: None)
+        access = Access(host, str(tmp_path), (), op_timeout=1.0, lane="fs", platform="linux", created=True)
+        place = LockedPaths(str(tmp_path), str(tmp_path / "e"), str(tmp_path / "e.lock"), str(tmp_path), 100)
+        with pytest.raises(StoreUnavailable, match=message):
+            await access.run_locked("write", place, lambda section: None)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(("refusals", "acquired"), [(0, 1), (3, 1), (1000, 0)])
@@ -51,17 +52,17 @@ def test_locks_and_the_waiting_for_them_are_counted(tmp_path: Path, refusals: in
         async def run(self, call: Any, *, timeout: float, lane: str) -> Any:
             return await super().run(call, timeout=timeout, lane=lane) if self.refusals else "done"
 
-    async def story() -> None:
+    async def scenario() -> None:
         clock = VirtualClock.of_loop()
         host: Any = FakeHost(clock, "a", fs=SystemFiles())
         host.threads = Refusing(refusals)
-        access = Access(host, str(tmp_path), (), op_timeout=1.0, lane="fs", platform="linux", made=True)
-        place = Layout.of(str(tmp_path), "default", "e").place(100)
+        access = Access(host, str(tmp_path), (), op_timeout=1.0, lane="fs", platform="linux", created=True)
+        place = LockedPaths(str(tmp_path), str(tmp_path / "e"), str(tmp_path / "e.lock"), str(tmp_path), 100)
         before = clock.now().boot
         with contextlib.suppress(StoreUnavailable):
-            await access.locked("write", place, lambda section: None)
+            await access.run_locked("write", place, lambda section: None)
         assert access.acquisitions == acquired
         assert access.waited == pytest.approx(clock.now().boot - before)
         assert (access.waited > 0) == (refusals > 0)
 
-    run_virtual(story)
+    run_virtual(scenario)

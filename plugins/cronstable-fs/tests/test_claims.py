@@ -21,7 +21,7 @@ OTHER = b'{"n":"theirs"}'
 
 
 class Case:
-    """Node ``a`` leads and is about to append number 2; ``b`` looks on."""
+    """Node ``a`` leads and is about to append record 2. Node ``b`` follows."""
 
     def __init__(self, share: Any, run: Callable[[Any], Any]) -> None:
         self.share, self.run = share, run
@@ -42,7 +42,7 @@ class Case:
         return len(self.a.disk.calls) >= self.start + step
 
     def succeed(self) -> Any:
-        """``b`` takes over, by the lease alone."""
+        """Let ``b`` take over the lease."""
         standing = self.b.observe()
         answer = self.b.acquire(over=standing if isinstance(standing, Seen) else None)
         assert isinstance(answer, Held)
@@ -52,7 +52,7 @@ class Case:
         return sorted(os.listdir(self.a.layout.claims))
 
 
-def test_a_call_that_fails_once_leaves_the_record_or_none_and_an_honest_answer(
+def test_failed_call_leaves_a_whole_record_or_none_and_reports_correctly(
     make_share: Callable[[], Any], fail_at: Any, errnos: tuple[int, ...], run: Any
 ) -> None:
     for code in (*errnos, errno.EDQUOT):
@@ -73,7 +73,7 @@ def test_a_call_that_fails_once_leaves_the_record_or_none_and_an_honest_answer(
                 assert case.standing() == RECORD, where
             elif not ambiguous:
                 assert case.standing() is None, where
-            # Sent again, the same bytes come to the same place, whatever became of them before.
+            # A retry stores the same record, whether or not the first try succeeded.
             again = case.append()
             assert isinstance(again, Won) or again == Taken(RECORD), where
             assert case.names() == ["000000000001", "000000000002"], where
@@ -112,9 +112,7 @@ def test_a_process_that_dies_at_any_call_leaves_a_whole_record_or_none_and_its_s
     assert seen == {None, RECORD}
 
 
-def test_a_lease_that_changes_hands_at_any_call_never_has_two_records_of_one_number(
-    make_share: Callable[[], Any], run: Any
-) -> None:
+def test_takeover_at_any_call_never_duplicates_a_number(make_share: Callable[[], Any], run: Any) -> None:
     """The server forgets the lock; another node takes over and appends in the middle of our append."""
     outcomes = set()
     for step in range(1, MOST_CALLS):
@@ -140,7 +138,7 @@ def test_a_lease_that_changes_hands_at_any_call_never_has_two_records_of_one_num
         assert not (isinstance(answer, Won) and isinstance(theirs, Won)), f"call {step}: both won"
         assert case.standing() == (OTHER if isinstance(theirs, Won) else RECORD)
         if not isinstance(theirs, Won):
-            # Ours was first, and they know it. Whatever we were told, we may not start: the term is over.
+            # The old holder's record came first and the new holder sees it. The old holder must not start the run.
             assert theirs == Taken(RECORD)
             assert not isinstance(answer, Won) or case.append() in (Fenced(), Taken(RECORD))
         outcomes.add(type(theirs))
@@ -149,7 +147,7 @@ def test_a_lease_that_changes_hands_at_any_call_never_has_two_records_of_one_num
     assert outcomes == {Won, Taken}
 
 
-def test_a_full_disk_is_full_and_the_next_append_works(share: Any, fail_at: Any, run: Any) -> None:
+def test_full_disk_returns_full_and_recovers(share: Any, fail_at: Any, run: Any) -> None:
     case = Case(share, run)
     writes = [n for n, name in enumerate(case.a.disk.calls) if name == "write"]
     assert writes
@@ -160,14 +158,14 @@ def test_a_full_disk_is_full_and_the_next_append_works(share: Any, fail_at: Any,
     assert isinstance(case.append(), Won)
 
 
-def test_a_full_disk_does_not_hide_what_stands_there_already(share: Any, run: Any) -> None:
+def test_full_disk_does_not_hide_an_existing_record(share: Any, run: Any) -> None:
     case = Case(share, run)
     assert isinstance(case.append(), Won)
     case.a.disk.before = lambda n, name: _no_room() if name == "write" else None
     before = len(case.a.disk.calls)
     assert isinstance(case.append(), Won)
     assert case.standing() == RECORD
-    # Its name may not have been durable, as nobody was told.
+    # The earlier try was not acknowledged, so its name may not be durable yet.
     assert "fsync" in case.a.disk.calls[before:]
 
 
@@ -199,7 +197,7 @@ def test_the_number_of_files_stays_bounded(share: Any, run: Any) -> None:
     assert case.append(OTHER, 3) == Taken(b"")
 
 
-def test_a_log_of_which_only_the_low_mark_is_left_does_not_begin_anew(share: Any, run: Any) -> None:
+def test_fully_trimmed_log_keeps_its_numbering(share: Any, run: Any) -> None:
     case = Case(share, run)
     for number in range(2, 10):
         case.append(b"x", number)
@@ -212,7 +210,7 @@ def test_a_log_of_which_only_the_low_mark_is_left_does_not_begin_anew(share: Any
     assert case.append(OTHER, 1) == Taken(b"")
 
 
-def test_the_store_tells_the_file_servers_time(share: Any, run: Any) -> None:
+def test_store_reports_the_file_servers_time(share: Any, run: Any) -> None:
     case = Case(share, run)
     case.a.disk.skew = 3600.0
     at = run(case.a.store.span()).at
@@ -228,7 +226,7 @@ def test_a_damaged_low_mark_stops_the_claims(share: Any, run: Any) -> None:
         case.append()
 
 
-def test_a_low_mark_ahead_of_the_records_that_were_copied_back_is_where_the_log_goes_on(share: Any, run: Any) -> None:
+def test_restored_records_below_the_low_mark_do_not_reset_the_numbering(share: Any, run: Any) -> None:
     case = Case(share, run)
     with open(os.path.join(case.a.layout.claims, "low"), "wb") as file:
         file.write(b"500\n")
@@ -247,7 +245,7 @@ def test_a_directory_in_the_place_of_a_record_is_a_damaged_record(share: Any, ru
 
 
 @pytest.mark.parametrize("kind", ["pipe", "pipe with a writer", "socket", "loop"])
-def test_what_is_no_file_holds_up_nobody(share: Any, run: Any, tmp_path: Path, kind: str) -> None:
+def test_special_files_do_not_block_reads(share: Any, run: Any, tmp_path: Path, kind: str) -> None:
     case = Case(share, run)
     with contextlib.ExitStack() as stack:
         record, stray = (os.path.join(case.a.layout.claims, name) for name in ("000000000002", "1000"))
@@ -267,11 +265,11 @@ def test_what_is_no_file_holds_up_nobody(share: Any, run: Any, tmp_path: Path, k
         assert run(case.b.store.span()).last == 2
         assert case.standing() == b""
         assert list(run(case.b.store.entries())) == []
-        assert len(case.b.host.logged("1000 is no record of the claim log")) == 1
+        assert len(case.b.host.logged("1000 is not a record of the claim log")) == 1
 
 
-class Lent(SystemFiles):
-    """This host serves the directory, and has lent its files to others."""
+class DelegatedFileSystem(SystemFiles):
+    """A file system whose files are delegated to NFS clients, so a non-blocking open fails."""
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
         if flags & os.O_NONBLOCK:
@@ -279,15 +277,15 @@ class Lent(SystemFiles):
         return super().open(path, flags, mode)
 
 
-def test_a_file_that_another_host_has_to_give_back_first_is_waited_for(share: Any, run: Any) -> None:
+def test_read_waits_for_a_delegated_file(share: Any, run: Any) -> None:
     case = Case(share, run)
-    case.b.disk.real = Lent()
+    case.b.disk.real = DelegatedFileSystem()
     assert isinstance(case.append(), Won)
     assert case.standing() == RECORD
 
 
-class Refusing(SystemFiles):
-    """Of these names somebody else is the owner."""
+class DenyingFileSystem(SystemFiles):
+    """A file system that denies access to the given names."""
 
     def __init__(self, *names: str) -> None:
         super().__init__()
@@ -305,7 +303,7 @@ def test_a_file_that_cannot_be_read_stops_the_claims_only_when_its_name_is_a_num
 ) -> None:
     case = Case(share, run)
     Path(case.a.layout.claims, name).touch()
-    case.b.disk.real = Refusing(name)
+    case.b.disk.real = DenyingFileSystem(name)
     if name == "1000":
         with pytest.raises(StoreUnavailable, match="Permission denied"):
             run(case.b.store.span())
@@ -315,13 +313,11 @@ def test_a_file_that_cannot_be_read_stops_the_claims_only_when_its_name_is_a_num
 
 
 @pytest.mark.parametrize("name", ["README", "0123456789ab"])
-def test_an_entry_that_cannot_be_read_counts_only_when_its_name_is_that_of_a_process(
-    share: Any, run: Any, name: str
-) -> None:
+def test_unreadable_entry_is_an_error_only_if_named_like_a_process_token(share: Any, run: Any, name: str) -> None:
     case = Case(share, run)
     run(case.a.store.put_entry(b"mine"))
     Path(case.a.layout.entries, name).touch()
-    case.b.disk.real = Refusing(name)
+    case.b.disk.real = DenyingFileSystem(name)
     if name == "README":
         assert list(run(case.b.store.entries())) == [b"mine"]
         assert len(case.b.host.logged("README cannot be read")) == 1
@@ -330,13 +326,13 @@ def test_an_entry_that_cannot_be_read_counts_only_when_its_name_is_that_of_a_pro
         run(case.b.store.entries())
 
 
-def test_names_that_are_no_numbers_are_no_records(share: Any, run: Any) -> None:
+def test_files_with_other_names_are_not_records(share: Any, run: Any) -> None:
     case = Case(share, run)
     for name in ("\u00b2" * 12, "\u0661" * 12, "00000000001x", ".nfs00000001", "1000", "7.tmp"):
         with open(os.path.join(case.a.layout.claims, name), "wb"):
             pass
     assert run(case.b.store.span()).last == 1
-    assert len(case.b.host.logged("1000 is no record of the claim log")) == 1
+    assert len(case.b.host.logged("1000 is not a record of the claim log")) == 1
     assert case.b.host.logged("7.tmp") == []
 
 
@@ -354,18 +350,18 @@ def test_a_log_among_too_many_foreign_files_stops_the_claims(share: Any, run: An
     for number in range(30):
         with open(os.path.join(case.a.layout.claims, f"7{number}"), "wb"):
             pass
-    with pytest.raises(StoreUnavailable, match="too many files here are no records"):
+    with pytest.raises(StoreUnavailable, match="too many files here are not records"):
         run(case.b.store.span())
 
 
-def test_a_directory_among_the_entries_blocks_nobody(share: Any, run: Any) -> None:
+def test_directory_among_the_entries_is_ignored(share: Any, run: Any) -> None:
     case = Case(share, run)
     os.mkdir(os.path.join(case.a.layout.entries, "junk"))
     run(case.a.store.put_entry(b"mine"))
     assert list(run(case.b.store.entries())) == [b"mine"]
 
 
-def test_an_entry_is_stale_by_the_file_servers_clock_and_not_by_that_of_a_node(share: Any, run: Any) -> None:
+def test_entry_age_uses_the_file_servers_clock(share: Any, run: Any) -> None:
     case = Case(share, run)
     run(case.b.store.put_entry(b"theirs"))
     run(case.a.store.put_entry(b"mine"))

@@ -29,8 +29,8 @@ from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
 
 
-class Breakable(SystemFiles):
-    """A disk that can be taken away."""
+class BreakableFileSystem(SystemFiles):
+    """A file system that can be made unavailable."""
 
     down = False
 
@@ -45,13 +45,13 @@ class Breakable(SystemFiles):
         return super().listdir(path)
 
 
-class Door:
+class Harness:
     def __init__(self, directory: Path) -> None:
         self.root = root = directory / "shared"
         root.mkdir()
         self.layout = Layout.of(str(root), "default", "contract")
         self.file = Path(self.layout.lease)
-        self.disk = Breakable()
+        self.disk = BreakableFileSystem()
 
     def store(self) -> LeaseStore:
         host: Any = FakeHost(SystemClock(), "contract", fs=self.disk)
@@ -90,32 +90,32 @@ class Door:
 
 class TestFilesystemLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 class TestFilesystemMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 class TestFilesystemClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 class TestFilesystemLeaseFaults(LeaseFaultContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 class TestFilesystemClaimFaults(ClaimFaultContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 def test_the_store_is_certified_for_all_that_it_declares() -> None:

@@ -1,4 +1,4 @@
-"""Every system call of every operation fails once, or is the last one of its process: the lease stays whole."""
+"""Fails or kills each operation at each system call, and checks that the lease stays intact."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ import pytest
 from cronstable.api import Grant, Held, Seen, StoreUnavailable, Unreadable, Vacant
 
 MOST_CALLS = 60
-"""More than any operation makes; each exhaustive test ends by itself at the first run in which nothing struck."""
+"""An upper bound on the calls of one operation. Each test stops at the first run that reaches no fault."""
 
 
 class Case:
-    """A directory where node ``a`` is about to do one thing, and ``b`` looks on."""
+    """A directory where node ``a`` is about to run one operation while ``b`` follows."""
 
     def __init__(self, share: Any, operation: str) -> None:
         self.share, self.operation = share, operation
@@ -66,7 +66,7 @@ class Case:
 
 
 @pytest.mark.parametrize("operation", ["acquire", "takeover", "renew", "release"])
-def test_a_call_that_fails_once_leaves_the_old_or_the_new_lease_and_an_honest_answer(
+def test_failed_call_leaves_the_old_or_new_lease_and_reports_correctly(
     make_share: Callable[[], Any], fail_at: Any, errnos: tuple[int, ...], operation: str
 ) -> None:
     for code in errnos:
@@ -128,7 +128,7 @@ def test_a_process_that_dies_at_any_call_leaves_a_lease_that_can_be_taken_over(
 def test_locks_forgotten_by_the_server_at_any_call_never_make_two_holders(
     make_share: Callable[[], Any], operation: str
 ) -> None:
-    """While ``a`` stands between two of its calls the server forgets its locks and ``b`` takes the lease."""
+    """Between two calls of ``a``, the server drops its locks and ``b`` takes the lease."""
     double = []
     for step in range(1, MOST_CALLS):
         case = Case(make_share(), operation)
@@ -152,7 +152,7 @@ def test_locks_forgotten_by_the_server_at_any_call_never_make_two_holders(
             assert isinstance(answer, Held)
             break
         case.a.disk.before = lambda n, name: None
-        # ``b`` took over what ``a`` had written already: then ``a`` held it first, and the later fence is higher.
+        # ``b`` took over after ``a`` had written, so its fence must be higher.
         if isinstance(answer, Held):
             assert won[0].fence > answer.grant.fence
             double.append(case.a.disk.calls[start + step - 1 : start + step])
@@ -164,11 +164,11 @@ def test_locks_forgotten_by_the_server_at_any_call_never_make_two_holders(
         assert not isinstance(again, Held), f"call {step}"
     else:
         raise AssertionError("the operation makes more calls than this test looks at")
-    # What is left: b came after a's last look at the lock, that is, after a's write was over and read back.
+    # Otherwise ``b`` came after ``a`` had read its write back and verified the lock.
     assert all(call in (["close"], ["unlock"], ["lock"], ["open"], ["read"]) for call in double), double
 
 
-def test_a_term_that_may_have_been_covered_is_neither_renewed_nor_released(share: Any) -> None:
+def test_term_written_without_the_lock_is_neither_renewed_nor_released(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     grant = a.win()
 
@@ -192,7 +192,7 @@ def test_a_term_that_may_have_been_covered_is_neither_renewed_nor_released(share
     assert share.lease.read_bytes() == before
 
 
-def test_who_was_overwritten_inside_its_own_section_learns_it_from_the_read_back(share: Any) -> None:
+def test_read_back_detects_an_overwrite(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     grant = a.win()
 
@@ -237,7 +237,7 @@ def test_a_lock_file_that_was_replaced_is_noticed(share: Any) -> None:
     assert replaced
 
 
-def test_a_full_disk_costs_the_renewal_and_leaves_no_litter(share: Any, fail_at: Any) -> None:
+def test_full_disk_fails_the_renewal_and_leaves_no_temporary_file(share: Any, fail_at: Any) -> None:
     node = share.node("a")
     grant = node.win()
 
@@ -256,7 +256,7 @@ def test_a_full_disk_costs_the_renewal_and_leaves_no_litter(share: Any, fail_at:
 
 
 def test_another_nodes_write_is_noticed_even_when_a_third_one_has_the_lock_by_then(share: Any) -> None:
-    """The second descriptor is refused, as it should be, but by somebody else's lock: only the bytes tell."""
+    """A third node's lock makes the lock check pass, so only the content reveals the other write."""
     a, b, c = share.node("a"), share.node("b"), share.node("c")
     grant = a.win()
     strikes: list[int] = []
@@ -277,7 +277,7 @@ def test_another_nodes_write_is_noticed_even_when_a_third_one_has_the_lock_by_th
     c.disk.close(strikes[0])
 
 
-def test_a_lease_deleted_while_the_clocks_are_wrong_does_not_lower_the_fence_for_who_saw_it(share: Any) -> None:
+def test_seen_fence_is_not_lowered_by_deletion_and_a_wrong_clock(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     first = a.win()
     b.observe()
@@ -286,7 +286,7 @@ def test_a_lease_deleted_while_the_clocks_are_wrong_does_not_lower_the_fence_for
     assert b.win().fence > first.fence
 
 
-def test_nobody_waits_for_a_cancelled_renewal_and_so_it_writes_nothing(share: Any) -> None:
+def test_cancelled_renewal_writes_nothing(share: Any) -> None:
     node = share.node("a")
     grant = node.win()
     before = share.lease.read_bytes()

@@ -77,7 +77,7 @@ Ports = Callable[[int], list[int]]
 
 
 def missing() -> str | None:
-    """Why this machine cannot run these tests; None when it can."""
+    """Return the reason why these tests cannot run here, or None."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "mounting needs root on Linux"
     if not os.path.exists("/dev/fuse"):
@@ -119,7 +119,7 @@ class Gluster:
         self.server.wait()
 
     async def restart_server(self) -> None:
-        """What makes a file server forget every lock."""
+        """Restart the server, which drops every lock."""
         self.kill_server()
         await self.start_server()
         await self.usable()
@@ -129,7 +129,7 @@ class Gluster:
             await until(partial(self._works, mount), within=30, every=0.05, what=f"the mount {mount}")
 
     def stop_client(self, number: int) -> None:
-        """From now on every call on that mount hangs."""
+        """Make every call on that mount hang."""
         self.clients[number].send_signal(signal.SIGSTOP)
 
     def continue_client(self, number: int) -> None:
@@ -176,7 +176,7 @@ def volume(tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Itera
 
 @pytest.fixture
 def places(volume: Gluster, request: pytest.FixtureRequest) -> list[Path]:
-    """The same new directory, as each of the three hosts sees it."""
+    """Return the path of one new directory on each of the three mounts."""
     return [mount / request.node.name[:60] for mount in volume.mounts]
 
 
@@ -193,7 +193,9 @@ class Host:
         self.host = host = real_host(name, fs or SystemFiles())
         self.me = Holder(name, host.ids.token())
         self.layout = Layout.of(str(place), "default", "e")
-        self.store = FilesystemLeaseStore(host, self.layout, "e", ttl=15.0, op_timeout=op_timeout, signs=True)
+        self.store = FilesystemLeaseStore(
+            host, self.layout, "e", ttl=15.0, op_timeout=op_timeout, use_process_locks=True
+        )
 
     async def win(self, over: Seen | None = None) -> Any:
         answer = await self.store.acquire(self.me, 15.0, nonce=self.host.ids.token(), over=over)
@@ -220,7 +222,7 @@ async def test_a_write_on_one_host_is_seen_by_the_next_read_on_another(places: l
     assert await b.store.observe() == Vacant(grant.fence, ("run-1",))
 
 
-async def test_the_end_of_a_process_on_another_host_cannot_be_proven_and_nobody_tries(places: list[Path]) -> None:
+async def test_process_locks_are_not_used_on_a_network_mount(places: list[Path]) -> None:
     a, b = Host(places[0], "a"), Host(places[1], "b")
     grant = await a.win()
     assert "life" not in json.loads(Path(b.layout.lease).read_bytes())
@@ -228,7 +230,7 @@ async def test_the_end_of_a_process_on_another_host_cannot_be_proven_and_nobody_
     assert grant.owns((await b.seen()).record)
 
 
-async def test_three_hosts_storming_one_lease_keep_terms_apart(places: list[Path], storm: Any) -> None:
+async def test_three_competing_hosts_never_overlap_terms(places: list[Path], storm: Any) -> None:
     helds = await anyio.to_thread.run_sync(lambda: storm.blow(places, 150))
     storm.judge(helds)
     assert {held["who"][:2] for held in helds} == {"w0", "w1", "w2"}
@@ -243,9 +245,7 @@ async def test_a_reboot_mark_is_made_by_one_host_only(places: list[Path]) -> Non
     assert await b.store.reboot_marks("set") == {"job"}
 
 
-async def test_a_holder_frozen_inside_the_lock_blocks_everybody_and_nothing_is_taken(
-    volume: Gluster, places: list[Path]
-) -> None:
+async def test_holder_frozen_under_the_lock_blocks_takeovers(volume: Gluster, places: list[Path]) -> None:
     a, b = Host(places[0], "a"), Host(places[1], "b", op_timeout=1.0)
     grant = await a.win()
     judged = await b.seen()
@@ -287,8 +287,8 @@ async def test_a_mount_that_hangs_is_unavailable_in_time_and_works_again_afterwa
     assert isinstance(answers[0], Held)
 
 
-class Interrupted(SystemFiles):
-    """Does something in the middle of a locked section, once: right before the named call."""
+class InterruptedFileSystem(SystemFiles):
+    """A file system that runs an action once, just before the named call."""
 
     def __init__(self, call: str, interruption: Callable[[], None]) -> None:
         super().__init__()
@@ -311,7 +311,7 @@ class Interrupted(SystemFiles):
 async def test_a_server_restart_between_the_last_check_and_the_rename_makes_no_second_leader(
     volume: Gluster, places: list[Path]
 ) -> None:
-    """The worst place for it: the lock is gone, another host takes over, and then our rename covers its record."""
+    """The lock is lost, another host takes over, and then the first host's rename overwrites its lease."""
     b = Host(places[1], "b")
     won: list[Any] = []
 
@@ -320,12 +320,12 @@ async def test_a_server_restart_between_the_last_check_and_the_rename_makes_no_s
         await volume.restart_server()
         won.append(await b.win(over=judged))
 
-    disk = Interrupted("replace", lambda: anyio.from_thread.run(restart_and_take_over))
+    disk = InterruptedFileSystem("replace", lambda: anyio.from_thread.run(restart_and_take_over))
     a = Host(places[0], "a", fs=disk)
     disk.done = True
     grant = await a.win()
     disk.done = False
-    a.host.threads = Here()
+    a.host.threads = LoopAwareThreads()
     with pytest.raises(StoreUnavailable, match="forgot our lock") as failure:
         await a.store.renew(grant, nonce="covering")
     assert failure.value.ambiguous
@@ -340,14 +340,14 @@ async def test_a_server_restart_before_the_write_only_means_taking_the_lock_agai
     volume: Gluster, places: list[Path]
 ) -> None:
     b = Host(places[1], "b")
-    disk = Interrupted("fsync", lambda: anyio.from_thread.run(volume.restart_server))
+    disk = InterruptedFileSystem("fsync", lambda: anyio.from_thread.run(volume.restart_server))
     a = Host(places[0], "a", fs=disk)
     disk.done = True
     grant = await a.win()
     disk.done = False
-    a.host.threads = Here()
+    a.host.threads = LoopAwareThreads()
     answer: Any = None
-    # Perhaps the descriptor of the half-written file does not survive: then the next round renews.
+    # The temporary file's descriptor may not survive the restart. The next round then renews.
     with contextlib.suppress(StoreUnavailable):
         answer = await a.store.renew(grant, nonce="n2")
     if answer is None:
@@ -357,15 +357,15 @@ async def test_a_server_restart_before_the_write_only_means_taking_the_lock_agai
     assert (await b.seen()).record.nonce == answer.grant.nonce
 
 
-class Here:
-    """Threads that know the loop they were started from, so that a fault in the middle can use it."""
+class LoopAwareThreads:
+    """A thread pool that remembers its event loop, so that an injected fault can use it."""
 
     async def run(self, call: Callable[[], Any], *, timeout: float, lane: str = "default") -> Any:
         with anyio.fail_after(timeout):
             return await anyio.to_thread.run_sync(call)
 
 
-class Running:
+class RunningElection:
     """A whole election on one host."""
 
     def __init__(self, place: Path, name: str) -> None:
@@ -384,8 +384,8 @@ class Running:
 
 
 @asynccontextmanager
-async def elections(places: list[Path]) -> AsyncIterator[list[Running]]:
-    nodes = [Running(place, name) for place, name in zip(places, "abc", strict=True)]
+async def elections(places: list[Path]) -> AsyncIterator[list[RunningElection]]:
+    nodes = [RunningElection(place, name) for place, name in zip(places, "abc", strict=True)]
     async with anyio.create_task_group() as tasks:
         for node in nodes:
             await tasks.start(node.run)
@@ -412,7 +412,7 @@ async def test_a_leader_whose_mount_hangs_stands_down_before_another_leads(volum
             watch.start_soon(never_two, nodes)
             lease = Path(Layout.of(str(places[1]), "default", "cluster/leader").lease)
             nonce = nonce_in(lease)
-            # Right after a renewal the leader is outside its locked section, or its lock would keep everybody out.
+            # Hang right after a renewal. Inside the locked section, the leader would block all other nodes.
             await until(lambda: nonce_in(lease) != nonce, within=10, what="a renewal")
             volume.stop_client(0)
             try:
@@ -435,7 +435,7 @@ async def test_leadership_survives_a_restart_of_the_file_server(volume: Gluster,
         watch.cancel_scope.cancel()
 
 
-async def never_two(nodes: list[Running]) -> None:
+async def never_two(nodes: list[RunningElection]) -> None:
     await always(lambda: sum(node.leads for node in nodes) <= 1, during=120, every=0.01, what="at most one leader")
 
 
@@ -443,7 +443,7 @@ async def test_a_mount_without_lock_support_is_refused(volume: Gluster, tmp_path
     lockless = Gluster(tmp_path / "lockless", free_ports(1)[0], 1, locks=False)
     try:
         await lockless.start()
-        node = Running(lockless.mounts[0] / "share", "a")
+        node = RunningElection(lockless.mounts[0] / "share", "a")
         with (
             pytest.raises(PluginError, match=r"refusing to elect over .*: it does not lock"),
             anyio.fail_after(60),
@@ -454,8 +454,8 @@ async def test_a_mount_without_lock_support_is_refused(volume: Gluster, tmp_path
         lockless.close()
 
 
-class StateDoor:
-    """A ``StateDoor`` whose handles are processes of three hosts in turn. Its clocks stay as they are."""
+class GlusterHarness:
+    """A state harness that opens each handle on the next of three hosts. It does not change clocks."""
 
     def __init__(self, places: list[Path]) -> None:
         self.first = places[0]
@@ -464,7 +464,7 @@ class StateDoor:
         self.down = False
 
     def store(self) -> StateStore:
-        host = real_host("state", Gone() if self.down else SystemFiles())
+        host = real_host("state", UnmountedFileSystem() if self.down else SystemFiles())
         self.hosts.append(host)
         return FilesystemStateStore(host, StateSettings(str(next(self.places))), op_timeout=30.0)
 
@@ -479,21 +479,21 @@ class StateDoor:
     async def outage(self) -> AsyncIterator[None]:
         self.down = True
         for host in self.hosts:
-            host.threads = Unplugged()
+            host.threads = HungThreads()
         yield
         self.down = False
         for host in self.hosts:
             host.threads = ThreadLanes()
 
 
-class Gone(SystemFiles):
-    """A mount that is not there."""
+class UnmountedFileSystem(SystemFiles):
+    """A file system that is not mounted."""
 
     def makedirs(self, path: str, mode: int = 0o700) -> None:
         raise OSError(errno.ENOTCONN, "Transport endpoint is not connected", path)
 
 
-class Unplugged:
+class HungThreads:
     """Threads that never answer in time."""
 
     async def run(self, call: Callable[[], Any], *, timeout: float, lane: str = "default") -> Any:
@@ -504,12 +504,12 @@ class TestStateOfThreeHosts(StateStoreContract):
     """The whole contract of a state store, each handle on another host."""
 
     @pytest.fixture
-    def door(self, places: list[Path]) -> StateDoor:
-        return StateDoor(places)
+    def door(self, places: list[Path]) -> GlusterHarness:
+        return GlusterHarness(places)
 
 
 async def test_a_restart_of_the_file_server_loses_no_acknowledged_record(volume: Gluster, places: list[Path]) -> None:
-    door = StateDoor(places)
+    door = GlusterHarness(places)
     acknowledged: list[bytes] = []
     over = anyio.Event()
 

@@ -1,4 +1,4 @@
-"""Names on disk: injective, also where a file system folds case, and never too long."""
+"""Encoded file names are unique, also without case, and never too long."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_the_documented_examples() -> None:
     assert encode_name("Prod.1") == "%50rod%2E1"
 
 
-def test_what_is_no_encoded_name_has_no_name() -> None:
+def test_invalid_encoded_name_decodes_to_none() -> None:
     assert decode_name(".probe-1") is None
     assert decode_name("%2f") is None
     assert decode_name("%FF") is None

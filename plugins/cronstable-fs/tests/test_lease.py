@@ -1,4 +1,4 @@
-"""The lease store over one directory: what each call does when nothing, or one thing, goes wrong."""
+"""The lease store's operations, with no fault or a single fault."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_an_empty_directory_is_vacant_and_the_first_fence_is_the_unix_time(share
     assert grant.expires_at == node.clock.wall + 15.0
 
 
-def test_the_lease_file_has_the_four_documented_keys_and_our_three(share: Any) -> None:
+def test_lease_file_has_the_documented_keys(share: Any) -> None:
     node = share.node("a")
     grant = node.win()
     document = contents(share)
@@ -64,7 +64,7 @@ def test_an_expired_record_is_not_free_by_itself(share: Any) -> None:
     assert isinstance(b.acquire(), Seen)
 
 
-def test_a_takeover_needs_the_very_bytes_that_were_judged(share: Any) -> None:
+def test_takeover_requires_the_observed_content(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     grant = a.win()
     judged = b.seen()
@@ -130,7 +130,7 @@ def test_a_renewal_after_the_own_release_does_not_resurrect_the_lease(share: Any
     assert node.renew(grant) == Vacant(grant.fence)
 
 
-def test_a_release_of_what_another_holds_changes_nothing(share: Any) -> None:
+def test_release_of_another_nodes_lease_changes_nothing(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     grant = a.win()
     b.win(over=b.seen())
@@ -207,7 +207,7 @@ def test_a_damaged_lease_file_is_never_free(share: Any, data: bytes) -> None:
     assert share.lease.read_bytes() == data
 
 
-def test_a_lock_that_nobody_lets_go_ends_in_a_clear_error_and_nobody_takes_over(share: Any) -> None:
+def test_stuck_lock_gives_a_clear_error_and_prevents_takeover(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     a.win()
     judged = b.seen()
@@ -219,7 +219,7 @@ def test_a_lock_that_nobody_lets_go_ends_in_a_clear_error_and_nobody_takes_over(
     assert contents(share)["holder"] == str(a.me)
 
 
-def test_a_lock_that_is_let_go_in_time_is_waited_for(share: Any) -> None:
+def test_briefly_busy_lock_is_waited_for(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     b.observe()
     fd = a.disk.open(a.layout.lock, os.O_RDWR | os.O_CREAT)
@@ -264,7 +264,7 @@ def test_a_thread_that_wakes_up_after_its_caller_gave_up_writes_nothing(share: A
 
 
 @pytest.mark.parametrize("step", range(1, 20))
-def test_a_process_that_was_stopped_inside_the_section_does_not_write_after_its_time(share: Any, step: int) -> None:
+def test_stopped_process_does_not_write_after_its_deadline(share: Any, step: int) -> None:
     node = share.node("a")
     grant = node.win()
     before = share.lease.read_bytes()
@@ -281,12 +281,12 @@ def test_a_process_that_was_stopped_inside_the_section_does_not_write_after_its_
             node.renew(grant)
         assert share.lease.read_bytes() == before
     else:
-        # Only a stop between the last look at the clock and the rename itself is not caught: the lock guards that.
+        # A stop between the deadline check and the rename is not detected. The lock covers that case.
         node.renew(grant)
 
 
 def renewal_step(share: Any, name: str) -> int:
-    """At which of its calls, counted from 1, a renewal does ``name``: measured on a directory of its own."""
+    """Return the position, from 1, of the call ``name`` in a renewal. It is measured in a separate directory."""
     other = type(share)(share.root.parent / "measured")
     node = other.node("a")
     grant = node.win()
@@ -295,7 +295,7 @@ def renewal_step(share: Any, name: str) -> int:
     return int(node.disk.calls[start:].index(name)) + 1
 
 
-def test_an_unmounted_share_is_no_vacancy_and_nothing_is_created_in_its_place(share: Any) -> None:
+def test_unmounted_share_is_not_vacant_and_is_not_recreated(share: Any) -> None:
     node = share.node("a")
     grant = node.win()
     (share.root / "default").rename(share.root.parent / "elsewhere")
@@ -305,7 +305,7 @@ def test_an_unmounted_share_is_no_vacancy_and_nothing_is_created_in_its_place(sh
     assert os.listdir(share.root) == []
 
 
-def test_directories_that_somebody_emptied_are_put_back(share: Any) -> None:
+def test_removed_directories_are_recreated(share: Any) -> None:
     node = share.node("a")
     first = node.win()
     for call in (node.observe, node.acquire):
@@ -315,7 +315,7 @@ def test_directories_that_somebody_emptied_are_put_back(share: Any) -> None:
     assert answer.grant.fence > first.fence
 
 
-def test_a_stale_handle_once_in_fifty_calls_costs_nothing(share: Any) -> None:
+def test_occasional_stale_handles_are_retried(share: Any) -> None:
     node = share.node("a")
     grant = node.win()
 

@@ -1,4 +1,4 @@
-"""Signs of life: a lease is let go when the end of its holder's process is proven, and at no doubt (ADR 0042)."""
+"""Process locks: a lease is released early only if its holder's process has provably ended."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_fs.process_locks import ASTRAY
+from cronstable_fs.process_locks import REPLACED_KEPT_OPEN
 
 from cronstable.api import Held, Seen, StoreUnavailable, Vacant
 
@@ -26,15 +26,15 @@ def document(share: Any) -> dict[str, Any]:
 
 
 def rewrite(share: Any, **life: str) -> None:
-    """What the lease says of its holder's file, changed."""
+    """Change the lease's reference to its process lock."""
     found = document(share)
     found["life"] |= life
     share.lease.write_text(json.dumps(found))
 
 
 def life(share: Any) -> Path:
-    """The only sign that is there."""
-    (name,) = share.signs()
+    """Return the only process lock file."""
+    (name,) = share.list_process_locks()
     path: Path = share.root / "default" / "life" / "cluster%2Fleader" / name
     return path
 
@@ -42,7 +42,7 @@ def life(share: Any) -> Path:
 # -- the proof --------------------------------------------------------------------------------------------------------
 
 
-def test_the_lease_of_a_process_that_has_ended_is_let_go_at_once_and_the_log_says_so(share: Any) -> None:
+def test_dead_holders_lease_is_released_at_once_and_logged(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     assert b.seen().record.holder == a.me
@@ -52,11 +52,11 @@ def test_the_lease_of_a_process_that_has_ended_is_let_go_at_once_and_the_log_say
     assert line == f"cluster: the holder's process has ended: its lease is let go (a, fence {grant.fence})"
     taken = b.win()
     assert taken.fence == grant.fence + 1
-    assert share.signs() == [document(share)["life"]["file"]]
+    assert share.list_process_locks() == [document(share)["life"]["file"]]
     assert share.litter() == []
 
 
-def test_what_was_renewed_is_let_go_as_well(share: Any) -> None:
+def test_dead_holders_renewed_lease_is_released(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     answer = a.renew(grant)
@@ -65,7 +65,7 @@ def test_what_was_renewed_is_let_go_as_well(share: Any) -> None:
     assert b.observe() == Vacant(grant.fence)
 
 
-def test_a_process_that_lives_is_never_proven_dead_however_long_it_says_nothing(share: Any) -> None:
+def test_silent_live_process_is_never_treated_as_dead(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     before = share.lease.read_bytes()
@@ -76,7 +76,7 @@ def test_a_process_that_lives_is_never_proven_dead_however_long_it_says_nothing(
     assert isinstance(a.renew(grant), Held)
 
 
-def test_of_two_that_look_at_once_one_lets_go_and_both_find_it_free(share: Any) -> None:
+def test_one_of_two_concurrent_observers_releases_the_lease(share: Any) -> None:
     a, b, c = share.mortal("a"), share.mortal("b"), share.mortal("c")
     grant = a.win()
     a.disk.die()
@@ -89,15 +89,15 @@ def test_of_two_that_look_at_once_one_lets_go_and_both_find_it_free(share: Any) 
 
     b.disk.after = between
     answers.append(b.observe())
-    # The one that came in between found the lock of the sign busy: no proof for it, this time.
+    # The second observer found the process lock busy, so it has no proof yet.
     assert answers == [Seen(answers[0].record), Vacant(grant.fence)]
     assert c.observe() == Vacant(grant.fence)
     assert not c.host.logged(SAID)
 
 
 @pytest.mark.parametrize("step", range(60))
-def test_a_second_look_in_the_middle_of_the_first_changes_nothing_for_good(share: Any, step: int) -> None:
-    """Whatever call of the one is interrupted by the other: nobody wedges, and the next look of both is the same."""
+def test_interleaved_observers_converge(share: Any, step: int) -> None:
+    """Interrupt one observer with another at each call. Neither blocks, and their next reads agree."""
     a, b, c = share.mortal("a"), share.mortal("b"), share.mortal("c")
     grant = a.win()
     a.disk.die()
@@ -124,7 +124,7 @@ def test_a_lease_that_was_taken_between_the_proof_and_the_lock_is_left_alone(sha
     taken: list[Any] = []
 
     def between(n: int, name: str) -> None:
-        # The first lock is that of the sign, the second one that of the section.
+        # The first lock is the process lock, and the second is the lease's mutex.
         if name == "lock" and b.disk.calls.count("lock") == 2 and not taken:
             assert isinstance(c.observe(), Vacant)
             taken.append(c.win())
@@ -139,7 +139,7 @@ def test_a_lease_that_was_taken_between_the_proof_and_the_lock_is_left_alone(sha
 # -- no proof ---------------------------------------------------------------------------------------------------------
 
 
-def swapped(share: Any, change: Callable[[Path], None]) -> None:
+def swap_directory(share: Any, change: Callable[[Path], None]) -> None:
     """Rename the whole directory away and put something in its place, while its nodes run."""
     away = share.root.with_name("away")
     os.rename(share.root, away)
@@ -152,20 +152,20 @@ def test_a_copy_of_the_directory_in_its_place_proves_nothing(share: Any, alive: 
     a.win()
     if not alive:
         a.disk.die()
-    swapped(share, lambda away: shutil.copytree(away, share.root))
+    swap_directory(share, lambda away: shutil.copytree(away, share.root))
     assert isinstance(b.observe(), Seen)
 
 
-def test_a_copy_by_hard_links_is_the_same_file_and_a_rename_and_back_changes_nothing(share: Any) -> None:
+def test_hard_linked_or_renamed_directory_keeps_its_process_locks(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
-    swapped(share, lambda away: shutil.copytree(away, share.root, copy_function=os.link))
+    swap_directory(share, lambda away: shutil.copytree(away, share.root, copy_function=os.link))
     assert isinstance(b.observe(), Seen)
     a.disk.die()
     assert b.observe() == Vacant(grant.fence)
 
 
-def test_a_sign_that_was_made_anew_or_removed_proves_nothing(share: Any) -> None:
+def test_recreated_or_removed_lock_file_proves_nothing(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.win()
     path = life(share)
@@ -185,8 +185,8 @@ def test_a_file_with_another_content_proves_nothing(share: Any) -> None:
     assert isinstance(b.observe(), Seen)
 
 
-def test_the_sign_of_another_kernel_proves_nothing(share: Any, tmp_path: Path) -> None:
-    """The host that exports the directory sees a local disk, and its locks are not those of who mounts it."""
+def test_lock_of_another_kernel_proves_nothing(share: Any, tmp_path: Path) -> None:
+    """The exporting host sees a local disk, but its locks are separate from those of its clients."""
     a, b = share.mortal("a"), share.mortal("b")
     other = tmp_path / "boot_id"
     other.write_text("another machine\n")
@@ -196,18 +196,18 @@ def test_the_sign_of_another_kernel_proves_nothing(share: Any, tmp_path: Path) -
     assert isinstance(b.observe(), Seen)
 
 
-def test_without_a_name_for_the_kernel_there_is_no_sign(share: Any, tmp_path: Path) -> None:
+def test_missing_boot_id_disables_process_locks(share: Any, tmp_path: Path) -> None:
     a = share.mortal("a")
     a.disk.kernel = tmp_path / "missing"
     a.win()
     assert "life" not in document(share)
-    assert share.signs() == []
+    assert share.list_process_locks() == []
 
 
 @pytest.mark.parametrize(
     "kind", ["nfs4", "nfs", "cifs", "ceph", "fuse.glusterfs", "fuse", "fuse.sshfs", "9p", "virtiofs", "lustre", "vfat"]
 )
-def test_a_mount_that_other_kernels_may_see_has_no_signs_and_takes_no_proof(share: Any, kind: str) -> None:
+def test_shared_mount_disables_process_locks(share: Any, kind: str) -> None:
     a, b, c = share.mortal("a"), share.mortal("b", kind), share.mortal("c", kind)
     grant = a.win()
     a.disk.die()
@@ -219,7 +219,7 @@ def test_a_mount_that_other_kernels_may_see_has_no_signs_and_takes_no_proof(shar
     assert isinstance(c.observe(), Seen)
 
 
-def test_a_share_that_is_mounted_over_the_directory_ends_all_proofs(share: Any) -> None:
+def test_share_mounted_over_the_directory_disables_detection(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.win()
     b.disk.mount_table += f"server:/x {share.root} nfs4 rw 0 0\n"
@@ -239,7 +239,7 @@ def test_a_share_that_is_mounted_over_the_directory_ends_all_proofs(share: Any) 
     ],
     ids=str,
 )
-def test_a_lease_that_names_something_else_proves_nothing(share: Any, change: dict[str, str]) -> None:
+def test_reference_to_another_file_proves_nothing(share: Any, change: dict[str, str]) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.win()
     a.disk.die()
@@ -248,7 +248,7 @@ def test_a_lease_that_names_something_else_proves_nothing(share: Any, change: di
 
 
 @pytest.mark.parametrize("value", [None, 7, [], {}, {"file": 1, "kernel": 2, "inode": 3}, {"file": "ab"}], ids=str)
-def test_a_lease_whose_sign_cannot_be_understood_is_a_lease_without_one(share: Any, value: Any) -> None:
+def test_malformed_lock_reference_is_ignored(share: Any, value: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     a.disk.die()
@@ -258,7 +258,7 @@ def test_a_lease_whose_sign_cannot_be_understood_is_a_lease_without_one(share: A
     assert b.seen().record.fence == grant.fence
 
 
-def test_a_lease_that_was_put_back_is_not_let_go_by_who_saw_a_newer_term(share: Any) -> None:
+def test_restored_lease_is_not_released_after_a_newer_term_was_seen(share: Any) -> None:
     a, b, c = share.mortal("a"), share.mortal("b"), share.mortal("c")
     a.win()
     old, sign = share.lease.read_bytes(), life(share)
@@ -277,9 +277,7 @@ def test_a_lease_that_was_put_back_is_not_let_go_by_who_saw_a_newer_term(share: 
 
 @pytest.mark.parametrize("step", range(1, 40))
 @pytest.mark.parametrize("code", [errno.EIO, errno.EACCES, errno.ENOSPC, errno.ESTALE])
-def test_an_error_in_the_middle_is_a_doubt_and_the_next_look_settles_it(
-    share: Any, fail_at: Any, step: int, code: int
-) -> None:
+def test_detection_is_retried_after_an_error(share: Any, fail_at: Any, step: int, code: int) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     a.disk.die()
@@ -291,10 +289,10 @@ def test_an_error_in_the_middle_is_a_doubt_and_the_next_look_settles_it(
     assert share.litter() == []
 
 
-# -- the sign of this process -----------------------------------------------------------------------------------------
+# -- this process's lock
 
 
-def test_a_descriptor_that_somebody_closed_under_us_ends_the_sign_with_the_next_renewal(share: Any) -> None:
+def test_renewal_drops_a_lock_whose_descriptor_was_closed(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     grant = a.win()
     ((_, fd),) = share.server.owners.values()
@@ -303,7 +301,7 @@ def test_a_descriptor_that_somebody_closed_under_us_ends_the_sign_with_the_next_
     assert isinstance(answer, Held)
     assert "life" not in document(share)
     assert isinstance(b.observe(), Seen)
-    # And a number that may be somebody else's by now is left alone.
+    # The descriptor number may have been reused, so it must not be closed.
     other = os.open(os.devnull, os.O_RDONLY)
     a.retire()
     os.fstat(other)
@@ -315,13 +313,13 @@ def test_a_release_and_the_end_of_the_election_leave_no_file_behind(share: Any) 
     grant = a.win()
     a.release(grant)
     a.retire()
-    assert share.signs() == []
+    assert share.list_process_locks() == []
     assert share.server.owners == {}
     a.retire()
 
 
-def test_a_sign_that_the_lease_still_names_outlives_its_election(share: Any) -> None:
-    """A release that failed: the record stands, and its process lives."""
+def test_lock_named_by_the_lease_outlives_its_election(share: Any) -> None:
+    """After a failed release, the lease remains and its process is alive."""
     a, b = share.mortal("a"), share.mortal("b")
     a.win()
     a.retire()
@@ -331,31 +329,31 @@ def test_a_sign_that_the_lease_still_names_outlives_its_election(share: Any) -> 
     assert isinstance(b.observe(), Vacant)
 
 
-def test_an_election_that_is_built_anew_has_a_sign_of_its_own(share: Any) -> None:
+def test_rebuilt_election_has_its_own_lock(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.release(a.win())
-    (first,) = share.signs()
+    (first,) = share.list_process_locks()
     a.store, old = a.fresh_store(), a.store
     a.win()
-    assert first in share.signs()
+    assert first in share.list_process_locks()
     a.store, new = old, a.store
     a.retire()
     a.store = new
-    assert share.signs() == [document(share)["life"]["file"]]
+    assert share.list_process_locks() == [document(share)["life"]["file"]]
     assert isinstance(b.observe(), Seen)
 
 
-def test_after_the_directory_was_swapped_a_new_term_has_a_new_sign(share: Any) -> None:
+def test_new_term_has_a_new_lock_after_a_directory_swap(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.release(a.win())
-    swapped(share, lambda away: shutil.copytree(away, share.root))
+    swap_directory(share, lambda away: shutil.copytree(away, share.root))
     grant = a.win()
     assert isinstance(b.observe(), Seen)
     a.disk.die()
     assert b.observe() == Vacant(grant.fence)
 
 
-def test_a_sign_cannot_be_made_and_the_lease_is_taken_without_one(share: Any) -> None:
+def test_lease_is_acquired_even_if_the_lock_cannot_be_created(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     place = share.root / "default" / "life"
     place.parent.mkdir(parents=True)
@@ -365,26 +363,26 @@ def test_a_sign_cannot_be_made_and_the_lease_is_taken_without_one(share: Any) ->
     assert isinstance(b.observe(), Seen)
 
 
-def test_what_the_dead_left_is_tidied_up_and_the_living_and_the_named_stay(share: Any) -> None:
+def test_cleanup_keeps_live_and_referenced_locks(share: Any) -> None:
     nodes = [share.mortal(f"n{number}") for number in range(6)]
     grant = nodes[0].win()
     for node in nodes[1:]:
         node.acquire()
-    assert len(share.signs()) == 6
+    assert len(share.list_process_locks()) == 6
     for node in nodes[1:5]:
         node.disk.die()
     late = share.mortal("late")
     late.acquire()
-    assert len(share.signs()) == 3
+    assert len(share.list_process_locks()) == 3
     assert isinstance(nodes[0].renew(grant), Held)
     nodes[0].disk.die()
     later = share.mortal("later")
     later.acquire()
-    assert document(share)["life"]["file"] in share.signs()
+    assert document(share)["life"]["file"] in share.list_process_locks()
     assert later.observe() == Vacant(grant.fence)
 
 
-def test_something_foreign_among_the_signs_is_left_aside(share: Any) -> None:
+def test_cleanup_ignores_unknown_files(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     place = share.root / "default" / "life" / "cluster%2Fleader"
     (place / "0123456789ab").mkdir(parents=True)
@@ -393,17 +391,17 @@ def test_something_foreign_among_the_signs_is_left_aside(share: Any) -> None:
     grant = a.win()
     a.disk.die()
     assert b.observe() == Vacant(grant.fence)
-    assert share.signs() == ["0123456789ab", "notes"]
+    assert share.list_process_locks() == ["0123456789ab", "notes"]
 
 
-def test_a_directory_that_is_emptied_again_and_again_costs_no_descriptor_each_time(share: Any) -> None:
+def test_repeatedly_emptied_directory_leaks_no_descriptors(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.release(a.win())
     before = len(a.disk.fds)
     for _ in range(10):
         life(share).unlink()
         a.release(a.win())
-        assert len(a.disk.fds) <= before + ASTRAY
+        assert len(a.disk.fds) <= before + REPLACED_KEPT_OPEN
     a.retire()
     assert a.disk.fds == set()
     grant = a.win()
@@ -412,7 +410,7 @@ def test_a_directory_that_is_emptied_again_and_again_costs_no_descriptor_each_ti
     assert b.observe() == Vacant(grant.fence)
 
 
-def test_a_sign_that_is_not_written_whole_is_none(share: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partly_written_lock_file_is_not_used(share: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     write = a.disk.write
 
@@ -422,11 +420,11 @@ def test_a_sign_that_is_not_written_whole_is_none(share: Any, monkeypatch: pytes
     monkeypatch.setattr(a.disk, "write", short)
     a.win()
     assert "life" not in document(share)
-    assert share.signs() == []
+    assert share.list_process_locks() == []
     assert isinstance(b.observe(), Seen)
 
 
-def test_what_cannot_be_removed_does_not_keep_the_rest_from_being_tidied_up(share: Any) -> None:
+def test_cleanup_continues_past_files_that_cannot_be_removed(share: Any) -> None:
     place = share.root / "default" / "life" / "cluster%2Fleader"
     place.mkdir(parents=True)
     for number in range(60):
@@ -437,10 +435,10 @@ def test_what_cannot_be_removed_does_not_keep_the_rest_from_being_tidied_up(shar
         node = share.mortal(f"n{number}")
         node.release(node.win())
         node.retire()
-    assert [name for name in share.signs() if name.startswith("f")] == []
+    assert [name for name in share.list_process_locks() if name.startswith("f")] == []
 
 
-def test_a_pipe_in_the_place_of_a_sign_holds_up_nobody(share: Any) -> None:
+def test_pipe_in_place_of_a_lock_file_does_not_block(share: Any) -> None:
     a, b = share.mortal("a"), share.mortal("b")
     a.win()
     path = life(share)
@@ -449,8 +447,8 @@ def test_a_pipe_in_the_place_of_a_sign_holds_up_nobody(share: Any) -> None:
     assert isinstance(b.observe(), Seen)
 
 
-def test_who_tidies_up_between_the_making_and_the_locking_of_a_sign_does_no_harm(share: Any) -> None:
-    """At each call of the making: then there is no sign, or one that is true."""
+def test_cleanup_during_lock_creation_is_harmless(share: Any) -> None:
+    """Run a cleanup at each call of the creation. The result is a valid lock or none."""
     for step in range(1, 25):
         a, b = share.mortal("a"), share.mortal("b")
         start = len(a.disk.calls)
@@ -468,7 +466,7 @@ def test_who_tidies_up_between_the_making_and_the_locking_of_a_sign_does_no_harm
         holder.disk.die()
         after = c.observe()
         if "life" in document(share):
-            assert isinstance(after, Seen) == (document(share)["life"]["file"] not in share.signs())
+            assert isinstance(after, Seen) == (document(share)["life"]["file"] not in share.list_process_locks())
         assert isinstance(answer, Held | Seen)
         a.disk.before = lambda n, name: None
         for node in (a, b):
@@ -478,7 +476,7 @@ def test_who_tidies_up_between_the_making_and_the_locking_of_a_sign_does_no_harm
 
 
 @pytest.mark.parametrize("effective", [False, True], ids=["before", "after"])
-def test_wherever_a_process_dies_in_winning_nobody_is_wedged_and_nothing_stays(
+def test_death_during_acquire_neither_blocks_nor_leaks_files(
     make_share: Any, die_at: Any, died: Any, effective: bool
 ) -> None:
     step = 0
@@ -494,15 +492,15 @@ def test_wherever_a_process_dies_in_winning_nobody_is_wedged_and_nothing_stays(
         else:
             break
         answer = b.observe()
-        # A record of the dead that stands has named a sign that is true, so it is let go by the first look.
+        # If the dead process wrote the lease, its lock is valid, so the first read releases the lease.
         assert isinstance(answer, Vacant)
         b.win()
-        assert share.signs() == [document(share)["life"]["file"]]
+        assert share.list_process_locks() == [document(share)["life"]["file"]]
     assert step > 20
 
 
-class Story:
-    """Three nodes to which things happen at random. A living one must not lose its lease by a look alone."""
+class Scenario:
+    """Three nodes under random events. Observing must never release a live node's lease."""
 
     def __init__(self, share: Any, seed: int) -> None:
         self.share, self.dice = share, random.Random(seed)
@@ -513,7 +511,7 @@ class Story:
             self.begin(name)
 
     def begin(self, name: str) -> None:
-        """A process that begins anew draws another token than the one before it."""
+        """Start a process with a new token."""
         self.count += 1
         node = self.share.mortal(name)
         node.host.ids = type(node.host.ids)(f"{name}-{self.count}")
@@ -537,7 +535,7 @@ class Story:
         self.keep(name, node.acquire())
 
     def take(self, name: str, node: Any) -> None:
-        """The ttl is over."""
+        """Take over as if the ttl had passed."""
         standing = node.observe()
         if isinstance(standing, Seen):
             self.keep(name, node.acquire(over=standing))
@@ -564,14 +562,14 @@ class Story:
         self.begin(name)
 
     def swap(self, name: str, node: Any) -> None:
-        """A copy in the place of the directory."""
+        """Replace the directory with a copy."""
         self.count += 1
         away = self.share.root.with_name(f"{self.share.root.name}-away-{self.count}")
         os.rename(self.share.root, away)
         shutil.copytree(away, self.share.root)
 
     def end(self) -> None:
-        """Whatever happened: the next process that wins and dies is proven dead."""
+        """Check that the next holder's death is still detected."""
         for name, node in list(self.nodes.items()):
             self.die(name, node)
         a, b = self.nodes["a"], self.nodes["b"]
@@ -586,10 +584,10 @@ class Story:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_in_any_order_of_events_only_the_dead_lose_their_lease_by_a_look(make_share: Any, seed: int) -> None:
+def test_random_events_release_only_leases_of_dead_processes(make_share: Any, seed: int) -> None:
     share = make_share()
     share.root.mkdir()
-    story = Story(share, seed)
+    scenario = Scenario(share, seed)
     for _ in range(150):
-        story.happen()
-    story.end()
+        scenario.happen()
+    scenario.end()

@@ -1,4 +1,4 @@
-"""Signs of life of real processes: what ends them is a proof at once, and what only stops them is none (ADR 0042)."""
+"""Process locks with real processes: an ended process is detected at once, and a stopped one is not."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ SCRIPT = Path(__file__).with_name("holder.py")
 LOOKS = 20
 
 
-class Keeper:
-    """A process that holds the lease of a directory, and does what it is told."""
+class HolderProcess:
+    """A process that holds a lease and runs commands."""
 
     def __init__(self, path: Path, *prefix: str) -> None:
         self.process = subprocess.Popen(
@@ -45,12 +45,12 @@ class Keeper:
         return self.process.stdout.readline().strip()
 
     def tell(self, word: str) -> int:
-        """The process that its answer speaks of."""
+        """Send a command and return the pid from its answer."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{word}\n")
         self.process.stdin.flush()
-        done, told, pid = self._line().split()
-        assert (done, told) == ("done", word)
+        done, echoed, pid = self._line().split()
+        assert (done, echoed) == ("done", word)
         if word in ("fork", "child"):
             self.children.append(int(pid))
         return int(pid)
@@ -70,13 +70,13 @@ class Keeper:
 
 
 @pytest.fixture
-def keep() -> Iterator[Callable[..., Keeper]]:
+def start_holder() -> Iterator[Callable[..., HolderProcess]]:
     with ExitStack() as stack:
 
-        def start(path: Path, *prefix: str) -> Keeper:
-            keeper = Keeper(path, *prefix)
-            stack.callback(keeper.close)
-            return keeper
+        def start(path: Path, *prefix: str) -> HolderProcess:
+            holder_process = HolderProcess(path, *prefix)
+            stack.callback(holder_process.close)
+            return holder_process
 
         yield start
 
@@ -85,82 +85,80 @@ def follower(path: Path) -> FilesystemLeaseStore:
     host: Any = FakeHost(SystemClock(), "follower", fs=SystemFiles())
     host.threads, host.ids = ThreadLanes(), SystemIds()
     layout = Layout.of(str(path), "default", "life")
-    return FilesystemLeaseStore(host, layout, "life", ttl=3600.0, op_timeout=30.0, signs=True)
+    return FilesystemLeaseStore(host, layout, "life", ttl=3600.0, op_timeout=30.0, use_process_locks=True)
 
 
-def look(path: Path) -> Observation:
+def observe(path: Path) -> Observation:
     return anyio.run(follower(path).observe)
 
 
 def assert_alive(path: Path) -> None:
-    assert all(isinstance(look(path), Seen) for _ in range(LOOKS))
+    assert all(isinstance(observe(path), Seen) for _ in range(LOOKS))
 
 
-def assert_let_go(path: Path) -> None:
-    assert isinstance(look(path), Vacant)
+def assert_released(path: Path) -> None:
+    assert isinstance(observe(path), Vacant)
 
 
-def test_kill_9_is_a_proof_once_the_process_is_gone(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
+def test_killed_process_is_detected(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
     assert_alive(tmp_path)
-    keeper.kill()
-    assert_let_go(tmp_path)
-    keep(tmp_path)
+    holder_process.kill()
+    assert_released(tmp_path)
+    start_holder(tmp_path)
     assert_alive(tmp_path)
     assert len(list((tmp_path / "default" / "life" / "life").iterdir())) == 1
 
 
-def test_an_end_without_any_cleaning_up_is_one_too(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
-    assert keeper.process.stdin is not None
-    keeper.process.stdin.close()
-    assert keeper.process.wait(30) == 3
-    assert_let_go(tmp_path)
+def test_exit_without_cleanup_is_detected(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    assert holder_process.process.stdin is not None
+    holder_process.process.stdin.close()
+    assert holder_process.process.wait(30) == 3
+    assert_released(tmp_path)
 
 
-def test_a_stopped_process_is_not_proven_dead_until_it_is(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
-    keeper.process.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, keeper.process.pid, os.WSTOPPED | os.WNOWAIT)
+def test_stopped_process_is_not_treated_as_dead(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    holder_process.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, holder_process.process.pid, os.WSTOPPED | os.WNOWAIT)
     assert_alive(tmp_path)
-    keeper.kill()
-    assert_let_go(tmp_path)
+    holder_process.kill()
+    assert_released(tmp_path)
 
 
-def test_a_zombie_has_ended(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
-    keeper.process.send_signal(signal.SIGKILL)
-    os.waitid(os.P_PID, keeper.process.pid, os.WEXITED | os.WNOWAIT)
-    assert_let_go(tmp_path)
+def test_a_zombie_has_ended(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    holder_process.process.send_signal(signal.SIGKILL)
+    os.waitid(os.P_PID, holder_process.process.pid, os.WEXITED | os.WNOWAIT)
+    assert_released(tmp_path)
 
 
-def test_a_child_that_was_started_like_a_job_does_not_keep_the_dead_alive(
-    tmp_path: Path, keep: Callable[..., Keeper]
-) -> None:
-    keeper = keep(tmp_path)
-    child = keeper.tell("child")
-    keeper.kill()
+def test_job_process_does_not_inherit_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    child = holder_process.tell("child")
+    holder_process.kill()
     os.kill(child, 0)
-    assert_let_go(tmp_path)
+    assert_released(tmp_path)
 
 
-def test_a_fork_without_exec_does_which_is_the_safe_side(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
-    keeper.tell("fork")
-    keeper.kill()
+def test_fork_without_exec_keeps_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    holder_process.tell("fork")
+    holder_process.kill()
     assert_alive(tmp_path)
 
 
-def test_a_process_that_becomes_another_program_has_ended_as_what_it_was(
-    tmp_path: Path, keep: Callable[..., Keeper]
+def test_exec_frees_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
+    holder_process = start_holder(tmp_path)
+    assert holder_process.tell("exec") == holder_process.process.pid
+    assert_released(tmp_path)
+
+
+def test_concurrent_observers_see_a_vacancy_that_can_be_acquired(
+    tmp_path: Path, start_holder: Callable[..., HolderProcess]
 ) -> None:
-    keeper = keep(tmp_path)
-    assert keeper.tell("exec") == keeper.process.pid
-    assert_let_go(tmp_path)
-
-
-def test_many_that_look_at_once_find_it_free_and_the_next_holds_it(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
-    keeper = keep(tmp_path)
+    holder_process = start_holder(tmp_path)
     stores = [follower(tmp_path) for _ in range(6)]
     answers: list[Observation] = []
 
@@ -171,11 +169,11 @@ def test_many_that_look_at_once_find_it_free_and_the_next_holds_it(tmp_path: Pat
         async with anyio.create_task_group() as tasks:
             for store in stores:
                 tasks.start_soon(look_until_free, store)
-            await anyio.to_thread.run_sync(keeper.kill)
+            await anyio.to_thread.run_sync(holder_process.kill)
 
     anyio.run(all_of_them)
     assert answers == answers[:1] * len(stores)
-    keep(tmp_path)
+    start_holder(tmp_path)
 
 
 # -- one kernel, several views of it ----------------------------------------------------------------------------------
@@ -199,22 +197,22 @@ def mount() -> Iterator[Callable[..., None]]:
 
 
 def test_a_bind_mount_shows_the_same_files_and_the_same_locks(
-    tmp_path: Path, keep: Callable[..., Keeper], mount: Callable[..., None]
+    tmp_path: Path, start_holder: Callable[..., HolderProcess], mount: Callable[..., None]
 ) -> None:
     shared, bound = tmp_path / "shared", tmp_path / "bound"
     shared.mkdir()
     mount(bound, "--bind", str(shared))
-    keeper = keep(shared)
+    holder_process = start_holder(shared)
     assert_alive(bound)
-    keeper.kill()
-    assert_let_go(bound)
+    holder_process.kill()
+    assert_released(bound)
 
 
 @pytest.mark.parametrize("apart", [False, True], ids=["one disk", "two disks"])
-def test_an_overlay_keeps_its_locks_apart_from_the_layer_below_so_that_nothing_is_proven_there(
-    tmp_path: Path, keep: Callable[..., Keeper], mount: Callable[..., None], apart: bool
+def test_lock_on_an_overlay_proves_nothing_in_its_underlying_layer(
+    tmp_path: Path, start_holder: Callable[..., HolderProcess], mount: Callable[..., None], apart: bool
 ) -> None:
-    """An overlay over several file systems may tell inodes of the layer below as its own."""
+    """An overlay of several file systems may report the inodes of an underlying layer."""
     lower, layer, merged = tmp_path / "lower", tmp_path / "layer", tmp_path / "merged"
     lower.mkdir()
     layer.mkdir()
@@ -224,25 +222,27 @@ def test_an_overlay_keeps_its_locks_apart_from_the_layer_below_so_that_nothing_i
     upper.mkdir()
     work.mkdir()
     mount(merged, "-t", "overlay", "overlay", "-o", f"lowerdir={lower},upperdir={upper},workdir={work}")
-    keeper = keep(merged)
+    holder_process = start_holder(merged)
     assert_alive(merged)
-    # The kernel gives anybody the lock of the same file here, while its process lives.
+    # Through this path the file can be locked although its process is alive.
     (sign,) = (upper / "default" / "life" / "life").iterdir()
     assert subprocess.run(["flock", "--nonblock", str(sign), "true"], check=False).returncode == 0
     assert_alive(upper)
-    keeper.kill()
-    assert isinstance(look(upper), Seen)
-    assert_let_go(merged)
+    holder_process.kill()
+    assert isinstance(observe(upper), Seen)
+    assert_released(merged)
 
 
-def test_a_holder_in_another_pid_namespace_is_no_different(tmp_path: Path, keep: Callable[..., Keeper]) -> None:
+def test_a_holder_in_another_pid_namespace_is_no_different(
+    tmp_path: Path, start_holder: Callable[..., HolderProcess]
+) -> None:
     unshare = ["unshare", "--pid", "--mount-proc", "--fork", "--kill-child"]
     if shutil.which("unshare") is None or subprocess.run([*unshare, "true"], capture_output=True).returncode:
         pytest.skip("this machine makes no pid namespaces for us")
-    keeper = keep(tmp_path, *unshare)
+    holder_process = start_holder(tmp_path, *unshare)
     assert_alive(tmp_path)
-    keeper.kill()
-    # It is a child of the process that was killed that holds the lease: the kernel ends it too, in its time.
+    holder_process.kill()
+    # The holder is a child of the killed process, and the kernel ends it slightly later.
     anyio.run(until_vacant, follower(tmp_path))
 
 

@@ -1,4 +1,4 @@
-"""Real processes on one directory, as fast as they can."""
+"""A stress test of real processes on one directory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OPERATIONS = 2500
 
 @pytest.fixture
 def fast_directory(tmp_path: Path) -> Iterator[Path]:
-    """In memory where there is such a place: ten thousand syncs of a slow disk would prove nothing more."""
+    """Return a directory in memory if possible, because ten thousand real syncs are slow."""
     if not os.access("/dev/shm", os.W_OK):
         yield tmp_path
         return
@@ -26,7 +26,7 @@ def fast_directory(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.integration
-def test_ten_thousand_operations_of_four_processes_keep_terms_apart(fast_directory: Path, storm: Any) -> None:
+def test_four_competing_processes_never_overlap_terms(fast_directory: Path, storm: Any) -> None:
     helds = storm.blow([fast_directory] * 4, OPERATIONS)
     storm.judge(helds)
     wins = [held for held in helds if held["kind"] == "win"]
@@ -45,7 +45,7 @@ def test_ten_thousand_operations_of_four_processes_keep_terms_apart(fast_directo
     ],
     ids=["a fence twice", "another's term", "an old term lives on", "fences go back"],
 )
-def test_the_judge_of_the_storm_notices_what_must_not_happen(storm: Any, planted: list[Any]) -> None:
+def test_stress_checker_detects_violations(storm: Any, planted: list[Any]) -> None:
     helds = [dict(zip(("kind", "fence", "who", "sent", "got"), line, strict=True)) for line in planted]
     with pytest.raises(AssertionError):
         storm.judge(helds)

@@ -1,4 +1,4 @@
-"""Reboot marks: at most one run per job and job-set id, whoever asks."""
+"""Reboot marks allow at most one run per job and job set."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_a_released_term_cannot_mark(share: Any, run: Any) -> None:
     assert not mark(run, node, grant, "job", "n1")
 
 
-def test_a_renewal_in_between_does_not_cost_the_mark(share: Any, run: Any) -> None:
+def test_mark_succeeds_after_a_renewal(share: Any, run: Any) -> None:
     node = share.node("a")
     grant = node.win()
     assert isinstance(node.renew(grant), Held)
@@ -86,7 +86,7 @@ def test_a_mark_that_cannot_be_written_is_reported_and_not_made(share: Any, run:
     assert share.litter() == []
 
 
-def test_a_torn_mark_counts_as_made_by_somebody_else(share: Any, run: Any) -> None:
+def test_torn_mark_counts_as_another_nodes(share: Any, run: Any) -> None:
     node = share.node("a")
     grant = node.win()
     assert mark(run, node, grant, "job", "n1")

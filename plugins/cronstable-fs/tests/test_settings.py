@@ -17,7 +17,7 @@ def test_only_the_path_is_needed() -> None:
     assert parse({"path": "/mnt/x"}) == FilesystemSettings("/mnt/x", "cluster/leader", 15.0, "default", Topology.AUTO)
 
 
-def test_every_key_is_taken_over() -> None:
+def test_every_key_is_parsed() -> None:
     section: Any = {"path": "/s", "electionName": "e", "ttl": 3, "deploymentId": "d", "topology": "shared"}
     assert parse(section) == FilesystemSettings("/s", "e", 3.0, "d", Topology.SHARED)
 

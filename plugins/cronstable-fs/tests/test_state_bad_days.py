@@ -1,4 +1,4 @@
-"""The filesystem store on bad days: full, read-only, deleted, unmounted, torn, hung, overtaken."""
+"""The state store on a disk that is full, read-only, deleted, unmounted, corrupted, hung or contended."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from cronstable_fs.settings import Topology
 from cronstable_fs.state import FilesystemStateStore, make
 from cronstable_fs.state_settings import StateSettings
 
-from cronstable.api import Damage, Locking, PluginError, RecordsUnreadable, StoreUnavailable
+from cronstable.api import Damage, HasLockCounts, PluginError, RecordsUnreadable, StoreUnavailable
 from cronstable.api import Topology as Reach
 
 LOCAL = "/dev/sda1 / ext4 rw 0 0\n"
 
 
 class Bench:
-    """A store of one node over the shared directory of a test, and what stands there."""
+    """One node's store in the test's shared directory."""
 
     def __init__(self, share: Any, run: Any, name: str = "a", topology: Topology = Topology.AUTO) -> None:
         self.node = share.node(name)
@@ -61,26 +61,26 @@ def bench(share: Any, run: Any) -> Bench:
     return bench
 
 
-def test_a_store_is_made_of_settings_that_this_plugin_parsed(share: Any) -> None:
+def test_factory_requires_parsed_settings(share: Any) -> None:
     host = share.node("a").host
     assert isinstance(make(StateSettings("/x"), host), FilesystemStateStore)
     with pytest.raises(PluginError):
         make({"path": "/x"}, host)
 
 
-def test_a_record_is_a_file_of_two_json_texts_that_nobody_else_may_read(bench: Bench) -> None:
+def test_record_is_a_private_file_of_two_json_lines(bench: Bench) -> None:
     bench.append('{"schemaVersion": "v1", "data": {}}')
     bench.run(bench.store.put("d", b"{}", None))
     (file,) = bench.records()
-    data, seal = file.read_text().splitlines()
+    data, add_checksum = file.read_text().splitlines()
     assert json.loads(data) == {"schemaVersion": "v1", "data": {}}
-    assert set(json.loads(seal)) == {"mark", "sha256"}
+    assert set(json.loads(add_checksum)) == {"mark", "sha256"}
     for path in bench.root.rglob("*"):
         assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600), path
 
 
 def test_the_locks_of_records_and_documents_are_counted(bench: Bench) -> None:
-    assert isinstance(bench.store, Locking)
+    assert isinstance(bench.store, HasLockCounts)
     before = bench.store.locks()
     bench.run(bench.store.put("d", b"{}", None))
     after = bench.store.locks()
@@ -89,7 +89,7 @@ def test_the_locks_of_records_and_documents_are_counted(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("code", ["ENOSPC", "EROFS", "EIO", "EACCES", "ENOTCONN", "ESTALE"])
-def test_an_error_at_any_call_is_unavailable_and_what_was_acknowledged_stays(
+def test_error_at_any_call_raises_unavailable_and_keeps_acknowledged_data(
     code: str, make_share: Callable[[], Any], run: Any, fail_at: Any
 ) -> None:
     for number in range(1, 60):
@@ -121,7 +121,7 @@ def test_an_error_at_any_call_is_unavailable_and_what_was_acknowledged_stays(
     pytest.fail("the work never came to its end")
 
 
-def test_a_full_disk_leaves_no_litter_and_the_store_goes_on_when_there_is_room(bench: Bench) -> None:
+def test_full_disk_leaves_no_temporary_file_and_recovers(bench: Bench) -> None:
     def full(number: int, name: str) -> None:
         if name == "write":
             raise OSError(errno.ENOSPC, "No space left on device")
@@ -170,7 +170,7 @@ def test_directories_that_were_removed_below_the_root_are_put_back(bench: Bench)
         assert bench.run(bench.store.put(name, b"1", None)) is not None
 
 
-def test_a_root_that_was_removed_is_made_anew_by_open_and_by_nothing_else(bench: Bench) -> None:
+def test_only_open_recreates_a_removed_root(bench: Bench) -> None:
     bench.append("1")
     shutil.rmtree(bench.root)
     for call in (
@@ -190,16 +190,16 @@ def test_a_root_that_was_removed_is_made_anew_by_open_and_by_nothing_else(bench:
 
 
 @pytest.mark.parametrize("number", [errno.EEXIST, errno.ESTALE], ids=errno.errorcode.get)
-def test_a_directory_that_another_host_made_at_the_same_moment_is_no_failure(bench: Bench, number: int) -> None:
+def test_concurrent_directory_creation_succeeds(bench: Bench, number: int) -> None:
     shutil.rmtree(bench.root)
     real, times = bench.node.disk.real.makedirs, iter(range(99))
 
-    def told(path: str, mode: int = 0o700) -> None:
+    def reported(path: str, mode: int = 0o700) -> None:
         real(path, mode)
         if next(times) < 2:
             raise OSError(number, os.strerror(number), path)
 
-    bench.node.disk.real.makedirs = told
+    bench.node.disk.real.makedirs = reported
     bench.open()
     bench.append("1")
     assert bench.read() == ["1"]
@@ -208,12 +208,12 @@ def test_a_directory_that_another_host_made_at_the_same_moment_is_no_failure(ben
 def test_a_file_that_another_host_made_at_the_same_moment_is_opened(bench: Bench) -> None:
     bench.open()
     real: Callable[[str, int, int], int] = bench.node.disk.real.open
-    told: list[str] = []
+    reported: list[str] = []
 
     def raced(path: str, flags: int, mode: int = 0o600) -> int:
         fd = real(path, flags, mode)
-        if flags & os.O_CREAT and not flags & os.O_EXCL and path not in told:
-            told.append(path)
+        if flags & os.O_CREAT and not flags & os.O_EXCL and path not in reported:
+            reported.append(path)
             bench.node.disk.real.close(fd)
             raise FileExistsError(errno.EEXIST, "File exists", path)
         return fd
@@ -221,12 +221,12 @@ def test_a_file_that_another_host_made_at_the_same_moment_is_opened(bench: Bench
     bench.node.disk.real.open = raced
     bench.append("1")
     assert bench.run(bench.store.put("d", b"1", None)) is not None
-    assert any(path.endswith("d.lock") for path in told)
+    assert any(path.endswith("d.lock") for path in reported)
     assert bench.read() == ["1"]
 
 
 @pytest.mark.parametrize("removed", [True, False], ids=["removed-again", "says-so-always"])
-def test_a_file_that_exists_and_does_not_is_tried_a_few_times(bench: Bench, removed: bool) -> None:
+def test_inconsistent_file_existence_is_retried_a_few_times(bench: Bench, removed: bool) -> None:
     bench.open()
     real: Callable[[str, int, int], int] = bench.node.disk.real.open
     times = iter(range(99))
@@ -248,7 +248,7 @@ def test_a_file_that_exists_and_does_not_is_tried_a_few_times(bench: Bench, remo
             bench.run(bench.store.put("d", b"1", None))
 
 
-def test_a_share_that_is_not_mounted_any_more_is_not_made_anew_below(bench: Bench, share: Any) -> None:
+def test_store_is_not_recreated_on_a_bare_mount_point(bench: Bench, share: Any) -> None:
     bench.node.disk.mount_table = f"{LOCAL}server:/x {share.root} nfs4 rw 0 0\n"
     assert bench.open().topology is Reach.SHARED
     bench.node.disk.mount_table = LOCAL
@@ -269,7 +269,7 @@ def test_a_share_that_is_not_mounted_any_more_is_not_made_anew_below(bench: Benc
         ("fuse.mine", "rw", Topology.SHARED, Reach.SHARED, False),
     ],
 )
-def test_the_mount_says_who_can_reach_the_store(
+def test_topology_follows_the_mount_type(
     share: Any, run: Any, kind: str, options: str, given: Topology, reach: Reach, warned: bool
 ) -> None:
     bench = Bench(share, run, topology=given)
@@ -279,7 +279,7 @@ def test_the_mount_says_who_can_reach_the_store(
     assert len(bench.node.host.logged("is the share mounted?")) == int(warned)
 
 
-def test_a_mount_whose_locks_are_fiction_is_refused(share: Any, run: Any) -> None:
+def test_mount_with_ineffective_locks_is_refused(share: Any, run: Any) -> None:
     bench = Bench(share, run)
     bench.node.disk.mount_table = "x / nfs4 rw,nolock 0 0\n"
     with pytest.raises(StoreUnavailable, match="nolock"):
@@ -290,7 +290,7 @@ def test_a_mount_whose_locks_are_fiction_is_refused(share: Any, run: Any) -> Non
         bench.open()
 
 
-def test_a_torn_record_is_put_aside_and_not_in_the_way(bench: Bench) -> None:
+def test_torn_record_is_quarantined(bench: Bench) -> None:
     for data in ("1", "2", "3", "4"):
         bench.append(data)
     torn, flipped = bench.records()[1], bench.records()[3]
@@ -304,7 +304,7 @@ def test_a_torn_record_is_put_aside_and_not_in_the_way(bench: Bench) -> None:
     assert bench.read() == ["1", "3", "6"]
 
 
-def test_a_directory_in_the_place_of_a_record_is_put_aside_and_keeps_nothing_from_being_written(bench: Bench) -> None:
+def test_directory_in_place_of_a_record_is_quarantined(bench: Bench) -> None:
     bench.append("one")
     (bench.root / "records" / "runs%2Fa" / f"{2:020}.json").mkdir()
     assert bench.append("two") == f"{3:020}"
@@ -313,7 +313,7 @@ def test_a_directory_in_the_place_of_a_record_is_put_aside_and_keeps_nothing_fro
     assert bench.inspect() == []
 
 
-def test_a_torn_document_is_put_aside_and_can_be_written_anew(bench: Bench) -> None:
+def test_torn_document_is_quarantined_and_can_be_rewritten(bench: Bench) -> None:
     bench.run(bench.store.put("d", b"1", None))
     file = bench.root / "docs" / "d.json"
     file.write_bytes(file.read_bytes()[:-3])
@@ -336,8 +336,8 @@ def test_a_mount_that_hangs_is_unavailable_in_time_on_either_lane(bench: Bench) 
         bench.run(bench.store.lease("l").observe())
 
 
-def test_a_number_that_was_given_out_and_dropped_meanwhile_is_not_taken(share: Any, run: Any, bench: Bench) -> None:
-    """The append was on its way when another node wrote the same number, more, and trimmed them away."""
+def test_number_dropped_during_an_append_is_not_reused(share: Any, run: Any, bench: Bench) -> None:
+    """During the append, another node writes the same number and later ones, then trims them."""
     other = Bench(share, run, "b")
     other.open()
     bench.append("1")
@@ -354,7 +354,7 @@ def test_a_number_that_was_given_out_and_dropped_meanwhile_is_not_taken(share: A
     assert bench.read() == other.read() == ["4"]
 
 
-def test_a_link_that_the_server_repeats_after_a_lost_answer_is_known_by_its_mark(bench: Bench) -> None:
+def test_repeated_link_is_recognised_by_its_mark(bench: Bench) -> None:
     real = bench.node.disk.real.link
 
     def twice(source: str, target: str) -> None:
@@ -379,7 +379,7 @@ def test_reading_the_newest_of_many_opens_one_file_and_asks_for_no_attributes(be
     assert bench.node.disk.calls == ["listdir"]
 
 
-def test_a_stream_that_is_not_there_or_begins_costs_no_listing_of_all_others(bench: Bench) -> None:
+def test_missing_or_new_stream_does_not_list_all_streams(bench: Bench) -> None:
     """With ten thousand jobs that would be the most expensive call of all."""
     listed: list[str] = []
     real = bench.node.disk.real.listdir
@@ -398,7 +398,7 @@ def test_a_stream_that_is_not_there_or_begins_costs_no_listing_of_all_others(ben
 
 
 def _plant(bench: Bench) -> dict[str, Path]:
-    """One damage of each kind; what was planted, by the name it is to be found under."""
+    """Create one case of each kind of damage, and return the paths by their reported names."""
     for stream in ("runs/a", "L" * 300):
         for data in ("1", "2"):
             bench.append(data, stream)
@@ -434,7 +434,7 @@ def _plant(bench: Bench) -> dict[str, Path]:
     return {**planted, "records/%4C": name.parent}
 
 
-def test_a_look_over_the_store_finds_every_planted_damage_and_repairs_it(bench: Bench) -> None:
+def test_inspection_finds_and_repairs_all_damage(bench: Bench) -> None:
     planted = _plant(bench)
     found = bench.inspect()
     for what in planted:
@@ -451,9 +451,7 @@ def test_a_look_over_the_store_finds_every_planted_damage_and_repairs_it(bench: 
 
 
 @pytest.mark.parametrize("code", ["EIO", "EACCES"])
-def test_a_record_that_the_disk_does_not_give_away_is_told_and_put_aside_only_by_a_repair(
-    code: str, bench: Bench
-) -> None:
+def test_unreadable_record_is_reported_and_quarantined_only_by_repair(code: str, bench: Bench) -> None:
     for data in ("1", "2", "3"):
         bench.append(data)
     bench.append("1", "runs/b")
@@ -471,7 +469,7 @@ def test_a_record_that_the_disk_does_not_give_away_is_told_and_put_aside_only_by
         with pytest.raises(RecordsUnreadable, match=f"{2:020d} cannot be read.*--repair") as caught:
             bench.read()
         assert [record.data for record in caught.value.readable] == [b"1", b"3"]
-    # It is in nobody's way: not of the newest, not of another stream, not of what is to be written.
+    # It does not affect newer records, other streams or writes.
     assert bench.read(limit=1) == ["3"]
     assert bench.read("runs/b") == ["1"]
     bench.append("4")
@@ -489,7 +487,7 @@ def test_a_record_that_the_disk_does_not_give_away_is_told_and_put_aside_only_by
     assert aside.read_bytes().startswith(b"2\n")
 
 
-def test_a_disk_that_gives_nothing_away_any_more_is_a_store_that_fails(bench: Bench) -> None:
+def test_many_unreadable_records_fail_the_read(bench: Bench) -> None:
     for number in range(40):
         bench.append(str(number))
     real = bench.node.disk.real.open
@@ -509,7 +507,7 @@ def test_a_disk_that_gives_nothing_away_any_more_is_a_store_that_fails(bench: Be
     assert bench.node.disk.calls.count("open") <= 17
 
 
-def test_a_directory_that_cannot_be_read_is_damage_that_nobody_repairs(bench: Bench) -> None:
+def test_unreadable_directory_is_reported_but_not_repaired(bench: Bench) -> None:
     bench.append("1")
     bench.append("1", "runs/b")
     real = bench.node.disk.real.listdir
@@ -528,7 +526,7 @@ def test_a_directory_that_cannot_be_read_is_damage_that_nobody_repairs(bench: Be
     assert bench.read() == ["1"]
 
 
-def test_what_an_election_keeps_in_the_same_directory_is_nothing_foreign(bench: Bench) -> None:
+def test_election_files_are_not_reported_as_unknown(bench: Bench) -> None:
     layout = Layout.of(str(bench.root.parent), bench.root.name, "cluster/leader")
     for directory in (layout.reboot, layout.claims, layout.entries):
         os.makedirs(directory, exist_ok=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_fs.checksum import Sealed, unseal
+from cronstable_fs.checksum import Payload, verify_checksum
 from cronstable_fs.settings import Topology
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
@@ -24,8 +24,8 @@ from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.state_contract import StateStoreContract
 
 
-class Breakable(SystemFiles):
-    """A disk that can be taken away; nothing here outlives the power, so a real sync would only cost time."""
+class BreakableFileSystem(SystemFiles):
+    """A file system that can be made unavailable, and that skips fsync for speed."""
 
     down = False
     links = True
@@ -52,7 +52,7 @@ class Breakable(SystemFiles):
 
 
 class SteppedClock(SystemClock):
-    """Real time, except that somebody set the wall clock."""
+    """The real clock with an offset on its wall time."""
 
     off = 0.0
 
@@ -61,13 +61,13 @@ class SteppedClock(SystemClock):
         return Instant(real.wall + self.off, real.boot)
 
 
-class Door:
-    """A ``StateDoor`` over a directory; the back door is the directory."""
+class Harness:
+    """The state contract harness for a directory."""
 
     def __init__(self, root: Path, topology: Topology = Topology.SINGLE_NODE) -> None:
         self.root = root
         self.topology = topology
-        self.disk = Breakable()
+        self.disk = BreakableFileSystem()
         self.clock = SteppedClock()
 
     def store(self) -> StateStore:
@@ -82,8 +82,8 @@ class Door:
     async def aside(self) -> Sequence[bytes]:
         found = []
         for file in sorted((self.root / "default" / "quarantine").rglob("*.json")):
-            opened = unseal(file.read_bytes())
-            assert isinstance(opened, Sealed)
+            opened = verify_checksum(file.read_bytes())
+            assert isinstance(opened, Payload)
             found.append(opened.data)
         return found
 
@@ -96,11 +96,11 @@ class Door:
             self.disk.down = False
 
 
-class LeaseDoor:
-    """A ``LeaseDoor`` over one lease of the store."""
+class LeaseHarness:
+    """The lease contract harness for one lease of the state store."""
 
     def __init__(self, root: Path) -> None:
-        self.door = Door(root)
+        self.door = Harness(root)
         self.file = root / "default" / "leases" / "slots%2Fa.lease"
         self.file.parent.mkdir(parents=True)
         (root / "default" / "tmp").mkdir()
@@ -129,25 +129,25 @@ class LeaseDoor:
 
 class TestFilesystemState(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path)
 
 
 class TestSharedFilesystemState(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        return Door(tmp_path, Topology.SHARED)
+    def door(self, tmp_path: Path) -> Harness:
+        return Harness(tmp_path, Topology.SHARED)
 
 
 class TestFilesystemStateWithoutHardLinks(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Door:
-        door = Door(tmp_path)
+    def door(self, tmp_path: Path) -> Harness:
+        door = Harness(tmp_path)
         door.disk.links = False
         return door
 
 
 class TestFilesystemStateLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> LeaseDoor:
-        return LeaseDoor(tmp_path)
+    def door(self, tmp_path: Path) -> LeaseHarness:
+        return LeaseHarness(tmp_path)

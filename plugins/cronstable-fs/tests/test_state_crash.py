@@ -1,4 +1,4 @@
-"""kill -9 at every change of the file system: nothing acknowledged is lost or corrupt, names and fences go on."""
+"""Kills a process at every file system change. Acknowledged data must survive, and names and fences must grow."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_fs.checksum import Sealed, unseal
+from cronstable_fs.checksum import Payload, verify_checksum
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
 
@@ -29,8 +29,8 @@ from cronstable.testing.host import FakeHost
 KILLS = 3 * int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "2"))
 
 
-class Unsynced(SystemFiles):
-    """Nothing here outlives the power."""
+class UnsyncedFileSystem(SystemFiles):
+    """A file system that skips fsync for speed."""
 
     def fsync(self, fd: int) -> None:
         return None
@@ -38,7 +38,7 @@ class Unsynced(SystemFiles):
 
 @dataclass
 class Model:
-    """What must be there: streams as lists of (name, data), documents, and all names and fences ever told."""
+    """The expected state: streams as lists of (name, data), documents, and all acknowledged names and fences."""
 
     streams: dict[str, list[tuple[str, str]]] = field(default_factory=dict)
     documents: dict[str, str] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class Model:
 
 @pytest.fixture
 def scratch(tmp_path: Path) -> Iterator[Path]:
-    """In memory where there is such a place."""
+    """Return a directory in memory if possible."""
     if not os.access("/dev/shm", os.W_OK):
         yield tmp_path
         return
@@ -74,11 +74,11 @@ def scratch(tmp_path: Path) -> Iterator[Path]:
     shutil.rmtree(directory)
 
 
-class After:
-    """A process that comes to the store behind the one that was killed."""
+class Successor:
+    """A process that opens the store after the writer was killed."""
 
     def __init__(self, path: Path, run: Any) -> None:
-        host: Any = FakeHost(SystemClock(), "after", fs=Unsynced())
+        host: Any = FakeHost(SystemClock(), "after", fs=UnsyncedFileSystem())
         host.ids = SystemIds()
         self.path, self.run, self.host = path, run, host
         self.store = FilesystemStateStore(host, StateSettings(str(path)))
@@ -93,16 +93,16 @@ class After:
     def aside(self) -> list[str]:
         found = []
         for file in sorted((self.path / "default" / "quarantine").rglob("*.json")):
-            opened = unseal(file.read_bytes())
-            assert isinstance(opened, Sealed)
+            opened = verify_checksum(file.read_bytes())
+            assert isinstance(opened, Payload)
             found.append(opened.data.decode())
         return found
 
     def holds(self, log: Path) -> None:
         lines = [json.loads(line) for line in log.read_text().splitlines()]
         model = Model()
-        for step, told in zip(lines[::2], lines[1::2], strict=False):
-            model.apply(step["kind"], step["args"], told["answer"])
+        for step, reported in zip(lines[::2], lines[1::2], strict=False):
+            model.apply(step["kind"], step["args"], reported["answer"])
         under_way = lines[-1] if len(lines) % 2 else {"kind": "nothing", "args": []}
         self.run(self.store.open())
         assert self.damage() == []
@@ -116,8 +116,8 @@ class After:
     def holds_stream(self, stream: str, model: Model, under_way: dict[str, Any]) -> None:
         must = [data for _, data in model.streams.get(stream, [])]
         found = [record.data.decode() for record in self.run(self.store.read(stream))]
-        mine = under_way["args"][:1] == [stream]
-        match under_way["kind"] if mine else "":
+        own = under_way["args"][:1] == [stream]
+        match under_way["kind"] if own else "":
             case "append":
                 assert found in (must, [*must, under_way["args"][1]])
             case "trim":
@@ -158,11 +158,11 @@ def test_a_kill_at_any_change_loses_nothing_that_was_acknowledged_and_corrupts_n
     processes = int(ended.stdout)
     assert processes > 100
     for number in range(1, processes + 1):
-        After(scratch / str(number), run).holds(scratch / f"{number}.log")
+        Successor(scratch / str(number), run).holds(scratch / f"{number}.log")
 
 
 class Storm:
-    """Three processes on one stream, one of which is killed again and again, and one that follows."""
+    """Three writers on one stream, killed repeatedly, and one reader."""
 
     def __init__(self, root: Path, stack: contextlib.ExitStack) -> None:
         self.root = root
@@ -207,9 +207,7 @@ class Storm:
 
 @pytest.mark.integration
 @pytest.mark.anyio
-async def test_processes_that_are_killed_while_they_trim_each_other_use_no_number_twice_and_lose_nothing(
-    scratch: Path, run: Any
-) -> None:
+async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_records(scratch: Path, run: Any) -> None:
     with contextlib.ExitStack() as stack:
         storm = Storm(scratch, stack)
         await storm.blow()
@@ -222,12 +220,12 @@ async def test_processes_that_are_killed_while_they_trim_each_other_use_no_numbe
         assert by_writer.get(who, "") < name, "the order of one writer"
         by_writer[who] = name
     assert [name for name, _ in seen] == sorted({name for name, _ in seen}), "a follower saw a name below the last"
-    after = After(scratch, run)
+    after = Successor(scratch, run)
     run(after.store.open())
     assert after.damage() == []
     stands = {record.name: record.data.decode() for record in run(after.store.read("s"))}
     aside = {path.stem for path in (scratch / "default" / "quarantine" / "records" / "s").glob("*.json")}
     lowest = min(stands, default="9" * 20)
     assert [name for name in names if name > lowest and name not in stands and name not in aside] == []
-    told = dict(acks)
-    assert all(told.get(name, data) == data for name, data in stands.items())
+    reported = dict(acks)
+    assert all(reported.get(name, data) == data for name, data in stands.items())

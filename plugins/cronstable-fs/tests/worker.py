@@ -1,7 +1,7 @@
-"""A process that takes, renews, drops and releases one lease at random and writes down what it was told.
+"""A process that randomly acquires, renews, abandons and releases one lease.
 
-Run as a script: ``worker.py PATH NAME OPERATIONS SEED`` prints one JSON line per ``Held``. It takes over whatever it
-sees, alive or not: the store must keep terms apart without any help from time.
+``worker.py PATH NAME OPERATIONS SEED`` prints one JSON line per ``Held``. It also takes over live leases, because the
+store must separate terms without relying on time.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from cronstable.testing.host import FakeHost
 
 
 class Worker:
-    """One process's side of the storm."""
+    """One process of the stress test."""
 
     def __init__(self, path: str, name: str, seed: int) -> None:
         host: Any = FakeHost(SystemClock(), name, fs=SystemFiles())
         host.threads, host.ids = ThreadLanes(), SystemIds()
         self.ids, self.clock = host.ids, host.clock
         layout = Layout.of(path, "default", "storm")
-        self.store = FilesystemLeaseStore(host, layout, "storm", ttl=15.0, op_timeout=30.0, signs=True)
+        self.store = FilesystemLeaseStore(host, layout, "storm", ttl=15.0, op_timeout=30.0, use_process_locks=True)
         self.me = Holder(name, self.ids.token())
         self.dice = random.Random(seed)
         self.grant: Grant | None = None

@@ -1,43 +1,35 @@
-"""A directory as election backend and as state store: the hooks. The rest is imported when it is chosen."""
+"""Hooks of the ``filesystem`` election backend and state store. Each is imported only when it is configured."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable
 from importlib import resources
-from typing import cast
 
-from cronstable.api import Capability, ConfigFragment, ElectionBackend, JsonSchema, StateStoreBackend, hookimpl
-from cronstable_fs.settings import parse
+from cronstable.api import ConfigFragment, ElectionBackend, StateStoreBackend, hookimpl
+from cronstable_fs.settings import CAPABILITIES, parse
 from cronstable_fs.state_settings import SCHEMAS, parse_state
 
 
 @hookimpl
 def cronstable_election_backends() -> Iterable[ElectionBackend]:
-    """The backend ``filesystem``."""
+    """Register the ``filesystem`` election backend."""
     yield ElectionBackend(
         name="filesystem",
         factory="cronstable_fs.backend:make",
-        schema=_schema(),
-        capabilities=frozenset(
-            {Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS}
-        ),
+        schema=json.loads(resources.files("cronstable_fs").joinpath("schema.json").read_bytes()),
+        capabilities=CAPABILITIES,
         parse=parse,
     )
 
 
 @hookimpl
 def cronstable_state_stores() -> Iterable[StateStoreBackend]:
-    """The store ``filesystem``; its keys stand in ``state`` itself, since it is the default."""
+    """Register the ``filesystem`` state store."""
     yield StateStoreBackend(name="filesystem", factory="cronstable_fs.state:make", parse=parse_state)
 
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """The keys of the store ``filesystem``."""
+    """Register the state store's keys. They are directly under ``state`` because this is the default store."""
     yield ConfigFragment(id="https://cronstable.dev/schema/state-filesystem", schemas=SCHEMAS)
-
-
-def _schema() -> JsonSchema:
-    text = resources.files("cronstable_fs").joinpath("schema.json").read_text(encoding="utf-8")
-    return cast("JsonSchema", json.loads(text))

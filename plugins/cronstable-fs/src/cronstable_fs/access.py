@@ -1,38 +1,38 @@
-"""Calls on a directory off the loop: with a deadline, waiting for locks, and healing what heals by itself."""
+"""Runs blocking file operations in threads, with a timeout, lock polling and recovery from transient errors."""
 
 from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias, TypeVar
 
+from msgspec import Struct
+
 from cronstable.api import Host, Seconds, StoreUnavailable
 from cronstable_fs import disk
-from cronstable_fs.layout import Place
+from cronstable_fs.layout import LockedPaths
 from cronstable_fs.locked_file import BUSY, Attempt, LockLostError, Section, TooLateError
 
-LOCK_PAUSE: Final = 0.02
-"""Seconds between two tries for a lock that another node holds; a healthy section is over in a few milliseconds."""
+LOCK_POLL_INTERVAL: Final = 0.02
+"""Seconds between tries for a busy lock. A healthy node holds the lock for a few milliseconds."""
 
 R = TypeVar("R")
 _Failure: TypeAlias = OSError | LockLostError | TooLateError
 
 
-@dataclass(frozen=True, slots=True)
-class _Failed:
-    """An error on its way out of a thread, carried as a value so that ETIMEDOUT is not taken for our own deadline."""
+class _Failed(Struct, frozen=True):
+    """An error from a worker thread. It is returned, not raised, so that ETIMEDOUT is not mistaken for a timeout."""
 
     error: _Failure
 
 
 class Access:
-    """What stores over a directory share. Every method raises ``StoreUnavailable`` and nothing else.
+    """Runs the file operations of one store. Its coroutines raise only ``StoreUnavailable``.
 
-    ``root``: the directory that is never put back once it was there. ``directories``: those below it, made when they
-    are missing. ``made``: they were made by somebody else. ``op_timeout``: seconds that one call may take.
-    ``acquisitions``, ``waited``: locks that were taken, and the seconds between the tries for those held elsewhere.
+    Missing ``directories`` are created, but a ``root`` that disappears is not recreated. Pass ``created`` if the caller
+    does the initial creation. Each call may take ``op_timeout`` seconds. ``acquisitions`` counts the locks taken, and
+    ``waited`` the seconds spent waiting for them.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class Access:
         op_timeout: Seconds,
         lane: str,
         platform: str,
-        made: bool = False,
+        created: bool = False,
     ) -> None:
         self.platform = platform
         self._host = host
@@ -52,31 +52,31 @@ class Access:
         self._directories = directories
         self._op_timeout = op_timeout
         self._lane = lane
-        self._made = made
+        self._created = created
         self.acquisitions = 0
         self.waited: Seconds = 0.0
 
-    async def locked(self, what: str, place: Place, body: Callable[[Section], R]) -> R:
-        """Run ``body`` in a locked section, waiting for the lock and healing what heals by itself, until the deadline.
+    async def run_locked(self, operation: str, paths: LockedPaths, body: Callable[[Section], R]) -> R:
+        """Run ``body`` under the lock of ``paths``, retrying busy locks and transient errors until the timeout.
 
-        A body may run more than once: it must recognise its own write.
+        ``body`` may run more than once, so it must recognise its own earlier write.
         """
         deadline = self._host.clock.now().boot + self._op_timeout
         written = refused = False
-        healings = disk.STALE_RETRIES
+        retries_left = disk.STALE_RETRIES
         while True:
             attempt = Attempt(self._host.clock, deadline)
-            section = Section(self._host.fs, place, attempt, self._host.ids.token(), self.platform)
+            section = Section(self._host.fs, paths, attempt, self._host.ids.token(), self.platform)
             try:
-                result = await self._off_loop(partial(section.run, body), deadline)
+                result = await self._run_in_thread(partial(section.run, body), deadline)
             except TimeoutError:
                 attempt.abandoned = True
                 if refused and not (written or attempt.written):
-                    # The mount answers: it said that the lock is held, and only the last try came too late.
-                    raise self._not_free(what, place.file, written) from None
-                raise self._hung(what, place.file, written or attempt.written) from None
+                    # The mount did answer: it reported a busy lock, and only the last try timed out.
+                    raise self._build_busy_error(operation, paths.file, written) from None
+                raise self._build_timeout_error(operation, paths.file, written or attempt.written) from None
             finally:
-                # Also when we are cancelled: a thread that wakes up late must find that nobody waits for it.
+                # Also on cancellation: a thread that resumes late must not write.
                 attempt.abandoned = True
             written = written or attempt.written
             if not isinstance(result, _Failed):
@@ -85,44 +85,42 @@ class Access:
                 self.acquisitions += 1
             if result is BUSY:
                 refused = True
-                await self._wait_for_lock(what, place.file, deadline, written)
+                await self._wait_for_lock(operation, paths.file, deadline, written)
             elif not isinstance(result, _Failed):
                 return result
             else:
-                healings -= 1
-                await self._heal(what, place.file, result.error, healings, written)
+                retries_left -= 1
+                await self._recover(operation, paths.file, result.error, retries_left, written)
 
-    async def unlocked(self, what: str, where: str, call: Callable[[], R]) -> R:
-        """Run ``call``, which reads or only tidies up, once."""
-        return await self.attempted(what, where, lambda attempt: call())
+    async def run_unlocked(self, operation: str, path: str, call: Callable[[], R]) -> R:
+        """Run a read or a cleanup once, without a lock."""
+        return await self.run_attempt(operation, path, lambda attempt: call())
 
-    async def attempted(self, what: str, where: str, call: Callable[[Attempt], R]) -> R:
-        """Run ``call`` once; it says with ``Attempt.commit`` that its next step is the one that counts."""
+    async def run_attempt(self, operation: str, path: str, call: Callable[[Attempt], R]) -> R:
+        """Run ``call`` once, without a lock. It must call ``Attempt.commit`` before it makes a write visible."""
         deadline = self._host.clock.now().boot + self._op_timeout
         attempt = Attempt(self._host.clock, deadline)
         try:
-            result = await self._off_loop(lambda: call(attempt), deadline)
+            result = await self._run_in_thread(lambda: call(attempt), deadline)
         except TimeoutError:
             attempt.abandoned = True
-            raise self._hung(what, where, attempt.written) from None
+            raise self._build_timeout_error(operation, path, attempt.written) from None
         finally:
             attempt.abandoned = True
         if not isinstance(result, _Failed):
             return result
-        raise self._unavailable(what, where, _text(result.error), attempt.written)
+        error = result.error
+        detail = disk.describe(error) if isinstance(error, OSError) else type(error).__name__
+        raise self._build_error(operation, path, detail, attempt.written)
 
     def make_directories(self) -> None:
-        """Make all of them, the root too. Blocking; raises ``OSError``."""
+        """Create the store's directories, including the root. Blocks, and raises ``OSError``."""
         for directory in self._directories:
-            self._make(directory)
-        self._made = True
+            self._make_directory(directory)
+        self._created = True
 
-    def _make(self, directory: str) -> None:
-        """Several hosts may begin at once.
-
-        One that is told "exists" may still remember that there was nothing, and one on its way down may remember a
-        directory from before another host made it anew.
-        """
+    def _make_directory(self, directory: str) -> None:
+        """Create a directory. Retry EEXIST and ESTALE, which stale caches cause when several hosts start at once."""
         for last in (False,) * (disk.STALE_RETRIES - 1) + (True,):
             try:
                 self._host.fs.makedirs(directory, 0o700)
@@ -135,31 +133,33 @@ class Access:
                     raise
 
     def restore_directories(self) -> None:
-        """Put back what somebody removed, but never the root: that is gone when the share is not mounted.
+        """Recreate missing directories below the root. Blocks, and raises ``OSError`` if the root is missing.
 
-        Created anew on the local disk it would be a store of its own on every host. Blocking; raises ``OSError``.
+        A missing root can mean an unmounted share. Recreating it would give each host a separate, local store.
         """
         self._host.fs.listdir(self._root)
         self.make_directories()
 
-    async def _heal(self, what: str, where: str, error: _Failure, healings: int, written: bool) -> None:
-        """Return when another attempt may succeed, else raise ``StoreUnavailable``."""
+    async def _recover(self, operation: str, path: str, error: _Failure, retries_left: int, written: bool) -> None:
+        """Return if a retry may succeed. Otherwise raise ``StoreUnavailable``."""
         if isinstance(error, LockLostError):
-            if error.written or healings < 0:
-                raise self._unavailable(what, where, "the file server forgot our lock while we were writing", written)
+            if error.written or retries_left < 0:
+                raise self._build_error(
+                    operation, path, "the file server forgot our lock while we were writing", written
+                )
         elif isinstance(error, TooLateError):
-            raise self._hung(what, where, written)
-        elif error.errno == errno.ENOENT and healings >= 0:
-            await self.unlocked(what, where, self.restore_directories)
-        elif error.errno != errno.ESTALE or healings < 0:
-            raise self._unavailable(what, where, disk.describe(error), written)
+            raise self._build_timeout_error(operation, path, written)
+        elif error.errno == errno.ENOENT and retries_left >= 0:
+            await self.run_unlocked(operation, path, self.restore_directories)
+        elif error.errno != errno.ESTALE or retries_left < 0:
+            raise self._build_error(operation, path, disk.describe(error), written)
 
-    async def _off_loop(self, call: Callable[[], R], deadline: float) -> R | _Failed:
-        """``TimeoutError`` leaves here only when the thread gave no answer in time; ETIMEDOUT comes as ``_Failed``."""
+    async def _run_in_thread(self, call: Callable[[], R], deadline: float) -> R | _Failed:
+        """Run ``call`` in a thread and return its result or error. Raise ``TimeoutError`` at the deadline."""
 
-        def guarded() -> R | _Failed:
+        def catch_errors() -> R | _Failed:
             try:
-                if not self._made:
+                if not self._created:
                     self.make_directories()
                 return call()
             except (OSError, LockLostError, TooLateError) as error:
@@ -168,29 +168,25 @@ class Access:
         left = deadline - self._host.clock.now().boot
         if left <= 0:
             raise TimeoutError
-        return await self._host.threads.run(guarded, timeout=left, lane=self._lane)
+        return await self._host.threads.run(catch_errors, timeout=left, lane=self._lane)
 
-    async def _wait_for_lock(self, what: str, where: str, deadline: float, written: bool) -> None:
+    async def _wait_for_lock(self, operation: str, path: str, deadline: float, written: bool) -> None:
         clock = self._host.clock
-        pause = LOCK_PAUSE * (1 + self._host.rng.random())
+        pause = LOCK_POLL_INTERVAL * (1 + self._host.rng.random())
         if clock.now().boot + pause >= deadline:
-            raise self._not_free(what, where, written)
+            raise self._build_busy_error(operation, path, written)
         since = clock.now().boot
         try:
             await clock.sleep(pause)
         finally:
             self.waited += clock.now().boot - since
 
-    def _not_free(self, what: str, where: str, written: bool) -> StoreUnavailable:
+    def _build_busy_error(self, operation: str, path: str, written: bool) -> StoreUnavailable:
         detail = f"the lock was not free for {self._op_timeout:g} s: a node is frozen inside it, or its mount hangs"
-        return self._unavailable(what, where, detail, written)
+        return self._build_error(operation, path, detail, written)
 
-    def _unavailable(self, what: str, where: str, detail: str, ambiguous: bool) -> StoreUnavailable:
-        return StoreUnavailable(f"{what}: {detail} ({where})", ambiguous=ambiguous)
+    def _build_error(self, operation: str, path: str, detail: str, ambiguous: bool) -> StoreUnavailable:
+        return StoreUnavailable(f"{operation}: {detail} ({path})", ambiguous=ambiguous)
 
-    def _hung(self, what: str, where: str, ambiguous: bool) -> StoreUnavailable:
-        return self._unavailable(what, where, f"no answer from the mount within {self._op_timeout:g} s", ambiguous)
-
-
-def _text(error: Exception) -> str:
-    return disk.describe(error) if isinstance(error, OSError) else type(error).__name__
+    def _build_timeout_error(self, operation: str, path: str, ambiguous: bool) -> StoreUnavailable:
+        return self._build_error(operation, path, f"no answer from the mount within {self._op_timeout:g} s", ambiguous)

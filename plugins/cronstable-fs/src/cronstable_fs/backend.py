@@ -1,4 +1,4 @@
-"""The backend ``filesystem``: the probe first, then the host's lease driver over our store."""
+"""The ``filesystem`` election backend: checks the mount, then runs the host's lease driver on a lease file."""
 
 from __future__ import annotations
 
@@ -7,34 +7,22 @@ from typing import Final
 
 import anyio
 
-from cronstable.api import (
-    Capability,
-    Claims,
-    ClusterView,
-    ElectionContext,
-    Host,
-    PluginError,
-    Seconds,
-    Started,
-    StoreUnavailable,
-)
+from cronstable.api import Claims, ClusterView, ElectionContext, Host, PluginError, Seconds, Started, StoreUnavailable
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable_fs.layout import Layout
 from cronstable_fs.lease import LANE, FilesystemLeaseStore
 from cronstable_fs.probe import Findings, examine
-from cronstable_fs.settings import FilesystemSettings, Topology
+from cronstable_fs.settings import CAPABILITIES, FilesystemSettings, Topology
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
+TIMEOUT_FRACTION = 0.9
+"""The store's timeout as a fraction of the driver's. The store times out first because its error names the cause."""
 
-OWN_SHARE = 0.9
-"""Of the driver's deadline for one request: the store gives up first, since it can say what it was waiting for."""
-
-RETIRE: Final[Seconds] = 1.0
-"""How long an end waits to take the sign of life away: a disk that hangs has held up the release already."""
+RETIRE_TIMEOUT: Final[Seconds] = 1.0
+"""Seconds that shutdown waits to remove the process lock. It is short: a hung disk has already delayed the release."""
 
 
 def make(context: ElectionContext, host: Host) -> FilesystemElection:
-    """The factory of the descriptor. Touches no file: a mount that hangs must not hold up the start."""
+    """Create the election. No file is accessed, so a hung mount cannot block startup."""
     settings = context.settings
     if not isinstance(settings, FilesystemSettings):
         raise PluginError(f"cronstable-fs: cluster.filesystem was not parsed by this plugin: {settings!r}")
@@ -42,7 +30,7 @@ def make(context: ElectionContext, host: Host) -> FilesystemElection:
 
 
 class FilesystemElection:
-    """``Election``, ``RebootLedger`` and ``Claimant``: ``LeaseBackend``, only over a directory whose locks are real."""
+    """A ``LeaseBackend`` that starts only if the directory's locks work."""
 
     def __init__(
         self, context: ElectionContext, host: Host, settings: FilesystemSettings, platform: str = sys.platform
@@ -57,9 +45,9 @@ class FilesystemElection:
             self._layout,
             settings.election,
             ttl=settings.ttl,
-            op_timeout=OWN_SHARE * self._timing.op_timeout,
+            op_timeout=TIMEOUT_FRACTION * self._timing.op_timeout,
             platform=platform,
-            signs=settings.topology is not Topology.SHARED,
+            use_process_locks=settings.topology is not Topology.SHARED,
         )
         self._lease = LeaseBackend(
             self._store,
@@ -88,16 +76,16 @@ class FilesystemElection:
         return await self._lease.mark_reboot_ran(job)
 
     def hurry(self) -> None:
-        """See ``Hasty.hurry``."""
+        """See ``SupportsFastStop.hurry``."""
         self._lease.hurry()
 
     @property
     def claims(self) -> Claims | None:
-        """See ``Claimant.claims``."""
+        """See ``HasClaimLog.claims``."""
         return self._lease.claims
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """See ``Election.run``. Raises ``PluginError`` before it starts over locks that are fiction, or elsewhere."""
+        """Run the election. Raise ``PluginError`` if locks do not work or the directory has been replaced."""
         findings = await self._examine(host)
         where = f"cluster.backend filesystem: {self._settings.path}"
         if findings.refusal is not None:
@@ -111,14 +99,14 @@ class FilesystemElection:
         try:
             await self._lease.run(host, task_status=task_status)
         finally:
-            with anyio.move_on_after(min(RETIRE, self._timing.op_timeout), shield=True):
+            with anyio.move_on_after(min(RETIRE_TIMEOUT, self._timing.op_timeout), shield=True):
                 await self._retire(host)
 
     async def _retire(self, host: Host) -> None:
         try:
             await self._store.retire()
         except StoreUnavailable as error:
-            host.log.debug("cluster: the sign of life stays until this process ends: %s", error)
+            host.log.debug("cluster: the process lock is kept until this process ends: %s", error)
 
     async def _examine(self, host: Host) -> Findings:
         unique, settings = host.ids.token(), self._settings
@@ -130,11 +118,11 @@ class FilesystemElection:
                 lane=LANE,
             )
         except TimeoutError:
-            silence = f"no answer within {self._timing.round_deadline:g} s"
+            reason = f"no answer within {self._timing.round_deadline:g} s"
             if known is not None:
-                # Whatever answers later may be the directory below the share.
-                return Findings(f"whether it is still the directory of this daemon cannot be told: {silence}")
-            return Findings(warnings=(f"whether its locks work could not be tried: {silence}",))
+                # A later answer might come from the bare mount point, not from the share.
+                return Findings(f"cannot verify that it is still the same directory: {reason}")
+            return Findings(warnings=(f"its locks could not be tested: {reason}",))
 
     def _describe(self, identity: str) -> str:
         settings = self._settings

@@ -1,46 +1,47 @@
-"""The seal of a file of the state store: a last line of JSON that tells whether the bytes above it survived.
-
-The file of a record whose data are JSON is thus two JSON texts, one a line: ``jq`` reads it.
-"""
+"""The format of state files: the data, then one line of JSON with its checksum. ``jq`` can read such a file."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct, ValidationError, convert
+
 MAX_DATA: Final = 2 * 2**20
-"""Twice what a store must keep; a bigger file is none of ours."""
+"""Largest payload in bytes, twice what the state store contract requires. A larger file counts as damaged."""
 MAX_FILE: Final = MAX_DATA + 16 * 1024
-_SORTED: Final = json.JSONEncoder(sort_keys=True).encode
+_encode_sorted: Final = json.JSONEncoder(sort_keys=True).encode
 
 
-@dataclass(frozen=True, slots=True)
-class Sealed:
-    """``mark``: which write this is, never the same twice. ``name``: of the document, or of nothing."""
+class _Trailer(Struct, frozen=True):
+    mark: str
+    name: str = ""
+
+
+class Payload(Struct, frozen=True):
+    """The content of a state file. ``mark`` is unique to each write. ``name`` is empty for records."""
 
     data: bytes
     mark: str
     name: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Damaged:
-    """The bytes are not what was written. ``detail`` in words."""
+class Damaged(Struct, frozen=True):
+    """A file that failed verification, with the reason."""
 
     detail: str
 
 
-def seal(sealed: Sealed) -> bytes:
-    """The bytes of the file."""
-    fields = {"mark": sealed.mark, "name": sealed.name} if sealed.name else {"mark": sealed.mark}
-    line = _SORTED({**fields, "sha256": _digest(fields, sealed.data)})
-    return sealed.data + b"\n" + line.encode() + b"\n"
+def add_checksum(payload: Payload) -> bytes:
+    """Return the file content for ``payload``: its data and the checksum line."""
+    fields = {"mark": payload.mark, "name": payload.name} if payload.name else {"mark": payload.mark}
+    line = _encode_sorted({**fields, "sha256": _compute_digest(fields, payload.data)})
+    return payload.data + b"\n" + line.encode() + b"\n"
 
 
-def unseal(file: bytes) -> Sealed | Damaged:
-    """What was sealed."""
+def verify_checksum(file: bytes) -> Payload | Damaged:
+    """Verify the checksum of a file and return its payload, or the reason why it is damaged."""
     if not file:
         return Damaged("the file is empty")
     if len(file) > MAX_FILE:
@@ -50,21 +51,14 @@ def unseal(file: bytes) -> Sealed | Damaged:
         return Damaged("the end is missing")
     try:
         fields = json.loads(file[start + 1 :])
-    except (ValueError, RecursionError):
-        return Damaged("the last line is no seal")
-    if not isinstance(fields, dict):
-        return Damaged("the last line is no seal")
+        trailer = convert(fields, _Trailer)
+    except (ValueError, ValidationError, RecursionError):
+        return Damaged("the last line is not a checksum")
     data, digest = file[:start], fields.pop("sha256", None)
-    mark, name = fields.get("mark"), fields.get("name", "")
-    if not isinstance(mark, str) or not isinstance(name, str):
-        return Damaged("the last line is no seal")
-    if digest != _digest(fields, data):
-        return Damaged("the bytes are not those that were written")
-    return Sealed(data, mark, name)
+    if digest != _compute_digest(fields, data):
+        return Damaged("the checksum does not match")
+    return Payload(data, trailer.mark, trailer.name)
 
 
-def _digest(fields: object, data: bytes) -> str:
-    found = hashlib.sha256(_SORTED(fields).encode())
-    found.update(b"\n")
-    found.update(data)
-    return found.hexdigest()
+def _compute_digest(fields: object, data: bytes) -> str:
+    return hashlib.sha256(_encode_sorted(fields).encode() + b"\n" + data).hexdigest()

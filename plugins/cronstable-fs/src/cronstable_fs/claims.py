@@ -1,11 +1,11 @@
-"""The claim log: one file per record, named by its number, created by ``link()`` and never written again (claims.md 1).
+"""The claim log: one immutable file per record, named by its number.
 
-A record is in the log when its name is; who has the name is decided by the file server, not by a listing, a lock or a
-clock. The lock and the lease are looked at as well, so that a term that is over is told so.
+Files are created with ``link()``, so the file server decides which node gets a number, even if a lock was lost.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os.path
 from collections.abc import Callable
@@ -19,44 +19,37 @@ from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
 
 LOW: Final = "low"
-"""The file with the lowest number that was not trimmed away."""
+"""Name of the file that holds the lowest number not yet trimmed."""
 DIGITS: Final = 12
-TRIM: Final = 200
-"""Records removed by one trim."""
-STRAYS: Final = 20
-"""Files among the records that are put aside before somebody has to clean up."""
-STALE_ENTRY: Final = 86_400.0
-"""Seconds after which the entry of a process that is gone is removed by whoever writes its own."""
-
-_NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+TRIM_BATCH: Final = 200
+"""Maximum number of records that one trim removes."""
+MAX_STRAYS: Final = 20
+"""Maximum number of unknown files that are ignored among the records. More are an error."""
+ENTRY_MAX_AGE: Final = 86_400.0
+"""Seconds after which the unfinished-runs entry of another process is removed."""
 
 
-class ClaimShelf:
-    """The records and the entries of one lease. Blocking: for threads only. All methods raise ``OSError``.
-
-    A file among the records whose name begins with a digit and is none of a record is put aside when its content can
-    be no record either, by any version. If it may be one, of a newer version or moved by hand, nobody may claim past
-    it; one that cannot be read may be one if its name is a number. ``warn``: an operator should read this.
-    """
+class ClaimFiles:
+    """The claim records and unfinished-runs entries of one lease. Methods block and raise ``OSError``."""
 
     def __init__(self, fs: FileSystem, layout: Layout, warn: Callable[[str], None] = lambda text: None) -> None:
         self._fs = fs
         self._layout = layout
         self._warn = warn
-        self._aside: set[str] = set()
+        self._warned: set[str] = set()
 
     # -- records
 
     def create(self, section: Section, number: int, data: bytes) -> Appended:
-        """Give record ``number`` its name, inside a locked section of the term that claims."""
-        if number < self.low():
+        """Create record ``number`` unless it exists. The caller must hold the lock and the lease."""
+        if number < self.read_low():
             return Taken(b"")
-        path = self._path(number)
+        path = self._locate(number)
         try:
-            found = section.name(self._layout.claims, path, data)
+            found = section.link(self._layout.claims, path, data)
         except OSError as error:
-            if error.errno in _NO_ROOM and not section.written:
-                # It may stand there since an earlier try whose answer was lost.
+            if error.errno in disk.NO_SPACE and not section.written:
+                # An earlier try whose answer was lost may have created the record.
                 found = self.read(number)
                 if found is None:
                     return Full()
@@ -70,30 +63,30 @@ class ClaimShelf:
         return Won(self._fs.mtime(path))
 
     def read(self, number: int) -> bytes | None:
-        """Record ``number``; what has its name and is no file is a damaged record."""
-        return disk.read_plain_file(self._fs, self._path(number), MAX_BYTES)
+        """Return record ``number``, or None. A directory or special file reads as an empty, damaged record."""
+        return disk.read_plain_file(self._fs, self._locate(number), MAX_BYTES)
 
-    def span(self, temporary: str) -> Span:
-        """Where the log begins and ends; ``temporary``: a name for a file of no content.
+    def read_span(self, temporary: str) -> Span:
+        """Return the first and last record number, and the file server's time.
 
-        That file tells the server's clock, and a change of ours to the directory makes an NFS client look at it anew.
+        An empty file named ``temporary`` supplies the time. Creating it also refreshes an NFS client's cached listing.
         """
         path = os.path.join(self._layout.claims, temporary)
         disk.create_file(self._fs, path, b"")
         try:
             at = self._fs.mtime(path)
-            self._put_aside()
-            numbers, low = self._numbers(), self.low()
+            self._check_strays()
+            numbers, low = self._list_numbers(), self.read_low()
         finally:
             disk.unlink_quietly(self._fs, path)
         if not numbers:
-            # A log of which nothing is left but how far it was trimmed: the next number is not free to choose.
+            # All records were trimmed, and their numbers must not be reused.
             return Span(low, max(0, low - 1), at)
-        # Files that were copied back are older than the mark, and numbers below it are not free either.
+        # Restored files may be numbered below `low`. Those numbers must not be reused either.
         return Span(max(low, min(numbers)), max(low - 1, *numbers), at)
 
-    def low(self) -> int:
-        """The lowest number that was not trimmed away, 0 when none was."""
+    def read_low(self) -> int:
+        """Return the lowest number that has not been trimmed, or 0 if the log was never trimmed."""
         path = os.path.join(self._layout.claims, LOW)
         data = disk.read_file(self._fs, path, MAX_BYTES)
         if data is None:
@@ -101,68 +94,68 @@ class ClaimShelf:
         try:
             return int(data)
         except ValueError:
-            why = "damaged: write the number of the lowest record beside it there"
-            raise OSError(errno.EBADMSG, why, path) from None
+            reason = "damaged: write the number of the lowest record beside it there"
+            raise OSError(errno.EBADMSG, reason, path) from None
 
     def raise_low(self, section: Section, first: int) -> None:
-        """Before anything is removed: a number that is gone must not be free again."""
-        if first > self.low():
+        """Mark the numbers below ``first`` as used. Call this before removing their records."""
+        if first > self.read_low():
             section.put(self._layout.claims, os.path.join(self._layout.claims, LOW), b"%d\n" % first)
 
     def remove_below_low(self) -> None:
-        """Remove some of what was trimmed away."""
-        low = self.low()
-        for number in sorted(self._numbers())[:TRIM]:
+        """Remove up to ``TRIM_BATCH`` trimmed records."""
+        low = self.read_low()
+        for number in sorted(self._list_numbers())[:TRIM_BATCH]:
             if number >= low:
                 return
-            disk.unlink_quietly(self._fs, self._path(number))
+            disk.unlink_quietly(self._fs, self._locate(number))
 
-    def _numbers(self) -> list[int]:
+    def _list_numbers(self) -> list[int]:
         return [int(name) for name in self._fs.listdir(self._layout.claims) if _is_number(name)]
 
-    def _put_aside(self) -> None:
-        """Go on without what has no record's name, unless it may be a record."""
+    def _check_strays(self) -> None:
+        """Warn about files that start with a digit but are not named like a record.
+
+        Raise if one may be a record, renamed or written by a newer version: ignoring it could start a run twice.
+        """
         strays = [name for name in self._fs.listdir(self._layout.claims) if _is_stray(name)]
-        for name in sorted(strays)[:STRAYS]:
+        for name in sorted(strays)[:MAX_STRAYS]:
             path = os.path.join(self._layout.claims, name)
-            data = self._foreign(path, may_be_ours=name.isdecimal())
+            data = self._read_unknown(path, may_be_ours=name.isdecimal())
             if data is None:
                 continue
             if may_be_record(data):
-                why = (
-                    "this may be a record of the claim log, but no version that this one knows has such a name: update "
+                reason = (
+                    "this may be a record of the claim log, but its name is unknown to this version: update "
                     "this node if others run a newer version, else move the file away"
                 )
-                raise OSError(errno.EBADMSG, why, path)
-            self._say_aside(path, "is no record of the claim log and is left aside: remove it")
-        if len(strays) > STRAYS:
-            raise OSError(errno.EBADMSG, "too many files here are no records: remove them", self._layout.claims)
+                raise OSError(errno.EBADMSG, reason, path)
+            self._warn_once(path, "is not a record of the claim log and is ignored: remove it")
+        if len(strays) > MAX_STRAYS:
+            raise OSError(errno.EBADMSG, "too many files here are not records: remove them", self._layout.claims)
 
-    def _foreign(self, path: str, *, may_be_ours: bool) -> bytes | None:
-        """The content of a file of whose name nothing is known, None when it is left aside.
-
-        ``may_be_ours``: a name that we or a later version may have given, so that it has to be read.
-        """
+    def _read_unknown(self, path: str, *, may_be_ours: bool) -> bytes | None:
+        """Read a file of unknown origin. Without permission, raise if ``may_be_ours``, else warn and return None."""
         try:
             return disk.read_plain_file(self._fs, path, MAX_BYTES) or b""
         except PermissionError:
             if may_be_ours:
                 raise
-        self._say_aside(path, "cannot be read, has no name of ours and is left aside: remove it")
+        self._warn_once(path, "cannot be read, has an unknown name and is ignored: remove it")
         return None
 
-    def _say_aside(self, path: str, text: str) -> None:
-        if path not in self._aside and len(self._aside) < 2 * STRAYS:
-            self._aside.add(path)
+    def _warn_once(self, path: str, text: str) -> None:
+        if path not in self._warned and len(self._warned) < 2 * MAX_STRAYS:
+            self._warned.add(path)
             self._warn(f"{path} {text}")
 
-    def _path(self, number: int) -> str:
+    def _locate(self, number: int) -> str:
         return os.path.join(self._layout.claims, f"{number:0{DIGITS}d}")
 
     # -- entries
 
     def put_entry(self, name: str, temporary: str, data: bytes) -> None:
-        """Replace the entry ``name``; nothing to say removes it."""
+        """Replace the entry ``name``, or remove it if ``data`` is empty."""
         path = os.path.join(self._layout.entries, name)
         if not data:
             disk.unlink_quietly(self._fs, path)
@@ -173,23 +166,22 @@ class ClaimShelf:
         except OSError:
             disk.unlink_quietly(self._fs, temporary)
             raise
-        # By the clock that dates them all: ours may be a day ahead.
+        # Use the file server's clock, because the local one may be a day ahead.
         now = self._fs.mtime(path)
         for other in self._fs.listdir(self._layout.entries):
-            self._forget_stale(os.path.join(self._layout.entries, other), now)
+            self._remove_if_stale(os.path.join(self._layout.entries, other), now)
 
-    def _forget_stale(self, path: str, now: float) -> None:
-        try:
-            if self._fs.mtime(path) < now - STALE_ENTRY:
+    def _remove_if_stale(self, path: str, now: float) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            if self._fs.mtime(path) < now - ENTRY_MAX_AGE:
                 disk.unlink_quietly(self._fs, path)
-        except FileNotFoundError:
-            return
 
-    def entries(self) -> list[bytes]:
-        """What all processes say; what is no file says nothing, nor does one of somebody else that cannot be read."""
+    def read_entries(self) -> list[bytes]:
+        """Return the entries of all processes, skipping special files and unreadable files of other programs."""
         names = sorted(self._fs.listdir(self._layout.entries))
-        directory = self._layout.entries
-        found = (self._foreign(os.path.join(directory, name), may_be_ours=_is_entry(name)) for name in names)
+        # An entry is named after its process's token, which is hexadecimal.
+        paths = {os.path.join(self._layout.entries, name): set(name) <= set(hexdigits) for name in names}
+        found = (self._read_unknown(path, may_be_ours=is_token) for path, is_token in paths.items())
         return [data for data in found if data]
 
 
@@ -198,10 +190,4 @@ def _is_number(name: str) -> bool:
 
 
 def _is_stray(name: str) -> bool:
-    """A name that one who numbers records may have given; a temporary file is on its way to a name."""
     return name[:1].isdecimal() and not _is_number(name) and not name.endswith(".tmp")
-
-
-def _is_entry(name: str) -> bool:
-    """A name that a process may have given to its entry: its token."""
-    return bool(name) and all(letter in hexdigits for letter in name)

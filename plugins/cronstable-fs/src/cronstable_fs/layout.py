@@ -1,34 +1,35 @@
-"""Where things are below ``cluster.filesystem.path`` (reference 4, layout)."""
+"""File names and paths below ``cluster.filesystem.path``."""
 
 from __future__ import annotations
 
 import hashlib
 import os.path
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-_KEPT: Final = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789_-")
-_LONGEST: Final = 180
-"""Most file systems stop at 255 bytes; suffixes and temporary names must fit too."""
-_HEAD: Final = 100
+from msgspec import Struct
+
+_SAFE_BYTES: Final = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789_-")
+_MAX_LENGTH: Final = 180
+"""Longest encoded name in bytes. Most file systems allow 255, and suffixes must fit too."""
+_TRUNCATED_LENGTH: Final = 100
 
 
 def encode_name(name: str) -> str:
-    """A file name for any text: ``[a-z0-9_-]`` stay, every other byte becomes ``%XX``.
+    """Encode any text as a file name: keep ``[a-z0-9_-]`` and write every other byte as ``%XX``.
 
-    Injective also where a file system folds case. An encoded name has no dot; a name that grew too long is cut and
-    ends in a dot and its digest, so the two forms cannot meet.
+    Names stay distinct on case-insensitive file systems. A long name is truncated and ends in a dot and its digest.
+    Only truncated names contain a dot, so the two forms cannot collide.
     """
     raw = name.encode("utf-8", "surrogatepass")
-    text = "".join(chr(b) if b in _KEPT else f"%{b:02X}" for b in raw)
-    if len(text) <= _LONGEST:
+    text = "".join(chr(b) if b in _SAFE_BYTES else f"%{b:02X}" for b in raw)
+    if len(text) <= _MAX_LENGTH:
         return text
-    return f"{text[:_HEAD]}.{hashlib.sha256(raw).hexdigest()}"
+    return f"{text[:_TRUNCATED_LENGTH]}.{hashlib.sha256(raw).hexdigest()}"
 
 
 def decode_name(encoded: str) -> str | None:
-    """The text that ``encode_name`` was given; None when it was cut, or when this is no encoded name."""
+    """Reverse ``encode_name``. Return None if the name was truncated or is not an encoded name."""
     try:
         name = unquote_to_bytes(encoded).decode("utf-8", "surrogatepass")
     except UnicodeDecodeError:
@@ -36,11 +37,10 @@ def decode_name(encoded: str) -> str | None:
     return name if encode_name(name) == encoded else None
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
-    """One file that is written under a lock. ``lock`` is created once and never replaced: it is only a mutex.
+class LockedPaths(Struct, frozen=True):
+    """The paths of a file that is written under a lock.
 
-    ``directory``: where ``file`` is. ``tmp``: where it is written before it gets its name. ``limit``: bytes read of it.
+    ``file`` is in ``directory`` and is staged in ``tmp``. ``limit`` is its maximum size in bytes.
     """
 
     directory: str
@@ -50,12 +50,11 @@ class Place:
     limit: int
 
 
-@dataclass(frozen=True, slots=True)
-class Layout:
-    """The paths of one deployment. ``lock`` is created once and never replaced or removed: it is only a mutex.
+class Layout(Struct, frozen=True):
+    """The paths of one lease. The ``lock`` file is only a mutex, and is never replaced or removed.
 
-    ``life``: where each process that may hold the lease has a file.
-    ``identity``: a file that tells this directory from the empty one below it, where no share is mounted.
+    ``life`` is the directory of the process locks. The ``identity`` file distinguishes the share from its bare mount
+    point.
     """
 
     root: str
@@ -71,7 +70,7 @@ class Layout:
 
     @classmethod
     def of(cls, path: str, deployment: str, election: str) -> Layout:
-        """The layout below ``path``, made absolute, for one lease of one deployment."""
+        """Return the absolute paths of the lease ``election`` in one deployment."""
         root = os.path.join(os.path.abspath(path), encode_name(deployment))
         leases = os.path.join(root, "leases")
         lease = os.path.join(leases, encode_name(election))
@@ -88,14 +87,10 @@ class Layout:
             identity=os.path.join(root, "store-id"),
         )
 
-    def place(self, limit: int) -> Place:
-        """Where the lease is written."""
-        return Place(self.leases, self.lease, self.lock, self.tmp, limit)
-
-    def temporary(self, unique: str) -> str:
-        """A name for a file on its way to another name."""
+    def locate_temporary(self, unique: str) -> str:
+        """Return the path for a temporary file."""
         return os.path.join(self.tmp, f"{unique}.tmp")
 
-    def marks(self, job_set_id: str) -> str:
-        """The directory of the reboot marks of one job-set id."""
+    def locate_marks(self, job_set_id: str) -> str:
+        """Return the directory of the reboot marks of one job set."""
         return os.path.join(self.reboot, encode_name(job_set_id))

@@ -1,28 +1,28 @@
-"""The locked section: the only place where a lease file or a document is written.
+"""Writes files under a lock that may be lost at any moment.
 
-A lock is a mutex for these few calls and nothing more. A file server that restarts forgets it without telling us, so
-the section doubts it: before the rename and after it a second descriptor must be refused the lock, the file is read
-again right before the rename and right after, and nothing is renamed once the caller's time is up.
+A restarting file server drops locks silently. A write therefore verifies the lock and rereads the file, both before and
+after its rename. Nothing is renamed after the caller's deadline.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
 from enum import Enum
 from typing import Final, TypeVar
 
+from msgspec import Struct
+
 from cronstable.api import Clock, FileSystem
 from cronstable_fs import disk
-from cronstable_fs.layout import Place
+from cronstable_fs.layout import LockedPaths
 
 R = TypeVar("R")
 
 
 class Busy(Enum):
-    """Another descriptor has the lock."""
+    """The result of a try for a lock that is already held."""
 
     BUSY = "busy"
 
@@ -31,10 +31,7 @@ BUSY: Final = Busy.BUSY
 
 
 class LockLostError(Exception):
-    """The lock was not ours while we were inside.
-
-    ``written``: it was found after the rename, which may thus have covered another node's write.
-    """
+    """The lock was lost during a section. If ``written``, this node may have overwritten another node's write."""
 
     def __init__(self, *, written: bool) -> None:
         super().__init__("the lock was lost inside a locked section")
@@ -42,53 +39,49 @@ class LockLostError(Exception):
 
 
 class TooLateError(Exception):
-    """The caller gave up before anything was renamed: nothing was written."""
+    """The caller stopped waiting before the rename, so nothing was written."""
 
 
-@dataclass(slots=True)
-class Attempt:
-    """One try, shared by the loop that waits for it and the thread that carries it out.
+class Attempt(Struct):
+    """The state of one try, shared by the event loop and the worker thread.
 
-    ``deadline``: boot seconds after which nothing may be renamed. ``started``: the thread began. ``written``: a rename
-    or link was at least tried. ``abandoned``: the loop no longer waits.
+    Nothing may be renamed after ``deadline`` (boot-clock seconds), or once the loop has ``abandoned`` the try.
+    ``written`` means that a rename or link may have happened.
     """
 
     clock: Clock
     deadline: float
-    started: bool = False
     written: bool = False
     abandoned: bool = False
 
     def commit(self) -> None:
-        """The last step before a rename; raises ``TooLateError`` instead when nobody waits or the time is up.
+        """Record that a rename follows, or raise ``TooLateError``.
 
-        The flag first: a loop that abandons this attempt and then finds ``written`` False knows that nothing follows.
+        ``written`` is set before the check. If the loop abandons the try and finds it False, no write can follow.
         """
         self.written = True
-        self.insist()
+        self.check_deadline()
 
-    def insist(self) -> None:
-        """Raise ``TooLateError`` unless somebody still waits and there is time left."""
+    def check_deadline(self) -> None:
+        """Raise ``TooLateError`` if the try was abandoned or its deadline has passed."""
         if self.abandoned or self.clock.now().boot >= self.deadline:
             raise TooLateError
 
 
 class Section:
-    """What a body may do while it holds the lock. Lives for one attempt, in one thread."""
+    """The file operations that are allowed while a lock is held. An instance serves one try in one thread."""
 
-    def __init__(self, fs: FileSystem, place: Place, attempt: Attempt, unique: str, platform: str) -> None:
+    def __init__(self, fs: FileSystem, paths: LockedPaths, attempt: Attempt, unique: str, platform: str) -> None:
         self._fs = fs
-        self._place = place
+        self._paths = paths
         self._attempt = attempt
-        self._temporary = os.path.join(place.tmp, f"{unique}.tmp")
+        self._temporary = os.path.join(paths.tmp, f"{unique}.tmp")
         self._platform = platform
 
     def run(self, body: Callable[[Section], R]) -> R | Busy:
-        """Take the lock without waiting, call ``body``, let go. Raises ``OSError`` and what ``body`` raises."""
-        self._attempt.started = True
-        self._attempt.insist()
-        fd = self._open_lock()
-        try:
+        """Call ``body`` under the lock, or return ``BUSY`` at once if the lock is taken. Raises ``OSError``."""
+        self._attempt.check_deadline()
+        with disk.closing(self._fs, self._open_lock()) as fd:
             if not self._fs.lock(fd):
                 return BUSY
             try:
@@ -96,139 +89,117 @@ class Section:
             finally:
                 with contextlib.suppress(OSError):
                     self._fs.unlock(fd)
-        finally:
-            disk.close_quietly(self._fs, fd)
 
     def read(self) -> bytes | None:
-        """The file as it is now, None when there is none."""
-        return disk.read_file(self._fs, self._place.file, self._place.limit)
+        """Return the content of the locked file, or None if it does not exist."""
+        return disk.read_file(self._fs, self._paths.file, self._paths.limit)
 
     def write(self, before: bytes | None, data: bytes, *, durable: bool) -> bytes | None:
-        """Put ``data`` in the place of ``before`` and return what stands there afterwards.
+        """Replace the content ``before`` with ``data``, and return the content read back.
 
-        The answer differs from ``data`` when another node wrote although we hold the lock. ``durable``: the new name
-        survives a crash of the server too (needed when the fence changes). Raises ``LockLostError``, ``TooLateError``.
+        The result differs from ``data`` if another node wrote despite the lock. ``durable`` also syncs the directory,
+        which a new fence needs. Raises ``LockLostError`` and ``TooLateError``.
         """
         disk.create_file(self._fs, self._temporary, data)
         renamed = False
         try:
-            self._prove_lock(written=False)
+            self._verify_lock(written=False)
             found = self.read()
             if found != before:
                 return found
             self._attempt.commit()
             if before is None:
-                self.publish_new(self._temporary, self._place.file)
+                self._publish(self._paths.file)
             else:
-                self._fs.replace(self._temporary, self._place.file)
+                self._fs.replace(self._temporary, self._paths.file)
                 renamed = True
         finally:
             if not renamed:
-                # After a rename that failed this matters: should it come through late, it finds nothing to rename.
+                # This also stops a failed rename from taking effect late.
                 disk.unlink_quietly(self._fs, self._temporary)
         if durable:
-            disk.sync_directory(self._fs, self._place.directory, self._platform)
+            self.sync(self._paths.directory)
         found = self.read()
         if found == data:
-            self._prove_lock(written=True)
+            self._verify_lock(written=True)
         return found
 
     def remove(self, before: bytes) -> bytes | None:
-        """Take the file away if ``before`` stands there; return what stands there afterwards. Durable.
-
-        Bytes that were covered by a write of another node go with them only while the lock is lost: see ``write``.
-        """
-        self._prove_lock(written=False)
+        """Durably remove the file if it contains ``before``. Return the content read back, or None."""
+        self._verify_lock(written=False)
         found = self.read()
         if found != before:
             return found
         self._attempt.commit()
-        self._fs.unlink(self._place.file)
-        disk.sync_directory(self._fs, self._place.directory, self._platform)
+        self._fs.unlink(self._paths.file)
+        self.sync(self._paths.directory)
         found = self.read()
         if found is None:
-            self._prove_lock(written=True)
+            self._verify_lock(written=True)
         return found
 
     def create(self, directory: str, path: str, data: bytes) -> bytes | None:
-        """Create ``path`` with ``data`` unless it exists; return what stands there afterwards. Durable."""
-        disk.create_file(self._fs, self._temporary, data)
-        try:
-            self._prove_lock(written=False)
-            self._attempt.commit()
-            self.publish_new(self._temporary, path)
-        finally:
-            disk.unlink_quietly(self._fs, self._temporary)
-        disk.sync_directory(self._fs, directory, self._platform)
-        return disk.read_file(self._fs, path, self._place.limit)
+        """Durably create ``path`` with ``data`` unless it exists. Return the content read back."""
+        with self._stage(directory, data):
+            self._publish(path)
+        return disk.read_file(self._fs, path, self._paths.limit)
 
-    def name(self, directory: str, path: str, data: bytes) -> bytes | None:
-        """Like ``create``, by ``link()`` and nothing else: a mount without hard links is an error here.
-
-        A rename in its place would put our bytes over those of another node whose lock was lost.
-        """
-        disk.create_file(self._fs, self._temporary, data)
-        try:
-            self._prove_lock(written=False)
-            self._attempt.commit()
-            with contextlib.suppress(FileExistsError):
-                self._fs.link(self._temporary, path)
-        finally:
-            disk.unlink_quietly(self._fs, self._temporary)
-        disk.sync_directory(self._fs, directory, self._platform)
-        return disk.read_file(self._fs, path, self._place.limit)
+    def link(self, directory: str, path: str, data: bytes) -> bytes | None:
+        """Create a file like ``create``, but fail without hard links: a rename could overwrite after a lost lock."""
+        with self._stage(directory, data), contextlib.suppress(FileExistsError):
+            self._fs.link(self._temporary, path)
+        return disk.read_file(self._fs, path, self._paths.limit)
 
     def put(self, directory: str, path: str, data: bytes) -> None:
-        """Replace ``path`` by ``data``. Durable."""
-        disk.create_file(self._fs, self._temporary, data)
-        try:
-            self._prove_lock(written=False)
-            self._attempt.commit()
+        """Durably replace the content of ``path`` with ``data``."""
+        with self._stage(directory, data):
             self._fs.replace(self._temporary, path)
-        finally:
-            disk.unlink_quietly(self._fs, self._temporary)
-        disk.sync_directory(self._fs, directory, self._platform)
 
     def put_reserved(self, directory: str, path: str, data: bytes) -> None:
-        """Reserve ``path`` with an empty file and put ``data`` there; ``FileExistsError`` when it is taken. Durable."""
-        disk.create_file(self._fs, self._temporary, data)
-        try:
-            self._prove_lock(written=False)
-            self._attempt.commit()
+        """Reserve ``path`` with an empty file, then durably write ``data``. Raise ``FileExistsError`` if it exists."""
+        with self._stage(directory, data):
             disk.create_file(self._fs, path, b"")
             self._fs.replace(self._temporary, path)
-        except OSError:
-            disk.unlink_quietly(self._fs, self._temporary)
-            raise
-        disk.sync_directory(self._fs, directory, self._platform)
 
     def sync(self, directory: str) -> None:
-        """Make durable what an earlier section may have named there."""
+        """Make the file names in ``directory`` durable."""
         disk.sync_directory(self._fs, directory, self._platform)
+
+    @contextlib.contextmanager
+    def _stage(self, directory: str, data: bytes) -> Iterator[None]:
+        """Write the temporary file and verify the lock and the deadline. After the block, clean up and sync."""
+        with disk.create_temporary(self._fs, self._temporary, data):
+            self._verify_lock(written=False)
+            self._attempt.commit()
+            yield
+        self.sync(directory)
 
     @property
     def written(self) -> bool:
-        """Whether a link or a rename was at least tried."""
+        """Whether a link or a rename may have happened."""
         return self._attempt.written
 
-    def publish_new(self, source: str, target: str) -> None:
-        """Name ``source`` ``target`` if that is free. Whether it was, the read-back tells, not the answer.
+    def _publish(self, path: str) -> None:
+        """Link the temporary file to ``path`` unless that exists. Only reading it back shows the result.
 
-        A server that repeats a request after a lost answer reports "exists" for our own success.
+        link() asks the server, so a stale cache cannot cause an overwrite. A resent request may report EEXIST for its
+        own success. A mount without hard links gets a rename, which only the lock protects.
         """
-        with contextlib.suppress(FileExistsError):
-            disk.publish_new(self._fs, source, target)
-
-    def _prove_lock(self, *, written: bool) -> None:
-        """Raise ``LockLostError`` unless a second descriptor, opened by name, is refused the lock."""
-        fd = self._open_lock()
         try:
+            self._fs.link(self._temporary, path)
+        except OSError as error:
+            if error.errno in disk.NO_LINKS:
+                self._fs.replace(self._temporary, path)
+            elif not isinstance(error, FileExistsError):
+                raise
+
+    def _verify_lock(self, *, written: bool) -> None:
+        """Raise ``LockLostError`` unless a second descriptor, opened by name, is refused the lock."""
+        with disk.closing(self._fs, self._open_lock()) as fd:
             if self._fs.lock(fd):
                 with contextlib.suppress(OSError):
                     self._fs.unlock(fd)
                 raise LockLostError(written=written)
-        finally:
-            disk.close_quietly(self._fs, fd)
 
     def _open_lock(self) -> int:
-        return disk.open_or_create(self._fs, self._place.lock, os.O_RDWR)
+        return disk.open_or_create(self._fs, self._paths.lock, os.O_RDWR)

@@ -1,7 +1,4 @@
-"""Before electing over a directory: can its locks be believed, who else sees it, and do our clocks agree?
-
-Blocking; runs in a thread at start. What it finds is a value, the backend says it.
-"""
+"""Startup checks of a directory: locks, hard links, mount type and clock skew. The functions block."""
 
 from __future__ import annotations
 
@@ -10,8 +7,9 @@ import errno
 import os
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import Clock, FileSystem, Seconds
 from cronstable_fs import disk
@@ -19,33 +17,32 @@ from cronstable_fs.layout import Layout
 from cronstable_fs.settings import Topology
 
 CLOCK_TOLERANCE: Final = 1.0
-"""Seconds between our wall clock and the file server's before it is worth a warning."""
+"""Seconds by which the file server's clock may differ from the local one without a warning."""
 
-LITTER_AGE: Final = 600.0
-"""Seconds after which a temporary file belongs to a process that died: no write takes a hundredth of that."""
+LEFTOVER_AGE: Final = 600.0
+"""Seconds after which a temporary file counts as left behind by a dead process."""
+SWEEP_LIMIT: Final = 1000
+MAX_IDENTITY_BYTES: Final = 200
 
-LITTER_SWEPT: Final = 1000
-
-MAX_IDENTITY: Final = 200
-
-_NETWORK: Final = frozenset(
+_NETWORK_TYPES: Final = frozenset(
     {"nfs", "nfs3", "nfs4", "efs", "cifs", "smb3", "smbfs", "lustre", "glusterfs", "ceph", "cephfs", "sshfs"}
 )
-"""File systems that other hosts see (reference 4, topology); FUSE puts ``fuse.`` before the name."""
+"""Types of file system that several hosts share. FUSE mounts have the prefix ``fuse.``."""
 
-_LOCAL: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "ramfs", "overlay", "vfat"})
-_DRAWS_INODES: Final = frozenset({"vfat"})
-"""It keeps no inode numbers on the disk, and draws them anew."""
+_LOCAL_TYPES: Final = frozenset(
+    {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "ramfs", "overlay", "vfat"}
+)
+_UNSTABLE_INODES: Final = frozenset({"vfat"})
+"""Types of file system whose inode numbers are not persistent."""
 _FAKE_LOCK_OPTIONS: Final = ("nolock", "local_lock=flock", "local_lock=all")
 _NO_LOCKS: Final = frozenset({errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL})
 _NO_LINKS: Final = disk.NO_LINKS | {errno.EXDEV}
-"""Some file systems have hard links inside one directory only."""
+"""Errors that mean no usable hard links. EXDEV comes from file systems that link only within a directory."""
 
 _RECOVER_LOST_LOCKS: Final = "/sys/module/nfs/parameters/recover_lost_locks"
 
 
-@dataclass(frozen=True, slots=True)
-class Mount:
+class Mount(Struct, frozen=True):
     """One line of the mount table."""
 
     point: str
@@ -54,20 +51,20 @@ class Mount:
 
     @property
     def is_network(self) -> bool:
-        """Other hosts see it."""
-        return self.kind.removeprefix("fuse.") in _NETWORK
+        """Whether this is a network file system."""
+        return self.kind.removeprefix("fuse.") in _NETWORK_TYPES
 
     @property
     def is_nfs(self) -> bool:
-        """NFS of any version, where the client may be told to pretend that it locks."""
+        """Whether this is NFS, whose mount options can make locks local to one host."""
         return self.kind.startswith("nfs") or self.kind == "efs"
 
 
-@dataclass(frozen=True, slots=True)
-class Findings:
-    """``refusal``: why nobody may elect over this directory, None when nothing was found against it.
+class Findings(Struct, frozen=True):
+    """The result of the startup checks.
 
-    ``warnings``: what an operator should read at start. ``identity``: which directory it is, None: not known.
+    ``refusal`` is the reason why the directory is unsafe for an election, if any. ``identity`` is the content of its
+    ``store-id`` file, if known.
     """
 
     refusal: str | None = None
@@ -75,14 +72,16 @@ class Findings:
     identity: str | None = None
 
 
-def mount_of(table: str, path: str) -> Mount | None:
-    """The mount that holds ``path`` (absolute, symlinks resolved): the latest that covers it.
+def find_mount(table: str, path: str) -> Mount | None:
+    """Return the mount that contains ``path``, which must be absolute with symlinks resolved.
 
-    One that comes later on the same point, or above it, hides what was mounted there before. But for the root: an early
-    boot mounts /proc or /run first, and moves them into it.
+    A later mount hides earlier ones at or below its mount point. The root is an exception, because early boot mounts
+    /proc and /run first and then moves them into it.
     """
     best: Mount | None = None
-    for mount in _mounts(table):
+    lines = (line.split(" ") for line in table.splitlines())
+    for _, point, kind, options, *_ in (fields for fields in lines if len(fields) >= 4):
+        mount = Mount(_unescape(point), kind, tuple(options.split(",")))
         prefix = mount.point.rstrip("/") + "/"
         inside = path == mount.point or path.startswith(prefix)
         if inside and (best is None or mount.point != "/" or best.point == "/"):
@@ -90,15 +89,8 @@ def mount_of(table: str, path: str) -> Mount | None:
     return best
 
 
-def _mounts(table: str) -> Iterator[Mount]:
-    for line in table.splitlines():
-        fields = line.split(" ")
-        if len(fields) >= 4:
-            yield Mount(_unescape(fields[1]), fields[2], tuple(fields[3].split(",")))
-
-
 def _unescape(text: str) -> str:
-    """Blank, tab, newline and backslash stand in the table as a backslash and three octal digits."""
+    """Decode the octal escapes that the mount table uses for whitespace and backslashes."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), text)
 
 
@@ -111,76 +103,65 @@ def examine(
     platform: str,
     known: str | None = None,
 ) -> Findings:
-    """Try locks and hard links, read the mount table, compare clocks, sweep litter. Raises no ``OSError``.
+    """Test locks and hard links, check the mount and the clocks, and remove old temporary files.
 
-    ``known``: the identity of the directory that this process elected over before. Nothing is made in another one.
+    ``known`` is the identity of the directory that this process used before. A different directory is refused and left
+    untouched. An ``OSError`` is returned as a finding.
     """
-    if known is not None and (refusal := is_another(fs, layout, known)) is not None:
+    if known is not None and (refusal := check_identity(fs, layout, known)) is not None:
         return Findings(refusal)
     identity = known
     table = fs.mounts() if platform == "linux" else None
-    mount = mount_of(table, os.path.realpath(layout.leases)) if table is not None else None
-    refusal = fake_lock_option(mount)
+    mount = find_mount(table, os.path.realpath(layout.leases)) if table is not None else None
+    refusal = check_mount_options(mount)
     if refusal is not None:
         return Findings(refusal)
-    notes = list(_topology_notes(topology, mount, table is not None, platform))
-    notes.extend(_lost_lock_notes(fs, mount))
+    warnings = list(_check_topology(topology, mount, table is not None, platform))
+    warnings.extend(_check_lock_recovery(fs, mount))
     scratch = os.path.join(layout.leases, f".probe-{unique}")
     try:
         fs.makedirs(layout.leases, 0o700)
         before = clock.now().wall
-        disk.create_file(fs, scratch, b"probe\n")
-        after = clock.now().wall
-        try:
-            refusal = locks_are_fiction(fs, scratch) or links_are_missing(fs, scratch, layout.claims)
+        with disk.create_temporary(fs, scratch, b"probe\n"):
+            after = clock.now().wall
+            refusal = check_locks(fs, scratch) or check_links(fs, scratch, layout.claims)
             written = fs.mtime(scratch)
-            notes.extend(_clock_notes(before, written, after))
+            warnings.extend(_check_clock(before, written, after))
             sweep(fs, layout.tmp, written)
             identity = identity or identify(fs, layout, unique)
-        finally:
-            disk.unlink_quietly(fs, scratch)
     except OSError as error:
-        notes.append(f"whether its locks work could not be tried: {disk.describe(error)}")
-    return Findings(refusal, tuple(notes), identity)
+        warnings.append(f"its locks could not be tested: {disk.describe(error)}")
+    return Findings(refusal, tuple(warnings), identity)
 
 
-def is_another(fs: FileSystem, layout: Layout, known: str) -> str | None:
-    """Why this cannot be the directory with the identity ``known``; None when it is that one."""
+def check_identity(fs: FileSystem, layout: Layout, known: str) -> str | None:
+    """Return an error message unless the directory has the identity ``known``."""
     try:
-        found = disk.read_file(fs, layout.identity, MAX_IDENTITY)
+        found = disk.read_file(fs, layout.identity, MAX_IDENTITY_BYTES)
     except OSError as error:
-        return f"whether it is still the directory of this daemon cannot be told: {disk.describe(error)}"
+        return f"cannot verify that it is still the same directory: {disk.describe(error)}"
     if found is not None and found.decode("utf-8", "replace").strip() == known:
         return None
-    what = "is not there" if found is None else "is another one"
+    difference = "is not there" if found is None else "is another one"
     return (
-        f"it is not the directory that this daemon elected over before ({layout.identity} {what}): is the share "
+        f"it is not the directory that this daemon elected over before ({layout.identity} {difference}): is the share "
         "mounted? When it is meant to be another one, restart the daemon"
     )
 
 
 def identify(fs: FileSystem, layout: Layout, unique: str) -> str | None:
-    """The identity of this directory: ``unique`` if it has none yet. Whoever comes first names it.
-
-    Raises ``OSError``.
-    """
-    found = disk.read_file(fs, layout.identity, MAX_IDENTITY)
+    """Return the directory's identity, setting it to ``unique`` if it has none. Raises ``OSError``."""
+    found = disk.read_file(fs, layout.identity, MAX_IDENTITY_BYTES)
     if found is None:
         scratch = f"{layout.identity}.{unique}"
-        disk.create_file(fs, scratch, unique.encode() + b"\n")
-        try:
+        with disk.create_temporary(fs, scratch, unique.encode() + b"\n"), contextlib.suppress(FileExistsError):
             fs.link(scratch, layout.identity)
-        except FileExistsError:
-            # Another node was first; the identity read below is its.
-            pass
-        finally:
-            disk.unlink_quietly(fs, scratch)
-        found = disk.read_file(fs, layout.identity, MAX_IDENTITY)
+        found = disk.read_file(fs, layout.identity, MAX_IDENTITY_BYTES)
     return (found or b"").decode("utf-8", "replace").strip() or None
 
 
-def fake_lock_option(mount: Mount | None) -> str | None:
-    """Why the mount's own options say that its locks do not reach other hosts; None when they do not say so."""
+def check_mount_options(mount: Mount | None) -> str | None:
+    """Return an error message if a mount option keeps locks from reaching other hosts."""
     if mount is None or not mount.is_nfs:
         return None
     for option in _FAKE_LOCK_OPTIONS:
@@ -189,12 +170,9 @@ def fake_lock_option(mount: Mount | None) -> str | None:
     return None
 
 
-def locks_are_fiction(fs: FileSystem, path: str) -> str | None:
-    """Why the locks of the file at ``path`` cannot be believed; None when two descriptors exclude each other."""
-    with contextlib.ExitStack() as stack:
-        first, second = (fs.open(path, os.O_RDWR) for _ in range(2))
-        stack.callback(disk.close_quietly, fs, first)
-        stack.callback(disk.close_quietly, fs, second)
+def check_locks(fs: FileSystem, path: str) -> str | None:
+    """Return an error message unless two locks on ``path`` exclude each other."""
+    with disk.closing(fs, fs.open(path, os.O_RDWR)) as first, disk.closing(fs, fs.open(path, os.O_RDWR)) as second:
         try:
             if not fs.lock(first):
                 raise OSError(errno.EAGAIN, "a new file is locked already", path)
@@ -206,11 +184,8 @@ def locks_are_fiction(fs: FileSystem, path: str) -> str | None:
         return "it grants two exclusive locks on one file (its locks are no-ops)" if twice else None
 
 
-def links_are_missing(fs: FileSystem, path: str, directory: str) -> str | None:
-    """Why the file at ``path`` cannot have a second name in ``directory``; None when it can.
-
-    Without that no record of the claim log could be written, and a leader would wait for ever to start its first job.
-    """
+def check_links(fs: FileSystem, path: str, directory: str) -> str | None:
+    """Return an error message unless ``path`` can be hard-linked into ``directory``, as claim records are."""
     fs.makedirs(directory, 0o700)
     second = os.path.join(directory, os.path.basename(path))
     try:
@@ -218,34 +193,31 @@ def links_are_missing(fs: FileSystem, path: str, directory: str) -> str | None:
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise
-        why = disk.describe(error)
-        return f"it has no hard links, of which the claim log is made ({why}): use another mount or backend"
+        reason = disk.describe(error)
+        return f"it has no hard links, which the claim log needs ({reason}): use another mount or backend"
     disk.unlink_quietly(fs, second)
     return None
 
 
-def _topology_notes(topology: Topology, mount: Mount | None, has_table: bool, platform: str) -> Iterator[str]:
+def _check_topology(topology: Topology, mount: Mount | None, has_table: bool, platform: str) -> Iterator[str]:
     if topology is Topology.SHARED:
         if not has_table:
-            how = "byte-range locks" if platform == "win32" else "file locks"
-            text = (
+            lock_kind = "byte-range locks" if platform == "win32" else "file locks"
+            yield (
                 "cross-host lock fidelity cannot be verified on this platform (no /proc/mounts); the election is safe "
-                f"only if the mount honours {how} across hosts"
+                f"only if the mount honours {lock_kind} across hosts"
             )
-            yield text
         elif mount is not None and is_local(mount):
-            text = f"topology says shared, but {mount.point} is a local {mount.kind} file system: is the share mounted?"
-            yield text
+            yield f"topology says shared, but {mount.point} is a local {mount.kind} file system: is the share mounted?"
     elif topology is Topology.SINGLE_NODE or mount is None or not mount.is_network:
         kind = f" ({mount.kind} at {mount.point})" if mount is not None else ""
-        text = (
+        yield (
             f"the directory counts as single-node{kind}: its locks only exclude processes on THIS host; set "
             "cluster.filesystem.topology: shared if it really is a mount that other hosts share"
         )
-        yield text
 
 
-def _lost_lock_notes(fs: FileSystem, mount: Mount | None) -> Iterator[str]:
+def _check_lock_recovery(fs: FileSystem, mount: Mount | None) -> Iterator[str]:
     if mount is None or not mount.is_nfs:
         return
     try:
@@ -253,41 +225,39 @@ def _lost_lock_notes(fs: FileSystem, mount: Mount | None) -> Iterator[str]:
     except OSError:
         return
     if value is not None and value.strip() in (b"Y", b"1"):
-        text = "nfs.recover_lost_locks is on: the kernel takes lost locks again without saying so; turn it off"
-        yield text
+        yield "nfs.recover_lost_locks is on: the kernel silently retakes lost locks; turn it off"
 
 
-def _clock_notes(before: float, written: float, after: float) -> Iterator[str]:
+def _check_clock(before: float, written: float, after: float) -> Iterator[str]:
     skew: Seconds = max(written - after, before - written)
     if skew > CLOCK_TOLERANCE:
         side = "ahead of" if written > after else "behind"
-        text = (
+        yield (
             f"the file server's clock is {skew:.1f} s {side} ours: run NTP on every host, since a takeover compares "
-            "clocks (it waits for the bytes to stand still as well)"
+            "clocks (it also waits until the lease stops changing)"
         )
-        yield text
 
 
-def sweep(fs: FileSystem, directory: str, now: float, age: Seconds = LITTER_AGE) -> None:
-    """Remove temporary files of processes that died. ``now`` by the clock that dates them."""
+def sweep(fs: FileSystem, directory: str, now: float, age: Seconds = LEFTOVER_AGE) -> None:
+    """Remove the temporary files older than ``age`` seconds. ``now`` is the file server's time."""
     with contextlib.suppress(OSError):
-        for path in litter(fs, directory, now, age):
+        for path in find_leftovers(fs, directory, now, age):
             disk.unlink_quietly(fs, path)
 
 
-def litter(fs: FileSystem, directory: str, now: float, age: Seconds = LITTER_AGE) -> Iterator[str]:
-    """Temporary files of processes that died."""
-    for name in sorted(fs.listdir(directory))[:LITTER_SWEPT]:
+def find_leftovers(fs: FileSystem, directory: str, now: float, age: Seconds = LEFTOVER_AGE) -> Iterator[str]:
+    """Yield the paths of the temporary files older than ``age`` seconds."""
+    for name in sorted(fs.listdir(directory))[:SWEEP_LIMIT]:
         path = os.path.join(directory, name)
         if name.endswith(".tmp") and fs.mtime(path) < now - age:
             yield path
 
 
 def is_local(mount: Mount) -> bool:
-    """A file system that is known to be of this host alone."""
-    return mount.kind in _LOCAL
+    """Return True if the file system is of a type that only this host can mount."""
+    return mount.kind in _LOCAL_TYPES
 
 
 def is_one_kernel(mount: Mount) -> bool:
-    """All who see it ask one kernel for its locks, which frees them when a process has ended, and not before."""
-    return is_local(mount) and mount.kind not in _DRAWS_INODES
+    """Return True if one kernel manages all locks of the mount and its inode numbers are stable."""
+    return is_local(mount) and mount.kind not in _UNSTABLE_INODES

@@ -1,10 +1,8 @@
-"""Signs of life: the proof that the process of a holder has ended, so that nobody need wait for its ttl (ADR 0042).
+"""Detects that a lease holder's process has ended, so that a takeover need not wait for the ttl.
 
-A process that may hold the lease keeps a file of its own locked for as long as it lives. The kernel lets go of that
-lock when the process has ended, however it ended, and not while it is slow, stopped or frozen. Whoever gets the lock
-of the very file that the lease names has the proof. Any doubt is none: then the lease stands still for its ttl.
-
-Blocking: for threads only. Proofs are given and taken on file systems of one kernel only, see ``probe.is_one_kernel``.
+Each process keeps its own file locked, and the lease refers to the holder's file. The kernel drops the lock when the
+process ends, but not while it is slow or stopped. This works only on local file systems. The README lists the
+safeguards. All methods block.
 """
 
 from __future__ import annotations
@@ -13,31 +11,31 @@ import bisect
 import os.path
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import FileSystem
 from cronstable_fs import disk
-from cronstable_fs.probe import is_one_kernel, mount_of
+from cronstable_fs.probe import find_mount, is_one_kernel
 
-KERNEL: Final = "/proc/sys/kernel/random/boot_id"
-"""Drawn at boot, and no matter of namespaces: containers of one kernel agree, two machines never do."""
+BOOT_ID_PATH: Final = "/proc/sys/kernel/random/boot_id"
+"""The file that identifies the running kernel. Containers on one machine share its value."""
 
-TIDIED: Final = 50
-"""Files of the dead that are looked at when a new one is made: each process makes one, so this catches up."""
+CLEANUP_LIMIT: Final = 50
+"""Maximum number of old lock files checked for removal each time a new one is created."""
 
-ASTRAY: Final = 4
-"""Files that were taken away under this process and stay open: their directory may be put back, old lease and all."""
+REPLACED_KEPT_OPEN: Final = 4
+"""Number of this process's removed lock files kept open, in case their directory is restored with an old lease."""
 
 _MAX_BYTES: Final = 200
 _NAME: Final = re.compile(r"[0-9a-f]{8,64}")
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessLock:
-    """What the lease says of its holder's file. ``name``: below the directory. ``kernel``: whose lock it is.
+class ProcessLock(Struct, frozen=True, rename={"name": "file"}):
+    """A lease's reference to its holder's lock file.
 
-    ``inode``: which file: a copy, or one that was put back, has the same name and content, but another inode.
+    ``kernel`` is the boot id. ``inode`` distinguishes the file from a copy with the same name and content.
     """
 
     name: str
@@ -46,216 +44,192 @@ class ProcessLock:
 
 
 class ProcessLocks:
-    """The sign of this process, and those of others, for one lease.
-
-    ``directory``: where they are. ``unique``: draws a name that nobody ever drew.
-    """
+    """The process lock files of one lease, kept in ``directory``. ``unique`` returns a name never used before."""
 
     def __init__(self, fs: FileSystem, directory: str, unique: Callable[[], str]) -> None:
         self._fs = fs
         self._directory = directory
         self._unique = unique
-        self._mine: tuple[int, ProcessLock] | None = None
-        self._astray: list[tuple[int, ProcessLock]] = []
+        self._own: tuple[int, ProcessLock] | None = None
+        self._replaced: list[tuple[int, ProcessLock]] = []
 
-    # -- of this process
+    # -- this process
 
     @property
-    def is_made(self) -> bool:
-        """This process has a sign."""
-        return self._mine is not None
+    def has_own(self) -> bool:
+        """Whether this process has created a lock file."""
+        return self._own is not None
 
-    def show(self, named: ProcessLock | None) -> None:
-        """See to it that this process has a sign, where one can be trusted. ``named``: by the lease as it stands.
+    def ensure(self, named: ProcessLock | None) -> None:
+        """Create and lock this process's file, unless it exists or the mount is not local. Raises ``OSError``.
 
-        Raises ``OSError``: then it has none, and its ttl has to be waited for.
+        ``named`` is the lock that the current lease refers to. The cleanup of old files skips it.
         """
-        if self._is_shown() or not self._is_one_kernel():
+        if self._is_in_place() or not self._is_one_kernel():
             return
-        kernel = self._kernel()
+        kernel = self._read_boot_id()
         if kernel is None:
             return
         self._fs.makedirs(self._directory, 0o700)
         name = self._unique()
-        self._tidy(named, name)
-        path = self._path(name)
+        self._clean_up(named, name)
+        path = self._locate(name)
         fd = self._fs.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         kept = False
         try:
-            # A full disk may take less than everything, and then nobody could believe the file.
-            if self._fs.lock(fd) and self._fs.write(fd, _content(name)) == len(_content(name)):
-                sign = ProcessLock(name, kernel, self._inode(fd))
-                # Whoever tidies up may have had the lock before us: then the name is gone.
-                if self._inode_of(path) == sign.inode:
-                    if self._mine is not None:
-                        self._astray.append(self._mine)
-                    self._mine = fd, sign
+            # A full disk may cause a short write, and other nodes ignore a file with the wrong content.
+            if self._fs.lock(fd) and self._fs.write(fd, _make_content(name)) == len(_make_content(name)):
+                lock = ProcessLock(name, kernel, self._identify(fd))
+                # Another node's cleanup may have removed the file before it was locked here.
+                if self._identify_path(path) == lock.inode:
+                    if self._own is not None:
+                        self._replaced.append(self._own)
+                    self._own = fd, lock
                     kept = True
         finally:
             if not kept:
                 disk.close_quietly(self._fs, fd)
                 disk.unlink_quietly(self._fs, path)
 
-    def _is_shown(self) -> bool:
-        """This process has a file, and it is where others look for it.
+    def _is_in_place(self) -> bool:
+        """Return True if this process's lock file is still at its path."""
+        own = self._own
+        return own is not None and self._identify_path(self._locate(own[1].name)) == own[1].inode
 
-        If it is not, its descriptor stays open all the same until ``let_go_astray``: the lease may name it.
+    def verify_own(self) -> ProcessLock | None:
+        """Return this process's lock if it is still held, else None.
+
+        A bug anywhere in the process can close the descriptor and so free the lock. The descriptor is then forgotten,
+        not closed, because its number may have been reused.
         """
-        mine = self._mine
-        if mine is None:
-            return False
-        _, sign = mine
-        return self._inode_of(self._path(sign.name)) == sign.inode
-
-    def mine(self) -> ProcessLock | None:
-        """The sign of this process if it says the truth now, to be named by a lease that this process writes.
-
-        A descriptor can be closed under us by a mistake anywhere in the process, which frees the lock: then there is no
-        sign any more, nor another one. Its number is left alone, since it may be somebody else's by now.
-        """
-        mine = self._mine
-        if mine is None:
+        own = self._own
+        if own is None:
             return None
-        _, sign = mine
+        _, lock = own
         try:
-            free = self._is_free(sign)
+            free = self._is_free(lock)
         except OSError:
             return None
         if free:
-            self._mine = None
+            self._own = None
             return None
-        return sign
+        return lock
 
-    def let_go_astray(self, named: ProcessLock | None) -> None:
-        """Close what was removed under this process and replaced, but for the latest, and the one that the lease names.
+    def close_replaced(self, named: ProcessLock | None) -> None:
+        """Close replaced lock files, except ``named`` and the newest few. The caller must hold the lease's mutex."""
+        self._close(self._replaced[:-REPLACED_KEPT_OPEN], named)
 
-        Call it inside a locked section, as ``retire``. Raises ``OSError``.
-        """
-        self._close(self._astray[:-ASTRAY], named)
-
-    def _close(self, astray: Sequence[tuple[int, ProcessLock]], named: ProcessLock | None) -> None:
-        for entry in astray:
-            fd, sign = entry
-            if named is not None and named.name == sign.name:
+    def _close(self, replaced: Sequence[tuple[int, ProcessLock]], named: ProcessLock | None) -> None:
+        for entry in replaced:
+            fd, lock = entry
+            if named is not None and named.name == lock.name:
                 continue
-            self._astray.remove(entry)
-            if self._inode_is(fd, sign):
+            self._replaced.remove(entry)
+            if self._is_same_file(fd, lock):
                 self._fs.close(fd)
 
-    def _inode_is(self, fd: int, sign: ProcessLock) -> bool:
-        """The descriptor is still that of the file. The directory may be another one by now: it is left out."""
+    def _is_same_file(self, fd: int, lock: ProcessLock) -> bool:
+        """Return True if ``fd`` still refers to the lock's file, even if the directory was replaced."""
         try:
             device, number = self._fs.inode(fd)
         except OSError:
-            # Closed by a mistake anywhere in the process.
+            # Other code closed the descriptor by mistake.
             return False
-        return sign.inode.split(":", 1)[1] == f"{device}:{number}"
+        return lock.inode.split(":", 1)[1] == f"{device}:{number}"
 
     def retire(self, named: ProcessLock | None) -> None:
-        """Take the sign away, unless the lease names it: that says of a process that lives that it has ended.
+        """Remove this process's lock unless it is ``named`` by the lease, which would make the process look dead.
 
-        Call it inside a locked section, so that no write of ours is on its way. Raises ``OSError``.
+        The caller must hold the lease's mutex, so that no write is in progress. Raises ``OSError``.
         """
-        self._close(tuple(self._astray), named)
-        mine = self._mine
-        if mine is None:
+        self._close(tuple(self._replaced), named)
+        own = self._own
+        if own is None:
             return
-        fd, sign = mine
-        if named is not None and named.name == sign.name:
+        fd, lock = own
+        if named is not None and named.name == lock.name:
             return
-        if self._inode(fd) == sign.inode:
-            self._mine = None
-            disk.unlink_present(self._fs, self._path(sign.name))
+        if self._identify(fd) == lock.inode:
+            self._own = None
+            disk.unlink_if_exists(self._fs, self._locate(lock.name))
             self._fs.close(fd)
 
-    # -- of others
+    # -- other processes
 
-    def has_ended(self, sign: ProcessLock) -> bool:
-        """Whether it is proven that the process that showed ``sign`` has ended. Raises ``OSError``: no proof."""
-        return self._is_free(sign) and self._kernel() == sign.kernel and self._is_one_kernel()
+    def has_ended(self, lock: ProcessLock) -> bool:
+        """Return True if the process that created ``lock`` has provably ended. Raises ``OSError``."""
+        return self._is_free(lock) and self._read_boot_id() == lock.kernel and self._is_one_kernel()
 
-    def remove_dead(self, sign: ProcessLock) -> None:
-        """Remove the file of a process that has ended, once no lease names it. Raises ``OSError``."""
-        if _NAME.fullmatch(sign.name):
-            disk.unlink_present(self._fs, self._path(sign.name))
+    def remove_dead(self, lock: ProcessLock) -> None:
+        """Remove the lock file of a dead process after its lease was released. Raises ``OSError``."""
+        if _NAME.fullmatch(lock.name):
+            disk.unlink_if_exists(self._fs, self._locate(lock.name))
 
-    def _is_free(self, sign: ProcessLock) -> bool:
-        """Nobody has the lock of that very file."""
-        if not _NAME.fullmatch(sign.name):
+    def _is_free(self, lock: ProcessLock) -> bool:
+        """Return True if the lock's file has the expected inode and content and is not locked."""
+        if not _NAME.fullmatch(lock.name):
             return False
-        path = self._path(sign.name)
+        path = self._locate(lock.name)
         try:
             fd = self._fs.open(path, os.O_RDWR)
         except FileNotFoundError:
             return False
-        try:
-            # Asked first, so that no lock is tried on a file that is not the one.
-            if self._inode(fd) != sign.inode or not self._fs.lock(fd):
+        with disk.closing(self._fs, fd):
+            # Compare inodes first, to avoid locking an unrelated file.
+            if self._identify(fd) != lock.inode or not self._fs.lock(fd):
                 return False
-            return self._fs.read(fd, _MAX_BYTES) == _content(sign.name)
-        finally:
-            disk.close_quietly(self._fs, fd)
+            return self._fs.read(fd, _MAX_BYTES) == _make_content(lock.name)
 
-    def _tidy(self, named: ProcessLock | None, drawn: str) -> None:
-        """Remove what the dead left behind: its lock is free and no lease names it.
-
-        The name goes while we have the lock. One who made that file, and has not locked it yet, looks for the name.
-        """
+    def _clean_up(self, named: ProcessLock | None, random_name: str) -> None:
+        """Remove unlocked files, except ``named``. Each is locked during its removal, so ``ensure`` detects a race."""
         names = sorted(name for name in self._fs.listdir(self._directory) if _NAME.fullmatch(name))
-        # Begun at a place that is drawn: some that cannot be removed must not keep the others from being looked at.
-        start = bisect.bisect(names, drawn)
-        for name in (names[start:] + names[:start])[:TIDIED]:
+        # Start at a random position, so that files that cannot be removed do not block the rest.
+        start = bisect.bisect(names, random_name)
+        for name in (names[start:] + names[:start])[:CLEANUP_LIMIT]:
             if named is None or name != named.name:
-                self._remove_if_free(self._path(name))
+                self._remove_if_free(self._locate(name))
 
     def _remove_if_free(self, path: str) -> None:
         try:
             fd = self._fs.open(path, os.O_RDWR)
         except OSError:
-            # Gone meanwhile, or something foreign: what cannot be opened is no reason to do without a sign.
+            # The file is gone or belongs to another program.
             return
-        try:
+        with disk.closing(self._fs, fd):
             if self._fs.lock(fd):
-                disk.unlink_present(self._fs, path)
-        finally:
-            disk.close_quietly(self._fs, fd)
+                disk.unlink_if_exists(self._fs, path)
 
-    # -- which file, which kernel
-
-    def _inode_of(self, path: str) -> str | None:
+    def _identify_path(self, path: str) -> str | None:
         try:
             fd = self._fs.open(path, os.O_RDWR)
         except FileNotFoundError:
             return None
-        try:
-            return self._inode(fd)
-        finally:
-            disk.close_quietly(self._fs, fd)
+        with disk.closing(self._fs, fd):
+            return self._identify(fd)
 
-    def _inode(self, fd: int) -> str:
-        """With the device of the directory: an overlay and the layer below it may show one file under one number, but
-        they lock it apart, and only of directories an overlay always tells its own device."""
-        directory = self._fs.open(self._directory, os.O_RDONLY)
-        try:
+    def _identify(self, fd: int) -> str:
+        """Return the file's identity as ``directory device:device:inode``.
+
+        An overlay and its upper layer may share inode numbers but not locks. Their directory devices always differ.
+        """
+        with disk.closing(self._fs, self._fs.open(self._directory, os.O_RDONLY)) as directory:
             outer, _ = self._fs.inode(directory)
-        finally:
-            disk.close_quietly(self._fs, directory)
         device, number = self._fs.inode(fd)
         return f"{outer}:{device}:{number}"
 
-    def _kernel(self) -> str | None:
-        data = disk.read_file(self._fs, KERNEL, _MAX_BYTES)
+    def _read_boot_id(self) -> str | None:
+        data = disk.read_file(self._fs, BOOT_ID_PATH, _MAX_BYTES)
         return (data or b"").decode("ascii", "replace").strip() or None
 
     def _is_one_kernel(self) -> bool:
-        """Asked of the mount table each time: a share may be mounted over the directory while we run."""
+        """Return True if the directory is local. This is not cached, because a share may be mounted over it."""
         table = self._fs.mounts()
-        mount = None if table is None else mount_of(table, os.path.realpath(self._directory))
+        mount = None if table is None else find_mount(table, os.path.realpath(self._directory))
         return mount is not None and is_one_kernel(mount)
 
-    def _path(self, name: str) -> str:
+    def _locate(self, name: str) -> str:
         return os.path.join(self._directory, name)
 
 
-def _content(name: str) -> bytes:
+def _make_content(name: str) -> bytes:
     return name.encode() + b"\n"

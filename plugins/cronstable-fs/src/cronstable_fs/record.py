@@ -1,7 +1,7 @@
-"""The lease file: JSON ``{name, holder, fence, expiresAt}`` (reference 4), and what else we write there.
+"""The JSON format of the lease file.
 
-Readers of the four keys alone understand it, and a file of the four keys alone is understood here: its ``ttl`` is then
-taken to be our own, and equal bytes are the only proof that nobody wrote.
+A minimal file has ``name``, ``holder``, ``fence`` and ``expiresAt``. A missing ``ttl`` defaults to the reader's own.
+The text goes through ``json`` because names may contain lone surrogates, which msgspec's parser rejects.
 """
 
 from __future__ import annotations
@@ -9,121 +9,92 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Sequence
-from typing import Final
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, ValidationError, convert, to_builtins
 
 from cronstable.api import Grant, Holder, LeaseRecord, Seconds, Seen, Unreadable, Vacant
 from cronstable_fs.process_locks import ProcessLock
 
 MAX_BYTES: Final = 256 * 1024
-"""Nothing that we write comes near this; a bigger file is not a lease."""
+"""Size above which a file is not accepted as a lease."""
+MAX_FENCE: Final = 2**62
+"""Largest valid fence. Jobs store fences in 64-bit columns, and an accepted fence can never be lowered."""
+MAX_SECONDS: Final = 1e15
+"""Largest valid timestamp or duration."""
 
 
-LARGEST_FENCE: Final = 2**62
-"""No term comes near it, and jobs keep fences in columns of 64 bits. Taken for the truth, a larger one would stay."""
+class _Lease(Struct, frozen=True, rename="camel"):
+    """The fields of every lease file. ``expires_at`` is 0 after a release."""
 
-LARGEST_SECONDS: Final = 1e15
-"""Beyond any calendar, and still exact enough for arithmetic: more is damage."""
+    fence: Annotated[int, Meta(ge=0, le=MAX_FENCE)]
+    expires_at: Annotated[float, Meta(ge=-MAX_SECONDS, le=MAX_SECONDS)]
+    returned: object = None
 
 
-def encode(name: str, grant: Grant, sign: ProcessLock | None = None) -> bytes:
-    """The bytes of a lease held under ``grant``. ``sign``: of life, of the process that writes."""
-    return _dump(name, grant, grant.expires_at, grant.nonce, (), sign)
+class _Term(Struct, frozen=True):
+    """The fields that are read only while the lease is held."""
+
+    holder: Annotated[str, Meta(min_length=1)]
+    ttl: Annotated[float, Meta(gt=0, le=MAX_SECONDS)] | None = None
+    nonce: object = None
+
+
+def encode(name: str, grant: Grant, lock: ProcessLock | None = None) -> bytes:
+    """Return the content of a held lease. ``lock`` is the holder's process lock."""
+    return _dump(name, grant, grant.expires_at, grant.nonce, {"life": to_builtins(lock)} if lock else {})
 
 
 def encode_released(name: str, grant: Grant, nonce: str, returned: Sequence[str]) -> bytes:
-    """The bytes of a lease let go: expired in place, since the file is the only home of the fence."""
-    return _dump(name, grant, 0, nonce, returned, None)
+    """Return the content of a released lease, which keeps the fence and the ``returned`` run ids."""
+    return _dump(name, grant, 0, nonce, {"returned": list(returned)} if returned else {})
 
 
-def _dump(
-    name: str, grant: Grant, expires_at: float | None, nonce: str, returned: Sequence[str], sign: ProcessLock | None
-) -> bytes:
-    document: dict[str, object] = {
-        "name": name,
-        "holder": str(grant.holder),
-        "fence": grant.fence,
-        "expiresAt": expires_at,
-        "ttl": grant.ttl,
-        "nonce": nonce,
-    }
-    if returned:
-        document["returned"] = list(returned)
-    if sign is not None:
-        document["life"] = {"file": sign.name, "kernel": sign.kernel, "inode": sign.inode}
-    return json.dumps(document, allow_nan=False).encode() + b"\n"
+def _dump(name: str, grant: Grant, expires_at: float | None, nonce: str, extra: dict[str, object]) -> bytes:
+    required = {"name": name, "holder": str(grant.holder), "fence": grant.fence, "expiresAt": expires_at}
+    return json.dumps({**required, "ttl": grant.ttl, "nonce": nonce, **extra}, allow_nan=False).encode() + b"\n"
 
 
-def sign_of(data: bytes | None) -> ProcessLock | None:
-    """The sign of life of a lease's holder; None where the lease names none that can be understood."""
+def decode_process_lock(data: bytes | None) -> ProcessLock | None:
+    """Return the process lock that a lease file refers to, or None if the reference is missing or damaged."""
     try:
-        document = json.loads(data or b"{}")
-    except (ValueError, RecursionError):
+        return convert(json.loads(data or b"{}")["life"], ProcessLock)
+    except (KeyError, TypeError, ValueError, ValidationError, RecursionError):
         return None
-    life = document.get("life") if isinstance(document, dict) else None
-    if not isinstance(life, dict):
-        return None
-    name, kernel, inode = life.get("file"), life.get("kernel"), life.get("inode")
-    if not (isinstance(name, str) and isinstance(kernel, str) and isinstance(inode, str)):
-        return None
-    return ProcessLock(name, kernel, inode)
 
 
 def decode(data: bytes | None, name: str, default_ttl: Seconds) -> Seen | Vacant | Unreadable:
-    """What the file says. ``data`` None: there is no file. ``default_ttl`` stands in where the writer stored none."""
+    """Decode the file of the lease ``name``. ``data`` is None if the file does not exist."""
     if data is None:
         return Vacant(None)
     try:
         return _decode(data, name, default_ttl)
-    except (ValueError, RecursionError) as error:
+    except (ValueError, ValidationError, RecursionError) as error:
         return Unreadable(f"the lease file is damaged or not a lease: {error}")
 
 
 def _decode(data: bytes, name: str, default_ttl: Seconds) -> Seen | Vacant:
     if len(data) > MAX_BYTES:
         raise ValueError(f"more than {MAX_BYTES} bytes")
-    document = json.loads(data, parse_constant=_no_constant)
-    if not isinstance(document, dict):
-        raise ValueError("not a JSON object")
+    document = json.loads(data, parse_constant=_reject_constant)
+    lease = convert(document, _Lease)
     if document.get("name", name) != name:
         raise ValueError(f"it belongs to {document['name']!r}")
-    fence = document.get("fence")
-    if not isinstance(fence, int) or isinstance(fence, bool) or not 0 <= fence <= LARGEST_FENCE:
-        raise ValueError(f"fence {_short(fence)} is not a whole number from 0 to {LARGEST_FENCE}")
-    expires_at = _number(document.get("expiresAt"), "expiresAt")
-    if expires_at <= 0:
-        returned = document.get("returned")
-        ids = returned if isinstance(returned, list) else []
-        return Vacant(fence, tuple(i for i in ids if isinstance(i, str)))
-    holder = document.get("holder")
-    if not isinstance(holder, str) or not holder:
-        raise ValueError(f"holder {holder!r} is not a name")
-    stored = document.get("ttl")
-    ttl = default_ttl if stored is None else _number(stored, "ttl")
-    if ttl <= 0:
-        raise ValueError(f"ttl {stored!r} is not a duration")
-    nonce = document.get("nonce")
+    if lease.expires_at <= 0:
+        returned = lease.returned if isinstance(lease.returned, list) else []
+        return Vacant(lease.fence, tuple(run_id for run_id in returned if isinstance(run_id, str)))
+    term = convert(document, _Term)
     return Seen(
         LeaseRecord(
-            holder=Holder.parse(holder),
-            fence=fence,
-            nonce=nonce if isinstance(nonce, str) else "",
-            ttl=ttl,
-            expires_at=expires_at,
+            holder=Holder.parse(term.holder),
+            fence=lease.fence,
+            nonce=term.nonce if isinstance(term.nonce, str) else "",
+            ttl=term.ttl or default_ttl,
+            expires_at=lease.expires_at,
             mark=hashlib.sha256(data).hexdigest(),
         )
     )
 
 
-def _number(value: object, key: str) -> float:
-    if not isinstance(value, (int, float)) or isinstance(value, bool) or not abs(value) <= LARGEST_SECONDS:
-        raise ValueError(f"{key} {_short(value)} is not a number of seconds")
-    return float(value)
-
-
-def _short(value: object) -> str:
-    text = repr(value)
-    return text if len(text) <= 40 else f"{text[:40]}..."
-
-
-def _no_constant(text: str) -> float:
+def _reject_constant(text: str) -> float:
     raise ValueError(f"{text} is not a number")

@@ -1,4 +1,4 @@
-"""The section ``cluster.filesystem`` as a value (reference 3.5, filesystem table)."""
+"""Parses the ``cluster.filesystem`` section."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from cronstable.api import InvalidSettings, Json, Problem, Seconds, Section
+from cronstable.api import Capability, InvalidSettings, Json, Problem, Seconds, Section
+
+CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
 
 MIN_TTL: Final = 3.0
-"""Seconds. A holder acts until ttl - 1 s and renews every max(1 s, ttl / 3): less leaves no room for a renewal."""
+"""Shortest ttl in seconds. A holder acts until ttl - 1 and renews every max(1, ttl / 3), so less allows no renewal."""
 
 MAX_TTL: Final = 366 * 86_400.0
-"""Seconds. A year without a leader is an accident, and times far beyond it cannot be written to the lease."""
+"""Longest ttl in seconds. More than a year is certainly a mistake."""
 
 DEFAULT_TTL: Final = 15.0
 DEFAULT_ELECTION: Final = "cluster/leader"
@@ -20,7 +22,7 @@ DEFAULT_DEPLOYMENT: Final = "default"
 
 
 class Topology(StrEnum):
-    """Who else sees the directory. ``AUTO`` asks the mount table."""
+    """Whether other hosts share the directory. ``AUTO`` decides from the mount table."""
 
     AUTO = "auto"
     SINGLE_NODE = "single-node"
@@ -29,7 +31,7 @@ class Topology(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FilesystemSettings:
-    """``path``: the shared directory. ``ttl`` in seconds. ``deployment``: the namespace below ``path``."""
+    """The parsed ``cluster.filesystem`` section. ``deployment`` is a namespace below the directory ``path``."""
 
     path: str
     election: str = DEFAULT_ELECTION
@@ -39,29 +41,29 @@ class FilesystemSettings:
 
 
 def parse(section: Section) -> FilesystemSettings:
-    """Check what JSON Schema cannot say. Raises ``InvalidSettings`` with every mistake at once."""
+    """Validate the section beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
     problems: list[Problem] = []
-    path = path_of(problems, section, "name a directory on a mount that every node shares")
-    election = _text(problems, section, "electionName", DEFAULT_ELECTION, "leave the key out for cluster/leader")
-    deployment = deployment_of(problems, section)
-    ttl = _ttl(problems, section.get("ttl", DEFAULT_TTL))
-    topology = topology_of(problems, section)
+    path = parse_path(problems, section, "name a directory on a mount that every node shares")
+    election = _parse_text(problems, section, "electionName", DEFAULT_ELECTION, "leave the key out for cluster/leader")
+    deployment = parse_deployment(problems, section)
+    ttl = _parse_ttl(problems, section.get("ttl", DEFAULT_TTL))
+    topology = parse_topology(problems, section)
     if problems:
         raise InvalidSettings(problems)
     return FilesystemSettings(path, election, ttl, deployment, topology)
 
 
-def path_of(problems: list[Problem], section: Section, hint: str) -> str:
-    """The key ``path``; what is wrong with it goes to ``problems``."""
-    return _text(problems, section, "path", None, hint)
+def parse_path(problems: list[Problem], section: Section, hint: str) -> str:
+    """Return the value of ``path``, and add any error to ``problems``."""
+    return _parse_text(problems, section, "path", None, hint)
 
 
-def deployment_of(problems: list[Problem], section: Section) -> str:
-    """The key ``deploymentId``, with its default."""
-    return _text(problems, section, "deploymentId", DEFAULT_DEPLOYMENT, "leave the key out for default")
+def parse_deployment(problems: list[Problem], section: Section) -> str:
+    """Return the value of ``deploymentId`` or its default, and add any error to ``problems``."""
+    return _parse_text(problems, section, "deploymentId", DEFAULT_DEPLOYMENT, "leave the key out for default")
 
 
-def _text(problems: list[Problem], section: Section, key: str, default: str | None, hint: str) -> str:
+def _parse_text(problems: list[Problem], section: Section, key: str, default: str | None, hint: str) -> str:
     value = section.get(key)
     if value is None and default is not None and (key == "deploymentId" or key not in section):
         return default
@@ -76,19 +78,18 @@ def _text(problems: list[Problem], section: Section, key: str, default: str | No
     return ""
 
 
-def _ttl(problems: list[Problem], value: Json) -> Seconds:
+def _parse_ttl(problems: list[Problem], value: Json) -> Seconds:
     allowed = (f"a number of seconds from {MIN_TTL:g} to {MAX_TTL:.0f}",)
-    hint = "use 15, or a little more than the longest hiccup of the mount that must not cost the leadership"
-    number = isinstance(value, (int, float)) and not isinstance(value, bool)
-    # Asked as one range, since NaN passes every comparison that asks "is it too small?".
-    if number and MIN_TTL <= value <= MAX_TTL:  # type: ignore[operator]
-        return float(value)  # type: ignore[arg-type]
+    hint = "use 15, or a little more than the longest outage of the mount that the leader should survive"
+    # The range also rejects NaN and booleans.
+    if isinstance(value, (int, float)) and MIN_TTL <= value <= MAX_TTL:
+        return float(value)
     problems.append(Problem(("ttl",), f"ttl {value!r} is not usable", allowed=allowed, hint=hint))
     return DEFAULT_TTL
 
 
-def topology_of(problems: list[Problem], section: Section) -> Topology:
-    """The key ``topology``, with its default."""
+def parse_topology(problems: list[Problem], section: Section) -> Topology:
+    """Return the value of ``topology`` or its default, and add any error to ``problems``."""
     value = section.get("topology", Topology.AUTO.value)
     try:
         return Topology(str(value))

@@ -1,7 +1,4 @@
-"""The documents: one file each, replaced under its lock in the section that leases are written in.
-
-Blocking; for threads. What is lost with a lock that the server forgets is said in the README, once for both.
-"""
+"""State documents: one file each, replaced under a lock in the same way as a lease file."""
 
 from __future__ import annotations
 
@@ -11,95 +8,92 @@ from collections.abc import Callable
 
 from cronstable.api import Document, FileSystem
 from cronstable_fs import disk
-from cronstable_fs.checksum import MAX_FILE, Damaged, Sealed, seal, unseal
-from cronstable_fs.layout import Place, decode_name, encode_name
+from cronstable_fs.checksum import MAX_FILE, Damaged, Payload, add_checksum, verify_checksum
+from cronstable_fs.layout import decode_name, encode_name
 from cronstable_fs.locked_file import Section
 from cronstable_fs.state_layout import RECORD, StateLayout
 
 
-class DocumentShelf:
-    """The documents of one deployment. All methods raise ``OSError``; those with a section also what it raises.
+class DocumentFiles:
+    """The documents of one deployment. Methods block and raise ``OSError`` or the errors of ``Section``.
 
-    ``unique`` makes versions. ``note`` is told of every document that was damaged and put aside.
+    ``unique`` generates versions. ``report`` receives a message for each quarantined document.
     """
 
     def __init__(
-        self, fs: FileSystem, layout: StateLayout, unique: Callable[[], str], platform: str, note: Callable[[str], None]
+        self,
+        fs: FileSystem,
+        layout: StateLayout,
+        unique: Callable[[], str],
+        platform: str,
+        report: Callable[[str], None],
     ) -> None:
         self._fs = fs
         self._layout = layout
         self._unique = unique
         self._platform = platform
-        self._note = note
+        self._report = report
 
     def get(self, name: str) -> Document | Damaged | None:
-        """What stands there. A file of which only the name is damaged is somebody else's."""
-        file = disk.read_file(self._fs, self._layout.document(name).file, MAX_FILE)
+        """Return the document, ``Damaged`` if its checksum fails, or None if it does not exist."""
+        file = disk.read_file(self._fs, self._layout.locate_document(name).file, MAX_FILE)
         if file is None:
             self._fs.mtime(self._layout.documents)
             return None
-        opened = unseal(file)
-        return Document(opened.data, opened.mark) if isinstance(opened, Sealed) else opened
+        payload = verify_checksum(file)
+        return Document(payload.data, payload.mark) if isinstance(payload, Payload) else payload
 
     def write(self, section: Section, name: str, new: bytes, expect: str | None) -> bool:
-        """Put the sealed bytes ``new`` there if the version is ``expect``; may be called again after a failure."""
+        """Write the encoded document ``new`` if the stored version is ``expect``. This is safe to retry."""
         before = section.read()
         if before == new:
             return True
-        stands = self.sound(section, name, before)
-        if (stands.mark if stands is not None else None) != expect:
+        stored = self.verify(section, name, before)
+        if (stored.mark if stored is not None else None) != expect:
             return False
-        return section.write(before if stands is not None else None, new, durable=True) == new
+        return section.write(before if stored is not None else None, new, durable=True) == new
 
     def remove(self, section: Section, name: str, expect: str) -> bool:
         """Remove the document if its version is ``expect``."""
         before = section.read()
         if before is None and section.written:
-            raise OSError(errno.EIO, "whether this node removed it cannot be told", name)
-        stands = self.sound(section, name, before)
-        if stands is None or before is None or stands.mark != expect:
+            raise OSError(errno.EIO, "cannot determine whether this node removed it", name)
+        stored = self.verify(section, name, before)
+        if stored is None or before is None or stored.mark != expect:
             return False
         return section.remove(before) is None
 
-    def sound(self, section: Section, name: str, file: bytes | None) -> Sealed | None:
-        """What is in ``file``, just read; a damaged one is put aside, and nothing stands there any more."""
+    def verify(self, section: Section, name: str, file: bytes | None) -> Payload | None:
+        """Return the payload of ``file``. If it is damaged, quarantine the document and return None."""
         if file is None:
             return None
-        opened = unseal(file)
-        if isinstance(opened, Sealed):
-            return opened
-        target = self._layout.aside("docs")
+        payload = verify_checksum(file)
+        if isinstance(payload, Payload):
+            return payload
+        target = self._layout.locate_quarantine("docs")
         self._fs.makedirs(target, 0o700)
         path = os.path.join(target, f"{encode_name(name)}.{self._unique()}{RECORD}")
-        self._fs.replace(self._layout.document(name).file, path)
+        self._fs.replace(self._layout.locate_document(name).file, path)
         disk.sync_directory(self._fs, target, self._platform)
-        self._note(f"the document {name!r} was damaged ({opened.detail}) and is in {path}")
+        self._report(f"the document {name!r} was damaged ({payload.detail}) and is in {path}")
         return None
 
-    def sealed(self, name: str, data: bytes) -> tuple[bytes, Document]:
-        """New bytes for a document, and what they say."""
+    def encode(self, name: str, data: bytes) -> tuple[bytes, Document]:
+        """Return the file content and the ``Document`` for a new version."""
         version = self._unique()
-        return seal(Sealed(data, version, name)), Document(data, version)
+        return add_checksum(Payload(data, version, name)), Document(data, version)
 
-    def place(self, name: str) -> Place:
-        """Where the document is."""
-        return self._layout.document(name)
+    def list_names(self, prefix: str) -> list[str]:
+        """Return the sorted names of the documents that start with ``prefix``."""
+        names = (self.read_name(entry) for entry in self._fs.listdir(self._layout.documents) if entry.endswith(RECORD))
+        return sorted(name for name in names if name is not None and name.startswith(prefix))
 
-    def names(self, prefix: str) -> list[str]:
-        """Documents that are there."""
-        found = []
-        for entry in self._fs.listdir(self._layout.documents):
-            name = self.name_of(entry) if entry.endswith(RECORD) else None
-            if name is not None and name.startswith(prefix):
-                found.append(name)
-        return sorted(found)
-
-    def name_of(self, entry: str) -> str | None:
-        """The document whose file is called ``entry``; None when it is no document's."""
+    def read_name(self, entry: str) -> str | None:
+        """Return the name of the document in the file ``entry``, or None if the file is not a document."""
         encoded = entry.removesuffix(RECORD)
         name = decode_name(encoded)
         if name is not None:
             return name
         file = disk.read_file(self._fs, os.path.join(self._layout.documents, entry), MAX_FILE)
-        opened = unseal(file) if file is not None else None
-        return opened.name if isinstance(opened, Sealed) and encode_name(opened.name) == encoded else None
+        payload = verify_checksum(file) if file is not None else None
+        return payload.name if isinstance(payload, Payload) and encode_name(payload.name) == encoded else None

@@ -1,174 +1,170 @@
-"""Looking over a store on a directory for what reading would not show (``cronstable state check``)."""
+"""Finds and repairs damaged or unknown files for ``cronstable state check``."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
+from msgspec import Struct
+
 from cronstable.api import Damage, FileSystem, Unreadable
 from cronstable_fs import disk, record
-from cronstable_fs.checksum import MAX_FILE, Damaged, unseal
+from cronstable_fs.checksum import MAX_FILE, Damaged, verify_checksum
 from cronstable_fs.layout import decode_name, encode_name
-from cronstable_fs.probe import LITTER_AGE, litter
+from cronstable_fs.probe import LEFTOVER_AGE, find_leftovers
 from cronstable_fs.state_layout import DIGITS, LOCK, LOW, MAYBE_EMPTY, NAME, RECORD, StateLayout, is_name
-from cronstable_fs.state_records import StreamShelf
+from cronstable_fs.state_records import StreamFiles
 
 
-@dataclass(frozen=True, slots=True)
-class DamagedRecord:
-    """A record that is to be put aside under the lock of its stream."""
+class DamagedRecord(Struct, frozen=True):
+    """A damaged record. The caller quarantines it, because that needs the stream's lock."""
 
     stream: str
     name: str
     detail: str
 
 
-Piece: TypeAlias = Callable[[float, bool], "Iterator[Damage | DamagedRecord]"]
-"""Looks over a part: the time by the clock that dates the files, and whether to repair."""
+Check: TypeAlias = Callable[[float, bool], "Iterator[Damage | DamagedRecord]"]
+"""A check of one part of the store. It takes the file server's time and whether to repair."""
 
-_OF_THE_KERNEL: Final = (".nfs", ".fuse_hidden")
-"""Beginnings of names that a network client gives to files which were removed while somebody had them open."""
-_OF_THE_ELECTION: Final = frozenset({"reboot", "claims", "entries", "life", "store-id"})
-"""What an election over the same path and deployment has there."""
+_KERNEL_PREFIXES: Final = (".nfs", ".fuse_hidden")
+"""Prefixes that network file systems give to files that were removed while open."""
+_ELECTION_NAMES: Final = frozenset({"reboot", "claims", "entries", "life", "store-id"})
+"""Names used by an election with the same path and deployment."""
 
 
 class Inspection:
-    """One look over everything, in pieces that each end in time. Blocking; what cannot be looked at is damage."""
+    """A scan of the store, split into blocking checks that each fit a timeout. Unreadable files count as damaged."""
 
-    def __init__(
-        self,
-        fs: FileSystem,
-        layout: StateLayout,
-        streams: StreamShelf,
-        unique: Callable[[], str],
-    ) -> None:
+    def __init__(self, fs: FileSystem, layout: StateLayout, streams: StreamFiles, unique: Callable[[], str]) -> None:
         self._fs = fs
         self._layout = layout
         self._streams = streams
         self._unique = unique
 
-    def pieces(self) -> list[tuple[str, Piece]]:
-        """What there is to look over, with a name for each."""
-        found: list[tuple[str, Piece]] = [("the directory", self._root), ("temporary files", self._tmp)]
+    def list_checks(self) -> list[tuple[str, Check]]:
+        """Return each check with a description of the part that it covers."""
+        found: list[tuple[str, Check]] = [
+            ("the directory", self._check_root),
+            ("temporary files", self._check_temporary),
+        ]
         for entry in sorted(self._fs.listdir(self._layout.records)):
-            found.append((f"records/{entry}", partial(self._stream, entry)))
-        found.append(("the documents", self._all_documents))
-        found.append(("the leases", self._all_leases))
+            found.append((f"records/{entry}", partial(self._check_stream, entry)))
+        found.append(("the documents", self._check_documents))
+        found.append(("the leases", self._check_leases))
         return found
 
-    def _root(self, now: float, repair: bool) -> Iterator[Damage]:
-        known = {os.path.basename(path) for path in self._layout.directories} | _OF_THE_ELECTION
+    def _check_root(self, now: float, repair: bool) -> Iterator[Damage]:
+        known = {os.path.basename(path) for path in self._layout.directories} | _ELECTION_NAMES
         for entry in sorted(self._fs.listdir(self._layout.root)):
             if entry not in known:
-                yield self._foreign(os.path.join(self._layout.root, entry), entry, repair)
+                yield self._report_unknown(os.path.join(self._layout.root, entry), entry, repair)
 
-    def _tmp(self, now: float, repair: bool) -> Iterator[Damage]:
-        for path in litter(self._fs, self._layout.tmp, now):
-            yield self._removed(path, f"tmp/{os.path.basename(path)}", "of a process that died while writing", repair)
+    def _check_temporary(self, now: float, repair: bool) -> Iterator[Damage]:
+        for path in find_leftovers(self._fs, self._layout.tmp, now):
+            if repair:
+                disk.unlink_if_exists(self._fs, path)
+            yield Damage(f"tmp/{os.path.basename(path)}", "left by a process that died while writing", repaired=repair)
 
-    def _stream(self, entry: str, now: float, repair: bool) -> Iterator[Damage | DamagedRecord]:
-        directory, what = os.path.join(self._layout.records, entry), f"records/{entry}"
+    def _check_stream(self, entry: str, now: float, repair: bool) -> Iterator[Damage | DamagedRecord]:
+        directory, label = os.path.join(self._layout.records, entry), f"records/{entry}"
         if entry.endswith((MAYBE_EMPTY, LOCK)):
             return
         try:
-            inside = sorted(self._fs.listdir(directory))
+            files = sorted(self._fs.listdir(directory))
         except NotADirectoryError:
-            yield self._foreign(directory, what, repair)
+            yield self._report_unknown(directory, label, repair)
             return
         except OSError as error:
-            yield Damage(what, f"the directory cannot be read: {disk.describe(error)}")
+            yield Damage(label, f"the directory cannot be read: {disk.describe(error)}")
             return
-        name = self._streams.name_of(entry)
+        name = self._streams.read_name(entry)
         if name is None:
-            if inside or entry + MAYBE_EMPTY not in self._fs.listdir(self._layout.records):
-                yield self._foreign(directory, what, repair)
+            if files or entry + MAYBE_EMPTY not in self._fs.listdir(self._layout.records):
+                yield self._report_unknown(directory, label, repair)
             return
-        for file in inside:
-            yield from self._in_stream(name, directory, file, now, repair)
+        for file in files:
+            yield from self._check_stream_file(name, directory, file, now, repair)
 
-    def _in_stream(
+    def _check_stream_file(
         self, stream: str, directory: str, file: str, now: float, repair: bool
     ) -> Iterator[Damage | DamagedRecord]:
         path, stem = os.path.join(directory, file), file[:DIGITS]
         if not is_name(stem) or file[DIGITS:] != RECORD:
             if (
                 file not in (NAME, LOW)
-                and not file.startswith(_OF_THE_KERNEL)
-                and not (file.startswith(".look-") and self._age(path, now) < LITTER_AGE)
+                and not file.startswith(_KERNEL_PREFIXES)
+                and not (file.startswith(".look-") and self._measure_age(path, now) < LEFTOVER_AGE)
             ):
-                yield self._foreign(path, f"stream {stream!r}, {file}", repair)
+                yield self._report_unknown(path, f"stream {stream!r}, {file}", repair)
             return
         try:
             data = disk.read_file(self._fs, path, MAX_FILE)
         except OSError as error:
             yield DamagedRecord(stream, stem, f"it cannot be read: {disk.describe(error)}")
             return
-        opened = unseal(data) if data is not None else None
-        if isinstance(opened, Damaged) and (data or self._age(path, now) >= LITTER_AGE):
-            yield DamagedRecord(stream, stem, opened.detail)
+        payload = verify_checksum(data) if data is not None else None
+        if isinstance(payload, Damaged) and (data or self._measure_age(path, now) >= LEFTOVER_AGE):
+            yield DamagedRecord(stream, stem, payload.detail)
 
-    def _all_documents(self, now: float, repair: bool) -> Iterator[Damage]:
+    def _check_documents(self, now: float, repair: bool) -> Iterator[Damage]:
         for file in sorted(self._fs.listdir(self._layout.documents)):
-            path, what = os.path.join(self._layout.documents, file), f"docs/{file}"
-            if file.endswith(LOCK) or file.startswith(_OF_THE_KERNEL):
+            path, label = os.path.join(self._layout.documents, file), f"docs/{file}"
+            if file.endswith(LOCK) or file.startswith(_KERNEL_PREFIXES):
                 continue
             if not file.endswith(RECORD):
-                yield self._foreign(path, what, repair)
+                yield self._report_unknown(path, label, repair)
                 continue
             try:
                 data = disk.read_file(self._fs, path, MAX_FILE)
             except OSError as error:
-                yield self._aside(path, what, f"it cannot be read: {disk.describe(error)}", repair)
+                yield self._report_damage(path, label, f"it cannot be read: {disk.describe(error)}", repair)
                 continue
-            opened = unseal(data) if data is not None else None
-            if isinstance(opened, Damaged):
-                yield self._aside(path, what, opened.detail, repair)
-            elif opened is not None and encode_name(opened.name) + RECORD != file:
-                yield self._aside(path, what, f"it is the document {opened.name!r} under another name", repair)
+            payload = verify_checksum(data) if data is not None else None
+            if isinstance(payload, Damaged):
+                yield self._report_damage(path, label, payload.detail, repair)
+            elif payload is not None and encode_name(payload.name) + RECORD != file:
+                yield self._report_damage(
+                    path, label, f"it is the document {payload.name!r} under another name", repair
+                )
 
-    def _all_leases(self, now: float, repair: bool) -> Iterator[Damage]:
+    def _check_leases(self, now: float, repair: bool) -> Iterator[Damage]:
         for file in sorted(self._fs.listdir(self._layout.leases)):
-            path, what = os.path.join(self._layout.leases, file), f"leases/{file}"
-            if file.endswith(LOCK) or file.startswith(_OF_THE_KERNEL):
+            path, label = os.path.join(self._layout.leases, file), f"leases/{file}"
+            if file.endswith(LOCK) or file.startswith(_KERNEL_PREFIXES):
                 continue
-            if file.startswith(".probe-") and self._age(path, now) < LITTER_AGE:
+            if file.startswith(".probe-") and self._measure_age(path, now) < LEFTOVER_AGE:
                 continue
             if not file.endswith(".lease"):
-                yield self._foreign(path, what, repair)
+                yield self._report_unknown(path, label, repair)
                 continue
             name = decode_name(file.removesuffix(".lease"))
             try:
                 data = disk.read_file(self._fs, path, record.MAX_BYTES)
             except OSError as error:
-                yield self._aside(path, what, f"it cannot be read: {disk.describe(error)}", repair)
+                yield self._report_damage(path, label, f"it cannot be read: {disk.describe(error)}", repair)
                 continue
             found = record.decode(data, name, 1.0) if name is not None else None
             if isinstance(found, Unreadable):
-                # Nobody takes it for free; put aside, the next term has a fence above the clock's seconds.
-                yield self._aside(path, what, found.detail, repair)
+                # Quarantine is safe: the next fence is at least the current Unix time.
+                yield self._report_damage(path, label, found.detail, repair)
 
-    # -- what is done about it
+    # -- repairs
 
-    def _foreign(self, path: str, what: str, repair: bool) -> Damage:
-        return self._aside(path, what, "nothing of ours has such a name", repair)
+    def _report_unknown(self, path: str, label: str, repair: bool) -> Damage:
+        return self._report_damage(path, label, "cronstable does not use this name", repair)
 
-    def _aside(self, path: str, what: str, detail: str, repair: bool) -> Damage:
+    def _report_damage(self, path: str, label: str, detail: str, repair: bool) -> Damage:
         if repair:
-            target = self._layout.aside("foreign")
+            target = self._layout.locate_quarantine("foreign")
             self._fs.makedirs(target, 0o700)
             self._fs.replace(path, os.path.join(target, f"{self._unique()}-{os.path.basename(path)[-100:]}"))
-        return Damage(what, detail, repaired=repair)
+        return Damage(label, detail, repaired=repair)
 
-    def _removed(self, path: str, what: str, detail: str, repair: bool) -> Damage:
-        if repair:
-            disk.unlink_present(self._fs, path)
-        return Damage(what, detail, repaired=repair)
-
-    def _age(self, path: str, now: float) -> float:
+    def _measure_age(self, path: str, now: float) -> float:
         with contextlib.suppress(OSError):
             return now - self._fs.mtime(path)
         return 0.0

@@ -1,9 +1,8 @@
-"""The streams: a directory each, one immutable file per record, named by a number that ``link()`` gives out.
+"""State streams: one directory per stream and one immutable, numbered file per record.
 
-Blocking; for threads. A number is free when no file has it, and the file server decides who gets it, so that names rise
-without a clock. What is dropped is dropped under the stream's lock, after the file ``low`` says up to which number. An
-append looks there after its ``link()``: at or below it, the number may have been given out and dropped before, while
-the append was on its way. A listing would not do: it is no snapshot, and over NFS it may be stale.
+``link()`` assigns the numbers, so they grow without a clock. Before records are dropped, their highest number is
+written to the file ``low`` under the stream's lock. An append reads ``low`` after its link, to detect a number that was
+used and dropped in the meantime. A listing cannot detect this: it is not atomic, and on NFS it may be stale.
 """
 
 from __future__ import annotations
@@ -13,59 +12,56 @@ import errno
 import os
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import FileSystem, StoredRecord
 from cronstable_fs import disk
-from cronstable_fs.checksum import MAX_FILE, Damaged, Sealed, seal, unseal
-from cronstable_fs.layout import Place, decode_name, encode_name
+from cronstable_fs.checksum import MAX_FILE, Damaged, Payload, add_checksum, verify_checksum
+from cronstable_fs.layout import LockedPaths, decode_name, encode_name
 from cronstable_fs.locked_file import Attempt, Section
 from cronstable_fs.state_layout import DIGITS, LOCK, LOW, MAYBE_EMPTY, NAME, RECORD, StateLayout, is_name
 
-_NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 _IS_RECORD: Final = re.compile(rf"[0-9]{{{DIGITS}}}{re.escape(RECORD)}").fullmatch
-"""One call an entry: a stream has a thousand of them, and each look at it goes through them all."""
-_OF_ONE_FILE: Final = frozenset(
+_SINGLE_FILE_ERRORS: Final = frozenset(
     {errno.EIO, errno.EACCES, errno.EPERM, getattr(errno, "EBADMSG", errno.EIO), getattr(errno, "EUCLEAN", errno.EIO)}
 )
-"""What a bad sector, or somebody who took one file away from us, does to a file and not to its neighbours."""
-MANY_UNREADABLE: Final = 16
-"""So many in one stream are no matter of single files any more, and a dying disk takes its time over each."""
-TRIES: Final = 1000
-"""For a number: each failure means that another record landed."""
+"""Errors that can affect a single file, such as a bad sector or changed permissions."""
+MAX_UNREADABLE: Final = 16
+"""Number of unreadable records after which a read gives up. A failing disk is slow on each of them."""
+MAX_LINK_TRIES: Final = 1000
+"""Maximum number of tries to find a free record number."""
 
 
 class NoLinksError(Exception):
-    """The mount has no hard links: append under a lock."""
+    """The mount has no hard links, so the append must take the stream's lock."""
 
 
-class DoubtfulError(Exception):
-    """The number of a record that was just written may have been given out before. Ask under the lock."""
+class ReusedNumberError(Exception):
+    """A new record may have reused a dropped number, so the append must be repeated under the stream's lock."""
 
     def __init__(self, number: int) -> None:
         super().__init__(f"number {number} may have been given out before")
         self.number = number
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
-    """Records, oldest first; and by name those that were damaged, and those that cannot be read for now."""
+class ReadResult(Struct, frozen=True):
+    """The result of reading a stream: valid records, oldest first, and the damaged and unreadable ones by name."""
 
     records: list[StoredRecord]
     damaged: dict[str, Damaged]
     unreadable: dict[str, OSError]
 
 
-class StreamShelf:
-    """The records of one deployment. All methods raise ``OSError``.
+class StreamFiles:
+    """The streams of one deployment. Methods block and raise ``OSError``.
 
-    ``unique`` makes names for temporary files. ``fresh``: other hosts write here, so that no listing is believed
-    before this host has changed the directory.
+    ``unique`` generates temporary names. Set ``shared`` if other hosts write here, to refresh cached listings.
     """
 
     def __init__(self, fs: FileSystem, layout: StateLayout, unique: Callable[[], str], platform: str) -> None:
-        self.fresh = False
+        self.shared = False
         self._fs = fs
         self._layout = layout
         self._unique = unique
@@ -75,43 +71,40 @@ class StreamShelf:
     # -- append
 
     def append(self, attempt: Attempt, stream: str, data: bytes, mark: str) -> str:
-        """Add a record; its name once it is durable. ``mark`` is this write's own.
+        """Durably append a record without a lock, and return its name. ``mark`` must be unique to this write.
 
-        Raises ``NoLinksError`` before anything was written, ``DoubtfulError`` after.
+        Raises ``NoLinksError`` before writing, and ``ReusedNumberError`` after writing.
         """
-        temporary, file = self._layout.temporary(mark), seal(Sealed(data, mark))
-        disk.create_file(self._fs, temporary, file)
-        try:
-            number = self._numbered(attempt, stream, temporary, file)
-        finally:
-            disk.unlink_quietly(self._fs, temporary)
+        temporary, file = self._layout.locate_temporary(mark), add_checksum(Payload(data, mark))
+        with disk.create_temporary(self._fs, temporary, file):
+            number = self._link_next(attempt, stream, temporary, file)
         self._last[stream] = number
         return f"{number:0{DIGITS}d}"
 
-    def _numbered(self, attempt: Attempt, stream: str, temporary: str, file: bytes) -> int:
+    def _link_next(self, attempt: Attempt, stream: str, temporary: str, file: bytes) -> int:
         directory = self._layout.stream(stream)
         known = self._last.get(stream)
-        number = (known if known is not None else self._highest(directory)) + 1
-        began = False
-        if decode_name(encode_name(stream)) is None and self.name_of(encode_name(stream)) is None:
-            # Also when the process that made the directory died before it could write the name there.
-            self._begin(stream, directory)
-        for _ in range(TRIES):
-            # Asked before as well: a number that is taken back was seen meanwhile by whoever read just then.
-            number = max(number, self._low(directory) + 1)
+        number = (known if known is not None else self._find_highest(directory)) + 1
+        created = False
+        if decode_name(encode_name(stream)) is None and self.read_name(encode_name(stream)) is None:
+            # This also covers a process that died between creating the directory and its name file.
+            self._create_stream(stream, directory)
+        for _ in range(MAX_LINK_TRIES):
+            # Check before the link too, because a reader could see a record that is then withdrawn.
+            number = max(number, self._read_low(directory) + 1)
             path = os.path.join(directory, f"{number:0{DIGITS}d}{RECORD}")
             attempt.commit()
             try:
                 self._fs.link(temporary, path)
             except FileExistsError:
-                if self._record(path) != file:
-                    number = max(number, self._highest(directory)) + 1
+                if self._read_record(path) != file:
+                    number = max(number, self._find_highest(directory)) + 1
                     continue
             except FileNotFoundError:
-                # Nothing came of it, and there is another ``commit`` before the next try.
+                # Nothing was written, and the next try commits again.
                 attempt.written = False
-                self._begin(stream, directory)
-                began = True
+                self._create_stream(stream, directory)
+                created = True
                 continue
             except OSError as error:
                 if error.errno in disk.NO_LINKS:
@@ -119,109 +112,114 @@ class StreamShelf:
                     raise NoLinksError from error
                 raise
             disk.sync_directory(self._fs, directory, self._platform)
-            low = self._low(directory)
+            low = self._read_low(directory)
             if low >= number:
-                raise DoubtfulError(number)
-            if began or number == low + 1:
+                raise ReusedNumberError(number)
+            if created or number == low + 1:
                 disk.unlink_quietly(self._fs, f"{directory}{MAYBE_EMPTY}")
             return number
-        raise OSError(errno.EAGAIN, f"no number was free after {TRIES} tries", directory)
+        raise OSError(errno.EAGAIN, f"no number was free after {MAX_LINK_TRIES} tries", directory)
 
-    def append_locked(self, section: Section, stream: str, data: bytes, mark: str, doubt: int | None = None) -> str:
-        """Add a record under the stream's lock, where nobody drops anything; may be called again after a failure.
+    def append_locked(
+        self, section: Section, stream: str, data: bytes, mark: str, suspect_number: int | None = None
+    ) -> str:
+        """Append a record under the stream's lock, and return its name. This is safe to retry.
 
-        ``doubt``: the number that ``append`` gave it. It is taken back, if it was not dropped meanwhile, and the record
-        gets another: whether the number was given out before cannot be told any more.
+        ``suspect_number`` comes from a ``ReusedNumberError``. The record is removed there and gets a new number.
         """
-        directory, file = self._layout.stream(stream), seal(Sealed(data, mark))
-        names = self.listing(directory)
-        if names and self._record(os.path.join(directory, f"{names[-1]}{RECORD}")) == file and int(names[-1]) != doubt:
+        directory, file = self._layout.stream(stream), add_checksum(Payload(data, mark))
+        names = self.list_records(directory)
+        if (
+            names
+            and self._read_record(os.path.join(directory, f"{names[-1]}{RECORD}")) == file
+            and int(names[-1]) != suspect_number
+        ):
             return names[-1]
-        if doubt is not None:
-            path = os.path.join(directory, f"{doubt:0{DIGITS}d}{RECORD}")
+        if suspect_number is not None:
+            path = os.path.join(directory, f"{suspect_number:0{DIGITS}d}{RECORD}")
             if self._read(path) == file:
                 self._fs.unlink(path)
-        if not self._highest(directory):
-            self._begin(stream, directory)
-        name = f"{self._highest(directory) + 1:0{DIGITS}d}"
+        if not self._find_highest(directory):
+            self._create_stream(stream, directory)
+        name = f"{self._find_highest(directory) + 1:0{DIGITS}d}"
         path = os.path.join(directory, f"{name}{RECORD}")
         try:
-            if section.name(directory, path, file) != file:
+            if section.link(directory, path, file) != file:
                 raise OSError(errno.ESTALE, "another node took the number", path)
         except OSError as error:
             if error.errno not in disk.NO_LINKS:
                 raise
-            # An empty file reserves the number: a lock that the server forgot costs the order, but no record.
+            # Reserve the number with an empty file. A lost lock can then reorder records, but not lose one.
             section.put_reserved(directory, path, file)
         disk.unlink_quietly(self._fs, f"{directory}{MAYBE_EMPTY}")
         self._last[stream] = int(name)
         return name
 
-    def place(self, stream: str) -> Place:
-        """The lock of a stream, for ``append_locked``."""
+    def locate_lock(self, stream: str) -> LockedPaths:
+        """Return the paths needed to lock a stream."""
         directory = self._layout.stream(stream)
-        return Place(directory, os.path.join(directory, NAME), f"{directory}{LOCK}", self._layout.tmp, MAX_FILE)
+        return LockedPaths(directory, os.path.join(directory, NAME), f"{directory}{LOCK}", self._layout.tmp, MAX_FILE)
 
-    def _begin(self, stream: str, directory: str) -> None:
-        """Make the directory of a stream, which counts as empty until a record is in it."""
+    def _create_stream(self, stream: str, directory: str) -> None:
+        """Create a stream's directory and mark it as possibly empty."""
         self._fs.mtime(self._layout.records)
         self._mark_empty(directory)
         self._fs.makedirs(directory, 0o700)
         encoded = encode_name(stream)
         if decode_name(encoded) is None:
-            temporary = self._layout.temporary(self._unique())
-            disk.create_file(self._fs, temporary, seal(Sealed(b"", encoded, stream)))
+            temporary = self._layout.locate_temporary(self._unique())
+            disk.create_file(self._fs, temporary, add_checksum(Payload(b"", encoded, stream)))
             self._fs.replace(temporary, os.path.join(directory, NAME))
             disk.sync_directory(self._fs, directory, self._platform)
         disk.sync_directory(self._fs, self._layout.records, self._platform)
 
     # -- read
 
-    def read(self, stream: str, limit: int | None, after: str) -> Found:
-        """Records above ``after``, the newest ``limit``."""
+    def read(self, stream: str, limit: int | None, after: str) -> ReadResult:
+        """Return the newest ``limit`` records whose names sort after ``after``."""
         directory = self._layout.stream(stream)
         found: list[StoredRecord] = []
         damaged: dict[str, Damaged] = {}
         unreadable: dict[str, OSError] = {}
-        self._freshen(directory)
-        for name in self._newest_first(directory):
+        self._refresh(directory)
+        for name in self._list_newest_first(directory):
             if name <= after or (limit is not None and len(found) >= limit):
                 break
             try:
-                file = self._record(os.path.join(directory, f"{name}{RECORD}"))
+                file = self._read_record(os.path.join(directory, f"{name}{RECORD}"))
             except OSError as error:
-                if error.errno not in _OF_ONE_FILE or len(unreadable) >= MANY_UNREADABLE:
+                if error.errno not in _SINGLE_FILE_ERRORS or len(unreadable) >= MAX_UNREADABLE:
                     raise
                 unreadable[name] = error
                 continue
             if not file:
                 # Dropped meanwhile, or reserved and not written yet.
                 continue
-            opened = file if isinstance(file, Damaged) else unseal(file)
-            if isinstance(opened, Sealed):
-                found.append(StoredRecord(name, opened.data))
+            payload = file if isinstance(file, Damaged) else verify_checksum(file)
+            if isinstance(payload, Payload):
+                found.append(StoredRecord(name, payload.data))
             else:
-                damaged[name] = opened
+                damaged[name] = payload
         found.reverse()
-        return Found(found, damaged, unreadable)
+        return ReadResult(found, damaged, unreadable)
 
-    def names(self, prefix: str) -> list[str]:
-        """Streams that have records."""
-        if self.fresh:
+    def list_names(self, prefix: str) -> list[str]:
+        """Return the sorted names of the non-empty streams that start with ``prefix``."""
+        if self.shared:
             self._touch(self._layout.records)
         found = []
-        entries = self._entries(self._layout.records)
-        doubtful = {entry.removesuffix(MAYBE_EMPTY) for entry in entries if entry.endswith(MAYBE_EMPTY)}
+        entries = self._list(self._layout.records)
+        maybe_empty = {entry.removesuffix(MAYBE_EMPTY) for entry in entries if entry.endswith(MAYBE_EMPTY)}
         for entry in entries:
-            name = self.name_of(entry)
+            name = self.read_name(entry)
             if name is None or not name.startswith(prefix):
                 continue
-            if entry not in doubtful or self.listing(os.path.join(self._layout.records, entry)):
+            if entry not in maybe_empty or self.list_records(os.path.join(self._layout.records, entry)):
                 found.append(name)
         return sorted(found)
 
-    def name_of(self, entry: str) -> str | None:
-        """The stream whose directory has the name ``entry``; None when it is the directory of none."""
+    def read_name(self, entry: str) -> str | None:
+        """Return the name of the stream in the directory ``entry``, or None if it is not a stream."""
         name = decode_name(entry)
         if name is not None:
             return name
@@ -231,24 +229,24 @@ class StreamShelf:
             file = self._read(os.path.join(self._layout.records, entry, NAME))
         except NotADirectoryError:
             return None
-        opened = unseal(file) if file is not None else None
-        return opened.name if isinstance(opened, Sealed) and encode_name(opened.name) == entry else None
+        payload = verify_checksum(file) if file is not None else None
+        return payload.name if isinstance(payload, Payload) and encode_name(payload.name) == entry else None
 
-    def listing(self, directory: str) -> tuple[str, ...]:
-        """The names of the records in a stream's directory, sorted."""
-        return tuple(sorted(entry[:DIGITS] for entry in filter(_IS_RECORD, self._entries(directory))))
+    def list_records(self, directory: str) -> tuple[str, ...]:
+        """Return the sorted record names in a stream's directory."""
+        return tuple(sorted(entry[:DIGITS] for entry in filter(_IS_RECORD, self._list(directory))))
 
-    def _newest_first(self, directory: str) -> Iterator[str]:
-        """The names of the records; only those that are asked for are looked at: most want few of a thousand."""
-        return (entry[:DIGITS] for entry in filter(_IS_RECORD, sorted(self._entries(directory), reverse=True)))
+    def _list_newest_first(self, directory: str) -> Iterator[str]:
+        """Yield record names, newest first. Matching is lazy because most callers need only a few."""
+        return (entry[:DIGITS] for entry in filter(_IS_RECORD, sorted(self._list(directory), reverse=True)))
 
-    def _highest(self, directory: str) -> int:
-        """The highest number that was given out, as far as a listing that may be stale can tell."""
-        self._freshen(directory)
-        return max(self._low(directory), int(next(self._newest_first(directory), "0")))
+    def _find_highest(self, directory: str) -> int:
+        """Return the highest record number used so far. A stale listing can make it too low."""
+        self._refresh(directory)
+        return max(self._read_low(directory), int(next(self._list_newest_first(directory), "0")))
 
-    def _low(self, directory: str) -> int:
-        """Up to which number records were dropped; 0 when none was, or when what says so is damaged."""
+    def _read_low(self, directory: str) -> int:
+        """Return the highest dropped record number, or 0 if the file ``low`` is missing or damaged."""
         data = self._read(os.path.join(directory, LOW))
         text = (data or b"").strip()
         return int(text) if text.isdigit() else 0
@@ -256,15 +254,15 @@ class StreamShelf:
     # -- drop
 
     def has_more(self, stream: str, keep: int) -> bool:
-        """Whether there is anything for ``trim`` to drop."""
+        """Return True if the stream has more than ``keep`` records."""
         directory = self._layout.stream(stream)
-        self._freshen(directory)
-        return len(self.listing(directory)) > max(0, keep)
+        self._refresh(directory)
+        return len(self.list_records(directory)) > max(0, keep)
 
     def trim(self, section: Section, stream: str, keep: int) -> None:
         """Drop the oldest records beyond ``keep``."""
         directory = self._layout.stream(stream)
-        names = self.listing(directory)
+        names = self.list_records(directory)
         excess = names[: max(0, len(names) - max(0, keep))]
         if not excess:
             return
@@ -274,29 +272,29 @@ class StreamShelf:
         try:
             self._raise_low(section, directory, int(excess[-1]))
         except OSError as error:
-            # Where nothing can be written no append is on its way either, and what goes makes room to say so.
-            if drop or error.errno not in _NO_ROOM:
+            # No append can succeed on a full disk, so it is safe to free space first and write `low` afterwards.
+            if drop or error.errno not in disk.NO_SPACE:
                 raise
         for name in excess:
-            disk.unlink_present(self._fs, os.path.join(directory, f"{name}{RECORD}"))
+            disk.unlink_if_exists(self._fs, os.path.join(directory, f"{name}{RECORD}"))
         self._raise_low(section, directory, int(excess[-1]))
 
     def has(self, stream: str, name: str) -> bool:
-        """Whether there is such a record."""
+        """Return True if the stream has a record called ``name``."""
         directory = self._layout.stream(stream)
-        self._freshen(directory)
-        return is_name(name) and name in self.listing(directory)
+        self._refresh(directory)
+        return is_name(name) and name in self.list_records(directory)
 
     def put_aside(self, section: Section, stream: str, name: str) -> None:
         """Move a record to the quarantine."""
         directory = self._layout.stream(stream)
-        names = self.listing(directory)
+        names = self.list_records(directory)
         if name not in names:
             return
         if len(names) == 1:
             self._mark_empty(directory)
         self._raise_low(section, directory, int(name))
-        target = self._layout.aside("records", encode_name(stream))
+        target = self._layout.locate_quarantine("records", encode_name(stream))
         self._fs.makedirs(target, 0o700)
         with contextlib.suppress(FileNotFoundError):
             self._fs.replace(os.path.join(directory, f"{name}{RECORD}"), os.path.join(target, f"{name}{RECORD}"))
@@ -304,32 +302,32 @@ class StreamShelf:
             disk.sync_directory(self._fs, changed, self._platform)
 
     def _raise_low(self, section: Section, directory: str, number: int) -> None:
-        """Before a record goes: its number must not be given out again, also not to an append on its way."""
-        if number > self._low(directory):
+        """Mark the numbers up to ``number`` as used. Call this before removing their records."""
+        if number > self._read_low(directory):
             section.put(directory, os.path.join(directory, LOW), b"%d\n" % number)
 
     def _mark_empty(self, directory: str) -> None:
         disk.touch(self._fs, f"{directory}{MAYBE_EMPTY}")
 
-    # -- small pieces
+    # -- file access
 
-    def _record(self, path: str) -> bytes | Damaged | None:
+    def _read_record(self, path: str) -> bytes | Damaged | None:
         try:
             return self._read(path)
         except IsADirectoryError:
-            # Nothing that passes, unlike other failures to read.
+            # Unlike other read errors, this one is permanent.
             return Damaged("it is a directory")
 
     def _read(self, path: str) -> bytes | None:
         return disk.read_file(self._fs, path, MAX_FILE)
 
-    def _freshen(self, directory: str) -> None:
-        """The next listing is to be true, also where other hosts write."""
-        if self.fresh:
+    def _refresh(self, directory: str) -> None:
+        """Invalidate the cached listing of ``directory`` on a shared mount."""
+        if self.shared:
             try:
                 self._touch(directory)
             except FileNotFoundError:
-                # A directory that another host made may be remembered as absent until its parent is looked at anew.
+                # A directory created by another host may be cached as missing until its parent is refreshed.
                 self._touch(self._layout.records)
 
     def _touch(self, directory: str) -> None:
@@ -338,12 +336,12 @@ class StreamShelf:
         disk.touch(self._fs, path)
         disk.unlink_quietly(self._fs, path)
 
-    def _entries(self, directory: str) -> list[str]:
+    def _list(self, directory: str) -> list[str]:
         try:
             return self._fs.listdir(directory)
         except NotADirectoryError:
             return []
         except FileNotFoundError:
-            # No such stream, or no store at all: an unmounted share has no streams, but it is not without them.
+            # Raise if the whole store is missing: an unmounted share must not look like an empty stream.
             self._fs.mtime(self._layout.records)
             return []

@@ -1,4 +1,4 @@
-"""The filesystem store's keys of ``state`` as a value (reference 4)."""
+"""Declares and parses the ``filesystem`` store's keys in the ``state`` section."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Final
 
 from cronstable.api import InvalidSettings, JsonSchema, Problem, Section
-from cronstable_fs.settings import DEFAULT_DEPLOYMENT, Topology, deployment_of, path_of, topology_of
+from cronstable_fs.settings import DEFAULT_DEPLOYMENT, Topology, parse_deployment, parse_path, parse_topology
 
 SCHEMAS: Final[MappingProxyType[str, JsonSchema]] = MappingProxyType(
     {
@@ -34,7 +34,7 @@ SCHEMAS: Final[MappingProxyType[str, JsonSchema]] = MappingProxyType(
 
 @dataclass(frozen=True, slots=True)
 class StateSettings:
-    """``path``: the directory. ``deployment``: the namespace below it."""
+    """The parsed store settings. ``deployment`` is a namespace below the directory ``path``."""
 
     path: str
     deployment: str = DEFAULT_DEPLOYMENT
@@ -42,11 +42,11 @@ class StateSettings:
 
 
 def parse_state(section: Section) -> StateSettings:
-    """Check what JSON Schema cannot say. Raises ``InvalidSettings`` with every mistake at once."""
+    """Validate the section beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
     problems: list[Problem] = []
-    path = path_of(problems, section, "name a directory that only cronstable writes to")
-    deployment = deployment_of(problems, section)
-    topology = topology_of(problems, section)
+    path = parse_path(problems, section, "name a directory that only cronstable writes to")
+    deployment = parse_deployment(problems, section)
+    topology = parse_topology(problems, section)
     if problems:
         raise InvalidSettings(problems)
     return StateSettings(path, deployment, topology)
