@@ -1,4 +1,4 @@
-"""A model of etcd behind its JSON gateway, and stores over it."""
+"""A model of etcd's JSON gateway, and fixtures that build stores on it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
 
 EPOCH = 1_790_000_000
-"""Wall seconds of the model's clock when the loop's is 0."""
+"""The model's Unix time when the event loop's clock is 0."""
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def anyio_backend() -> str:
 
 
 class GrpcError(Exception):
-    """An error as etcd says it."""
+    """An error in etcd's format."""
 
     def __init__(self, code: int, message: str, status: int) -> None:
         super().__init__(message)
@@ -58,8 +58,8 @@ def unb64(text: str) -> bytes:
     return base64.b64decode(text)
 
 
-def slim(entries: Mapping[str, Any]) -> dict[str, Any]:
-    """As proto3 writes JSON: 64-bit numbers are strings, and what is zero, false or empty is left out."""
+def to_proto_json(entries: Mapping[str, Any]) -> dict[str, Any]:
+    """Format JSON like proto3: 64-bit numbers as strings, and zero, false or empty fields omitted."""
     plain = {k: str(v) if isinstance(v, int) and not isinstance(v, bool) else v for k, v in entries.items()}
     return {k: v for k, v in plain.items() if v not in ("0", "", False, None, [])}
 
@@ -112,15 +112,15 @@ class Model:
         if self.keys.pop(key, None) is not None:
             self.deleted.append((revision, key))
 
-    # -- by hand
+    # -- manual changes
 
     def put_by_hand(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        """As ``etcdctl put`` does."""
+        """Write a key like ``etcdctl put``."""
         put = {"key": b64(key), "value": b64(value), "lease": str(lease)}
         self.serve("/v3/kv/txn", {"success": [{"request_put": put}]}, None)
 
     def delete_by_hand(self, key: bytes) -> None:
-        """As ``etcdctl del`` does."""
+        """Delete a key like ``etcdctl del``."""
         self.serve("/v3/kv/txn", {"success": [{"request_delete_range": {"key": b64(key)}}]}, None)
 
     # -- the calls
@@ -156,7 +156,7 @@ class Model:
         ttl = min(int(body["TTL"]), self.longest)
         lease = self._next_id()
         self.leases[lease] = (ttl, self.now + ttl)
-        return slim({"ID": lease, "TTL": ttl})
+        return to_proto_json({"ID": lease, "TTL": ttl})
 
     def lease_keepalive(self, body: Mapping[str, Any]) -> dict[str, Any]:
         lease = int(body["ID"])
@@ -164,7 +164,7 @@ class Model:
         ttl = min(ttl, self.longest)
         if ttl:
             self.leases[lease] = (self.leases[lease][0], self.now + ttl)
-        return slim({"ID": lease, "TTL": ttl})
+        return to_proto_json({"ID": lease, "TTL": ttl})
 
     def lease_revoke(self, body: Mapping[str, Any]) -> dict[str, Any]:
         if int(body["ID"]) not in self.leases:
@@ -178,14 +178,14 @@ class Model:
         puts = [op["request_put"] for op in operations if "request_put" in op]
         either = (*body.get("success", []), *body.get("failure", []))
         if self.full and any("request_put" in op for op in either):
-            # By what it would cost at most, before anything is compared.
+            # etcd checks the largest possible cost before it evaluates any comparison.
             raise GrpcError(8, "etcdserver: mvcc: database space exceeded", 429)
         if any(int(put.get("lease", 0)) not in (0, *self.leases) for put in puts):
             raise GrpcError(5, "etcdserver: requested lease not found", 404)
         if any(op for op in operations if "request_range" not in op):
             self.revision += 1
             self.wake()
-        return slim({"succeeded": succeeded, "responses": [self._do(operation) for operation in operations]})
+        return to_proto_json({"succeeded": succeeded, "responses": [self._do(operation) for operation in operations]})
 
     def _holds(self, compare: Mapping[str, Any]) -> bool:
         stored = self.keys.get(unb64(compare["key"]), Stored(b"", 0, 0, 0))
@@ -217,7 +217,7 @@ class Model:
         bare, count = request.get("keys_only", False), len(found)
         shown = [] if request.get("count_only") else found[: int(request.get("limit", 0)) or None]
         return {
-            "response_range": slim(
+            "response_range": to_proto_json(
                 {"kvs": [self._kv(k, bare) for k in shown], "count": count, "more": len(shown) < count}
             )
         }
@@ -229,7 +229,7 @@ class Model:
         s = self.keys[key]
         value = "" if bare else b64(s.value)
         entries = {"key": b64(key), "value": value, "create_revision": s.create, "mod_revision": s.mod}
-        return slim({**entries, "version": 1, "lease": s.lease})
+        return to_proto_json({**entries, "version": 1, "lease": s.lease})
 
     async def watch(self, request: Mapping[str, Any]) -> AsyncIterator[bytes]:
         key, seen = unb64(request["key"]), int(request["start_revision"]) - 1
@@ -249,12 +249,11 @@ Script = Callable[[str, str, dict[str, Any]], HttpResponse | None | Coroutine[An
 
 
 @dataclass
-class Line:
-    """One node's way to the model: an ``Http`` with ``HttpStreams``.
+class Connection:
+    """One node's HTTP connection to the model, with fault injection.
 
-    ``before(url, path, body)`` sees each call and may answer in etcd's place, raise or hang; ``after`` the same once
-    it has been carried out. ``calls``: (member, path, body) in order. ``cut``: None, "refused" or "silent".
-    ``tls``: the context of the last call.
+    The hooks ``before(url, path, body)`` and ``after`` run around each call, and may answer, raise or hang. ``calls``
+    lists (member, path, body). ``cut`` is None, "refused" or "silent". ``tls`` is the last call's context.
     """
 
     model: Model
@@ -330,7 +329,7 @@ async def _settle(value: Any) -> Any:
 
 @pytest.fixture
 def answering() -> Callable[..., HttpResponse]:
-    """An answer as a script gives it: ``answering({...}, status=200)`` or bytes as they are."""
+    """Return a factory for canned answers: ``answering({...}, status=200)``, or raw bytes."""
 
     def make(document: Any, status: int = 200) -> HttpResponse:
         content = document if isinstance(document, bytes) else json.dumps(document).encode()
@@ -340,10 +339,10 @@ def answering() -> Callable[..., HttpResponse]:
 
 
 class Node:
-    """One process on a model: its host, its line and its store. Make it inside the loop."""
+    """One process's host, connection and store. Create it inside the event loop."""
 
     def __init__(self, model: Model, name: str, *, members: int = 1, watch: float = 0.0, ttl: float = 15.0, **kw: Any):
-        self.line = Line(model)
+        self.line = Connection(model)
         self.host = FakeHost(VirtualClock.of_loop(), name, http=self.line)
         self.me = Holder(name, self.host.ids.token())
         credentials = None

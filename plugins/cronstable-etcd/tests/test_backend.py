@@ -11,7 +11,7 @@ from typing import Any
 import anyio
 import pytest
 import trustme
-from cronstable_etcd.backend import make, timing_of
+from cronstable_etcd.backend import compute_timing, make
 from cronstable_etcd.settings import parse
 
 from cronstable.api import Election, HttpResponse, Observable, PluginError, RebootLedger
@@ -22,8 +22,8 @@ Answering = Callable[..., HttpResponse]
 LEADER = b"cronstable/leader"
 
 
-class Running:
-    """An election under way."""
+class RunningElection:
+    """A running election."""
 
     def __init__(self, node: Any, etcd: Any, name: str, **settings: Any) -> None:
         self.line = node(etcd, name).line
@@ -48,11 +48,11 @@ class Running:
 
 @pytest.fixture
 def elections(node: Any) -> Callable[..., Any]:
-    """``async with elections(etcd, "a", "b") as (a, b)``: started one after the other, stopped at the end."""
+    """Start one election per name, in order, and stop them all on exit."""
 
     @asynccontextmanager
-    async def start(etcd: Any, *names: str, **settings: Any) -> AsyncIterator[list[Running]]:
-        nodes = [Running(node, etcd, name, **settings) for name in names]
+    async def start(etcd: Any, *names: str, **settings: Any) -> AsyncIterator[list[RunningElection]]:
+        nodes = [RunningElection(node, etcd, name, **settings) for name in names]
         async with anyio.create_task_group() as tasks:
             for one in nodes:
                 await tasks.start(one.run)
@@ -63,62 +63,60 @@ def elections(node: Any) -> Callable[..., Any]:
     return start
 
 
-def virtually(function: Callable[[], Awaitable[None]]) -> None:
+def run_in_virtual_time(function: Callable[[], Awaitable[None]]) -> None:
     run_virtual(function)
 
 
 def test_the_first_node_leads_once_it_is_ready_and_the_second_follows(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             assert a.leads
             assert (b.leads, b.quorate, b.election.view().leader) == (False, True, "a")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_a_ready_election_says_where_and_as_whom(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_startup_log_names_endpoints_and_identity(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a") as (a,):
             (line,) = a.host.logged("election ready")
             assert line.startswith("cluster: etcd election ready at http://member-1:2379 (election=cronstable/leader, ")
             assert line.endswith("ttl=15)")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_the_lease_view_has_lease_and_expiry_only_while_this_node_holds_it(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a", "b") as (a, b):
-            mine, theirs = a.election.view().lease, b.election.view().lease
-            assert mine.fields == (("electionName", "cronstable/leader"), ("leaseId", str(etcd.keys[LEADER].lease)))
-            assert (mine.identity, mine.holder, mine.fence) == ("a", "a", None)
-            assert mine.expiry == a.host.clock.now().wall + 15
+            own, theirs = a.election.view().lease, b.election.view().lease
+            assert own.fields == (("electionName", "cronstable/leader"), ("leaseId", str(etcd.keys[LEADER].lease)))
+            assert (own.identity, own.holder, own.fence) == ("a", "a", None)
+            assert own.expiry == a.host.clock.now().wall + 15
             assert theirs.fields == (("electionName", "cronstable/leader"), ("leaseId", None))
             assert (theirs.identity, theirs.holder, theirs.expiry) == ("b", "a", None)
             a.line.cut = "refused"
             await a.host.clock.sleep(15)
             assert a.election.view().lease.expiry is None
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_a_graceful_stop_hands_over_at_once_through_the_watch(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b", "c") as (a, b, c):
-            # Long enough for the followers to be somewhere inside a watch, wherever that is.
+            # Wait until the followers are inside a watch.
             for phase in (0.0, 1.3, 2.9, 4.1):
                 await a.host.clock.sleep(phase)
             a.scope.cancel()
             await until(lambda: b.leads or c.leads, within=0.05, what="the takeover after a release")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_a_leader_that_stops_while_etcd_stands_still_is_replaced_once_it_answers_again(
-    model: Any, elections: Any
-) -> None:
-    async def story() -> None:
+def test_release_is_retried_until_a_hung_etcd_answers(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             asked = len(a.line.calls)
             a.line.cut = "silent"
@@ -129,29 +127,25 @@ def test_a_leader_that_stops_while_etcd_stands_still_is_replaced_once_it_answers
             a.line.cut = None
             await until(lambda: b.leads, within=3, what="the takeover after a release")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 @pytest.mark.parametrize("cut", ["silent", "refused"])
 @pytest.mark.parametrize("ttl", [15, 60, 300])
-def test_a_leader_that_stops_while_etcd_is_away_ends_within_five_seconds_whatever_its_ttl(
-    model: Any, elections: Any, ttl: int, cut: str
-) -> None:
-    async def story() -> None:
+def test_stop_takes_at_most_five_seconds_while_etcd_is_down(model: Any, elections: Any, ttl: int, cut: str) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", ttl=ttl) as (a,):
             a.line.cut = cut
             begun = a.clock.now().boot
         assert a.clock.now().boot - begun <= 5
         assert a.host.logged("was not released and runs out by itself")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 @pytest.mark.parametrize("cut", ["silent", "refused"])
-def test_a_leader_that_is_to_hurry_waits_no_longer_for_an_etcd_that_is_away(
-    model: Any, elections: Any, cut: str
-) -> None:
-    async def story() -> None:
+def test_fast_stop_does_not_wait_for_etcd(model: Any, elections: Any, cut: str) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", ttl=60) as (a,):
             a.line.cut = cut
             begun = a.clock.now().boot
@@ -159,22 +153,22 @@ def test_a_leader_that_is_to_hurry_waits_no_longer_for_an_etcd_that_is_away(
         assert a.clock.now().boot - begun <= 1
         assert a.host.logged("was not released and runs out by itself")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_a_dead_leader_is_replaced_within_ttl_and_two_seconds(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             a.line.cut = "silent"
             await until(lambda: not a.leads, within=14.01, what="standing down")
             assert not b.leads
             await until(lambda: b.leads, within=3.1, what="the takeover")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_two_nodes_never_lead_at_one_instant_while_each_is_cut_off_now_and_then(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_partitions_never_produce_two_leaders(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b", ttl=3) as nodes:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(hiccups, nodes)
@@ -184,7 +178,7 @@ def test_two_nodes_never_lead_at_one_instant_while_each_is_cut_off_now_and_then(
                 one.line.cut = None
             await until(lambda: sum(n.leads for n in nodes) == 1, within=3 + 2, what="one leader when all is well")
 
-    async def hiccups(nodes: list[Running]) -> None:
+    async def hiccups(nodes: list[RunningElection]) -> None:
         while True:
             for number, one in enumerate(nodes):
                 one.line.cut = ("silent", "refused")[number % 2]
@@ -192,13 +186,11 @@ def test_two_nodes_never_lead_at_one_instant_while_each_is_cut_off_now_and_then(
                 one.line.cut = None
                 await one.host.clock.sleep(7)
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_b32_a_lease_that_ran_out_while_the_network_was_away_is_won_again_as_a_new_term(
-    model: Any, elections: Any
-) -> None:
-    async def story() -> None:
+def test_lease_that_expired_during_a_partition_is_reacquired_as_a_new_term(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a") as (a,):
             first = etcd.keys[LEADER].lease
@@ -211,11 +203,11 @@ def test_b32_a_lease_that_ran_out_while_the_network_was_away_is_won_again_as_a_n
             await until(lambda: a.leads, within=5, what="leading again")
             assert etcd.keys[LEADER].lease != first
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_b42_an_etcd_that_is_away_for_less_than_the_margin_changes_no_leader(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_short_outage_keeps_the_leader(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             for _ in range(4):
                 a.line.cut = b.line.cut = "refused"
@@ -224,11 +216,11 @@ def test_b42_an_etcd_that_is_away_for_less_than_the_margin_changes_no_leader(mod
                 await always(lambda: a.leads and not b.leads, during=17)
             assert not a.host.logged("leadership lost")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_a_keepalive_whose_answer_is_lost_costs_nothing_while_there_is_time(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_lost_keepalive_answer_keeps_the_term(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             lost: list[float] = []
 
@@ -243,15 +235,15 @@ def test_a_keepalive_whose_answer_is_lost_costs_nothing_while_there_is_time(mode
             await always(lambda: a.leads and not b.leads, during=120)
             assert lost.count(0) > 10
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 @pytest.mark.parametrize("error", [OSError("refused"), ConnectionResetError("hung up"), TimeoutError("silent")])
-def test_l4_a_dead_etcd_is_asked_twice_a_second_at_most(model: Any, elections: Any, error: OSError) -> None:
+def test_a_dead_etcd_is_asked_twice_a_second_at_most(model: Any, elections: Any, error: OSError) -> None:
     def fail(url: str, path: str, body: Any) -> None:
         raise error
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as nodes:
             for one in nodes:
                 one.line.before = fail
@@ -260,25 +252,25 @@ def test_l4_a_dead_etcd_is_asked_twice_a_second_at_most(model: Any, elections: A
             for one in nodes:
                 assert 10 < len(one.line.calls) <= 120
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_l4_a_quiet_follower_asks_for_little(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_idle_follower_sends_few_requests(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (_, b):
             await b.host.clock.sleep(30)
             b.line.calls.clear()
             await b.host.clock.sleep(60)
-            # Two looks around each watch of ttl / 3, and the marks once a minute.
+            # Two reads per watch of ttl / 3, and one read of the marks per minute.
             assert len(b.line.calls) <= 2 * 12 + 3
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_b21_an_answer_to_the_acquisition_that_comes_after_the_ttl_makes_no_leader(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_acquire_answered_after_the_ttl_does_not_grant_leadership(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
-        a = Running(node, etcd, "a")
+        a = RunningElection(node, etcd, "a")
 
         async def stall(url: str, path: str, body: Any) -> None:
             if path.endswith("txn") and LEADER in etcd.keys:
@@ -292,11 +284,11 @@ def test_b21_an_answer_to_the_acquisition_that_comes_after_the_ttl_makes_no_lead
             await until(lambda: a.leads, within=20, what="a term of its own time")
             a.scope.cancel()
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_a_key_deleted_by_hand_elects_one_leader_again_and_never_two(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a", "b") as (a, b):
             etcd.revision += 1
@@ -307,11 +299,11 @@ def test_a_key_deleted_by_hand_elects_one_leader_again_and_never_two(model: Any,
             await until(lambda: LEADER in etcd.keys, within=5)
             assert not [text for level, text in a.host.log_lines if level == "ERROR"]
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_a_value_put_by_hand_stops_the_leader_and_is_gone_after_a_ttl(model: Any, elections: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a", "b") as (a, b):
             etcd.revision += 1
@@ -322,11 +314,11 @@ def test_a_value_put_by_hand_stops_the_leader_and_is_gone_after_a_ttl(model: Any
             await until(lambda: a.leads or b.leads, within=15 + 5 + 2, what="a leader again")
             assert etcd.keys[LEADER].value in (b"a", b"b")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_row_38_a_ttl_that_collapses_closes_leadership_until_it_recovers(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_too_short_granted_ttl_suspends_leadership(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a") as (a,):
             etcd.longest = 2
@@ -336,11 +328,11 @@ def test_row_38_a_ttl_that_collapses_closes_leadership_until_it_recovers(model: 
             etcd.longest = 1 << 40
             await until(lambda: a.leads, within=15, what="leading again")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_row_36_a_new_leader_does_not_know_what_ran_before_it_has_read_it(model: Any, elections: Any) -> None:
-    async def story() -> None:
+def test_reboot_marks_are_unknown_until_the_new_leader_reads_them(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         async with elections(model(), "a", "b") as (a, b):
             assert await a.election.mark_reboot_ran("once")
             assert a.election.reboot_ran("once") is True
@@ -356,13 +348,13 @@ def test_row_36_a_new_leader_does_not_know_what_ran_before_it_has_read_it(model:
             assert False not in seen
             assert not await b.election.mark_reboot_ran("once")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_nodes_of_one_name_elect_one_leader_all_the_same(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_nodes_with_the_same_name_elect_one_leader(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
-        twins = [Running(node, etcd, "same"), Running(node, etcd, "same")]
+        twins = [RunningElection(node, etcd, "same"), RunningElection(node, etcd, "same")]
         twins[1].host.ids = type(twins[1].host.ids)("another process")
         twins[1].election = make(twins[1].host.context("etcd", twins[1].settings), twins[1].host)
         async with anyio.create_task_group() as tasks:
@@ -373,13 +365,11 @@ def test_nodes_of_one_name_elect_one_leader_all_the_same(model: Any, node: Any) 
             await until(lambda: twins[1].leads, within=1)
             twins[1].scope.cancel()
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_b22_a_lease_that_etcd_extends_at_its_own_elections_only_delays_the_successor(
-    model: Any, elections: Any
-) -> None:
-    async def story() -> None:
+def test_a_lease_that_etcd_extends_at_its_own_elections_only_delays_the_successor(model: Any, elections: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         async with elections(etcd, "a", "b") as (a, b):
             a.line.cut = "silent"
@@ -390,31 +380,29 @@ def test_b22_a_lease_that_etcd_extends_at_its_own_elections_only_delays_the_succ
             assert not b.leads
             await until(lambda: b.leads, within=15 + 2, what="the takeover")
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 def test_certificates_that_do_not_load_refuse_the_start_with_the_name_of_the_file(
     model: Any, node: Any, tmp_path: Path
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         path = tmp_path / "absent.pem"
-        a = Running(node, model(), "a", endpoints=["https://member-1:2379"], tls={"ca": str(path)})
+        a = RunningElection(node, model(), "a", endpoints=["https://member-1:2379"], tls={"ca": str(path)})
         with pytest.raises(PluginError, match=r"absent\.pem cannot be read"), anyio.fail_after(60):
             await a.election.run(a.host, task_status=anyio.TASK_STATUS_IGNORED)
         with pytest.raises(PluginError, match=r"absent\.pem cannot be read"):
             await a.election.rehearse()
         assert a.line.calls == []
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_certificates_that_rotate_are_used_within_a_minute_and_cost_no_leadership(
-    model: Any, elections: Any, tmp_path: Path
-) -> None:
+def test_rotated_certificates_are_used_within_a_minute(model: Any, elections: Any, tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
     trustme.CA().cert_pem.write_to_path(str(path))
 
-    async def story() -> None:
+    async def scenario() -> None:
         def refuse_first(url: str, path: str, body: Any) -> None:
             if "member-1" in url:
                 raise OSError("refused")
@@ -432,12 +420,12 @@ def test_certificates_that_rotate_are_used_within_a_minute_and_cost_no_leadershi
             await always(lambda: a.leads, during=20)
             assert a.line.tls is None
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_an_etcd_that_is_away_at_the_start_is_waited_for(model: Any, node: Any) -> None:
-    async def story() -> None:
-        a = Running(node, model(), "a")
+def test_startup_waits_for_an_unavailable_etcd(model: Any, node: Any) -> None:
+    async def scenario() -> None:
+        a = RunningElection(node, model(), "a")
         a.line.cut = "refused"
         async with anyio.create_task_group() as tasks:
             await tasks.start(a.run)
@@ -446,30 +434,30 @@ def test_an_etcd_that_is_away_at_the_start_is_waited_for(model: Any, node: Any) 
             await until(lambda: a.leads, within=5)
             a.scope.cancel()
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_the_election_has_all_optional_sides(model: Any, node: Any) -> None:
-    async def story() -> None:
-        election: Election = Running(node, model(), "a").election
+def test_election_implements_all_optional_protocols(model: Any, node: Any) -> None:
+    async def scenario() -> None:
+        election: Election = RunningElection(node, model(), "a").election
         assert isinstance(election, RebootLedger)
         assert isinstance(election, Observable)
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
-def test_settings_of_another_parser_are_refused_without_being_shown() -> None:
-    async def story() -> None:
+def test_wrong_settings_type_is_rejected_without_showing_its_values() -> None:
+    async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a")
         with pytest.raises(PluginError, match="was not parsed by this plugin: dict"):
             make(host.context("etcd", {"password": "hunter2"}), host)
 
-    virtually(story)
+    run_in_virtual_time(scenario)
 
 
 @pytest.mark.parametrize(("ttl", "post"), [(15, 1.8), (9, 1.0), (5, 0.467), (3, 0.2), (600, 10.0)])
 def test_a_request_gets_a_fifth_of_the_round(ttl: float, post: float) -> None:
-    timing, budget = timing_of(ttl, 10.0)
+    timing, budget = compute_timing(ttl, 10.0)
     assert budget == pytest.approx(post, abs=0.001)
     assert timing.renew_every + timing.op_timeout <= ttl - timing.margin + 1e-9
     assert timing.watch + timing.op_timeout < ttl

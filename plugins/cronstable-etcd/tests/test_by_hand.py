@@ -1,4 +1,4 @@
-"""What others write at the keys of an election: operators, clones, other programs. Over the model, in virtual time."""
+"""Writes to the election's keys by operators, clones and other programs, on the model in virtual time."""
 
 from __future__ import annotations
 
@@ -18,10 +18,8 @@ Answering = Callable[..., HttpResponse]
 Story = Callable[[], Awaitable[None]]
 
 
-def test_b24_a_key_that_vanished_under_its_holder_and_was_won_by_another_refuses_the_first_ones_renewal(
-    model: Any, node: Any
-) -> None:
-    async def story() -> None:
+def test_renewal_fails_after_another_node_won_the_vanished_key(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.renewed(await a.win())
@@ -32,13 +30,13 @@ def test_b24_a_key_that_vanished_under_its_holder_and_was_won_by_another_refuses
         assert (answer.record.holder, answer.record.fence) == (b.me, second.fence)
         await b.renewed(second)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_key_deleted_by_hand_is_not_taken_while_its_lease_lives(model: Any, node: Any) -> None:
-    """Its holder may act until its next renewal tells it."""
+    """The holder may act until its next renewal."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -50,11 +48,11 @@ def test_a_key_deleted_by_hand_is_not_taken_while_its_lease_lives(model: Any, no
         assert isinstance(await a.store.renew(grant, nonce="n"), Vacant)
         assert (await a.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_key_deleted_by_hand_whose_holder_is_dead_is_free_after_the_ttl(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -63,13 +61,13 @@ def test_a_key_deleted_by_hand_whose_holder_is_dead_is_free_after_the_ttl(model:
         assert await b.store.observe() == Vacant(grant.fence)
         assert (await b.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_key_deleted_under_a_clone_is_not_taken_back_by_the_original(model: Any, node: Any) -> None:
-    """They share the lease, and the clone wrote last: it may act."""
+    """Both share the lease, and the clone may still act because it wrote last."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, clone = node(etcd, "a"), node(etcd, "a")
         grant = await a.win()
@@ -77,11 +75,11 @@ def test_a_key_deleted_under_a_clone_is_not_taken_back_by_the_original(model: An
         etcd.delete_by_hand(LEADER)
         assert isinstance(await a.store.acquire(a.me, TTL, nonce="n"), Seen)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_clock_that_is_years_behind_lowers_no_fence(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_slow_clock_does_not_lower_the_fence(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -89,11 +87,11 @@ def test_a_clock_that_is_years_behind_lowers_no_fence(model: Any, node: Any) -> 
         b.host.clock.step_wall(-10 * 365 * 86400)
         assert (await b.win()).fence == grant.fence + 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_everything_deleted_by_hand_does_not_lower_the_fence(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         b.host.clock.step_wall(-10 * 365 * 86400)
@@ -103,11 +101,11 @@ def test_everything_deleted_by_hand_does_not_lower_the_fence(model: Any, node: A
             etcd.delete_by_hand(key)
         assert (await b.win()).fence > first.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_value_put_by_hand_ends_the_term_and_is_removed_after_one_ttl(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -124,7 +122,7 @@ def test_a_value_put_by_hand_ends_the_term_and_is_removed_after_one_ttl(model: A
         assert isinstance(await b.store.observe(), Vacant)
         assert (await b.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(
@@ -137,10 +135,8 @@ def test_a_value_put_by_hand_ends_the_term_and_is_removed_after_one_ttl(model: A
     ],
     ids=["ttl", "fence", "negative", "booleans"],
 )
-def test_a_term_put_by_hand_with_numbers_that_are_none_is_removed_after_one_ttl(
-    model: Any, node: Any, term: bytes
-) -> None:
-    async def story() -> None:
+def test_manual_term_with_invalid_numbers_is_removed_after_one_ttl(model: Any, node: Any, term: bytes) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         etcd.put_by_hand(LEADER + b"/term", term)
@@ -153,11 +149,11 @@ def test_a_term_put_by_hand_with_numbers_that_are_none_is_removed_after_one_ttl(
         assert TTL - 2 <= looks <= TTL + 1
         assert (await a.win()).fence < 2**62
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_mark_put_by_hand_that_is_no_text_hides_no_other(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_undecodable_mark_does_not_hide_other_marks(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -165,11 +161,11 @@ def test_a_mark_put_by_hand_that_is_no_text_hides_no_other(model: Any, node: Any
         etcd.put_by_hand(LEADER + b"/reboot-ran/set/\xff", b"{}")
         assert await a.store.reboot_marks("set") == {"job"}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_value_that_is_put_again_and_again_by_hand_is_left_alone(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_repeatedly_written_manual_value_is_not_removed(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         b = node(etcd, "b")
         for number in range(40):
@@ -178,11 +174,11 @@ def test_a_value_that_is_put_again_and_again_by_hand_is_left_alone(model: Any, n
             await b.host.clock.sleep(5)
         assert LEADER in etcd.keys
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_value_that_is_put_again_while_it_is_removed_stays(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         b = node(etcd, "b")
         etcd.put_by_hand(LEADER, b"one")
@@ -197,11 +193,11 @@ def test_a_value_that_is_put_again_while_it_is_removed_stays(model: Any, node: A
         assert isinstance(await b.store.observe(), Seen)
         assert etcd.keys[LEADER].value == b"two"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_row_41_the_same_value_under_a_foreign_lease_is_somebody_else(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_same_name_under_another_lease_is_another_holder(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -213,11 +209,11 @@ def test_row_41_the_same_value_under_a_foreign_lease_is_somebody_else(model: Any
         await a.store.release(grant, ())
         assert etcd.keys[LEADER].lease == foreign
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_value_that_is_overwritten_under_our_own_lease_is_somebody_elses_write(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_overwrite_under_the_own_lease_counts_as_a_foreign_write(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -226,11 +222,11 @@ def test_a_value_that_is_overwritten_under_our_own_lease_is_somebody_elses_write
         assert isinstance(answer, Seen)
         assert answer.record.holder == Holder("x", "")
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_clones_renewal_is_noticed_by_its_nonce(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, clone = node(etcd, "a"), node(etcd, "a")
         grant = await a.win()
@@ -241,14 +237,12 @@ def test_a_clones_renewal_is_noticed_by_its_nonce(model: Any, node: Any) -> None
         await a.store.release(grant, ())
         assert LEADER in etcd.keys
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("value", [b"", b"[]", b"{", b'{"holder": 1}', b'{"holder": "a#b", "fence": "x"}', b"\xff"])
-def test_a_term_document_that_is_damaged_is_a_foreign_holder_until_it_is_written_anew(
-    model: Any, node: Any, value: bytes
-) -> None:
-    async def story() -> None:
+def test_damaged_term_document_counts_as_a_foreign_holder(model: Any, node: Any, value: bytes) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -262,12 +256,12 @@ def test_a_term_document_that_is_damaged_is_a_foreign_holder_until_it_is_written
         assert isinstance(answer, Seen)
         assert answer.record.holder == a.me
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("value", [b"", b"no number", b'{"fence": "x"}', b'{"fence": true}'])
-def test_a_fence_document_that_is_damaged_costs_no_fence(model: Any, node: Any, value: bytes) -> None:
-    async def story() -> None:
+def test_damaged_fence_document_does_not_lower_the_fence(model: Any, node: Any, value: bytes) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -278,11 +272,11 @@ def test_a_fence_document_that_is_damaged_costs_no_fence(model: Any, node: Any, 
         await b.host.clock.sleep(1)
         assert (await b.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_term_document_put_by_hand_is_no_wedge(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_manual_term_document_does_not_block_the_election(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         b = node(etcd, "b")
         etcd.put_by_hand(LEADER + b"/term", b"x")
@@ -292,13 +286,13 @@ def test_a_term_document_put_by_hand_is_no_wedge(model: Any, node: Any) -> None:
         assert isinstance(await b.store.observe(), Vacant)
         await b.win()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_holder_that_may_not_write_any_more_does_not_keep_the_key_from_the_others(model: Any, node: Any) -> None:
-    """etcd takes a keepalive from anybody who knows the lease."""
+def test_holder_without_write_permission_does_not_block_the_election(model: Any, node: Any) -> None:
+    """etcd accepts a keepalive without authentication."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         etcd.users["cron"] = "old"
         a, b = node(etcd, "a", password="old"), node(etcd, "b", password="new")
@@ -311,4 +305,4 @@ def test_a_holder_that_may_not_write_any_more_does_not_keep_the_key_from_the_oth
             await a.host.clock.sleep(1)
         assert (await b.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)

@@ -1,4 +1,4 @@
-"""The claim log on bad days: lost answers, operators, trims, a full store. Over the model, in virtual time."""
+"""The claim log with lost answers, manual changes, trims and a full store, on the model in virtual time."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ Story = Callable[[Any, Any], Awaitable[None]]
 
 
 @pytest.fixture
-def told(model: Any, node: Any) -> Callable[[Story], None]:
-    """Run a story about a model and a node ``a`` of it, in virtual time."""
+def run_scenario(model: Any, node: Any) -> Callable[[Story], None]:
+    """Run a scenario with a model and one node ``a``, in virtual time."""
 
-    def tell(story: Story) -> None:
+    def tell(scenario: Story) -> None:
         async def run() -> None:
             etcd = model()
-            await story(etcd, node(etcd, "a"))
+            await scenario(etcd, node(etcd, "a"))
 
         run_virtual(run)
 
@@ -39,19 +39,19 @@ def numbers(etcd: Any) -> list[bytes]:
     return sorted(key.removeprefix(LEADER + b"/log/") for key in etcd.keys if key.startswith(LEADER + b"/log/"))
 
 
-def test_an_append_is_one_request_and_leaves_one_key_on_no_lease(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_append_is_one_request_and_creates_one_unleased_key(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         before = len(a.line.calls)
         assert isinstance(await a.store.append(grant, 1, RECORD), Won)
         assert len(a.line.calls) == before + 1
         assert etcd.keys[LEADER + b"/log/000000000001"].lease == 0
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_the_lost_answer_of_an_append_is_unclear_and_its_bytes_are_known_again(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_append_with_a_lost_answer_is_ambiguous_and_recognised_on_retry(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
 
         def lose(url: str, path: str, body: Any) -> None:
@@ -65,14 +65,14 @@ def test_the_lost_answer_of_an_append_is_unclear_and_its_bytes_are_known_again(t
         assert await a.store.append(grant, 1, RECORD) == Taken(RECORD)
         assert numbers(etcd) == [b"000000000001"]
 
-    told(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("hand", ["put", "delete", "revoke"])
-def test_what_an_operator_does_to_the_leader_key_ends_the_claims_at_once(told: Any, hand: str) -> None:
-    """A put keeps the create revision and detaches the lease: comparing one of them is not enough (claims.md 1)."""
+def test_manual_change_of_the_leader_key_fences_appends(run_scenario: Any, hand: str) -> None:
+    """A put keeps the create revision but detaches the lease, so an append must compare both."""
 
-    async def story(etcd: Any, a: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.renewed(await a.win())
         assert isinstance(await a.store.append(grant, 1, RECORD), Won)
         if hand == "put":
@@ -84,11 +84,11 @@ def test_what_an_operator_does_to_the_leader_key_ends_the_claims_at_once(told: A
         assert await a.store.append(grant, 2, RECORD) == Fenced()
         assert numbers(etcd) == [b"000000000001"]
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_grant_that_the_host_rebuilt_appends_while_its_term_lasts(told: Any, node: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_grant_that_the_host_rebuilt_appends_while_its_term_lasts(run_scenario: Any, node: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         rebuilt = replace(grant, data=None)
         assert isinstance(await a.store.append(rebuilt, 1, RECORD), Won)
@@ -97,11 +97,11 @@ def test_a_grant_that_the_host_rebuilt_appends_while_its_term_lasts(told: Any, n
         await node(etcd, "b").win()
         assert await a.store.append(rebuilt, 2, RECORD) == Fenced()
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_an_etcd_out_of_space_is_no_full_log_since_it_may_have_written(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_full_etcd_is_ambiguous_rather_than_a_full_log(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         etcd.full = True
         with pytest.raises(StoreUnavailable, match="database space exceeded") as caught:
@@ -110,11 +110,11 @@ def test_an_etcd_out_of_space_is_no_full_log_since_it_may_have_written(told: Any
         etcd.full = False
         assert isinstance(await a.store.append(grant, 1, RECORD), Won)
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_the_number_of_keys_stays_bounded_and_a_trim_is_bounded_too(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_the_number_of_keys_stays_bounded_and_a_trim_is_bounded_too(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 2301):
             await a.store.append(grant, number, b"%d" % number)
@@ -127,11 +127,11 @@ def test_the_number_of_keys_stays_bounded_and_a_trim_is_bounded_too(told: Any) -
         assert (span.first, span.last) == (2250, 2300)
         assert await a.store.append(grant, 2249, OTHER) == Taken(b"")
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_successor_that_never_saw_the_low_mark_respects_it(told: Any, node: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_successor_that_never_saw_the_low_mark_respects_it(run_scenario: Any, node: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 10):
             await a.store.append(grant, number, b"%d" % number)
@@ -146,11 +146,11 @@ def test_a_successor_that_never_saw_the_low_mark_respects_it(told: Any, node: An
         await b.store.trim(second, 8)
         assert [number[-2:] for number in numbers(etcd)] == [b"08", b"09", b"10"]
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_trim_whose_answer_was_lost_costs_the_next_claim_one_more_request(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_trim_whose_answer_was_lost_costs_the_next_claim_one_more_request(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 10):
             await a.store.append(grant, number, RECORD)
@@ -167,11 +167,11 @@ def test_a_trim_whose_answer_was_lost_costs_the_next_claim_one_more_request(told
         assert len(a.line.calls) == before + 2
         assert await a.store.append(grant, 3, OTHER) == Taken(b"")
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_log_of_which_only_the_low_mark_is_left_does_not_begin_anew(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_fully_trimmed_log_keeps_its_numbering(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 10):
             await a.store.append(grant, number, RECORD)
@@ -182,11 +182,11 @@ def test_a_log_of_which_only_the_low_mark_is_left_does_not_begin_anew(told: Any)
         assert (span.first, span.last) == (6, 5)
         assert await a.store.append(grant, 1, OTHER) == Taken(b"")
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_low_mark_ahead_of_the_keys_that_were_copied_back_is_where_the_log_goes_on(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_restored_keys_below_the_low_mark_do_not_reset_the_numbering(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         await a.store.append(grant, 1, RECORD)
         etcd.put_by_hand(LOW, b"500")
@@ -195,11 +195,11 @@ def test_a_low_mark_ahead_of_the_keys_that_were_copied_back_is_where_the_log_goe
         assert await a.store.append(grant, 499, OTHER) == Taken(b"")
         assert isinstance(await a.store.append(grant, 500, OTHER), Won)
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_log_that_an_operator_deleted_with_its_low_mark_begins_anew(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_log_deleted_with_its_low_mark_restarts_its_numbering(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 10):
             await a.store.append(grant, number, RECORD)
@@ -210,27 +210,27 @@ def test_a_log_that_an_operator_deleted_with_its_low_mark_begins_anew(told: Any)
         assert (span.first, span.last) == (0, 0)
         assert isinstance(await a.store.append(grant, 1, OTHER), Won)
 
-    told(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("value", [b"", b"garbage", b"-3"])
-def test_a_damaged_low_mark_stops_the_claims_and_is_named(told: Any, value: bytes) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_damaged_low_mark_stops_the_claims_and_is_named(run_scenario: Any, value: bytes) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         etcd.put_by_hand(LOW, value)
         with pytest.raises(StoreUnavailable, match="cronstable/leader/log-low is damaged"):
             await a.store.append(grant, 1, RECORD)
         assert numbers(etcd) == []
 
-    told(story)
+    run_scenario(scenario)
 
 
 STRAYS = (b"0", b"0000000000011", b"1000", b"99999999999999")
-"""Before, among and after the records."""
+"""Key names that sort before, among and after the records."""
 
 
-def test_keys_that_can_be_no_records_are_put_aside_and_named(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_stray_keys_are_ignored_with_a_warning(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in (1, 2):
             await a.store.append(grant, number, RECORD)
@@ -242,14 +242,16 @@ def test_keys_that_can_be_no_records_are_put_aside_and_named(told: Any) -> None:
             assert [await a.store.read(number) for number in (1, 2, 3)] == [RECORD, RECORD, None]
         assert isinstance(await a.store.append(grant, 3, OTHER), Won)
         for name in STRAYS:
-            assert len(a.host.logged(f"/log/{name.decode()} is no record of the claim log")) == 1
+            assert len(a.host.logged(f"/log/{name.decode()} is not a record of the claim log")) == 1
 
-    told(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("name", STRAYS)
-def test_a_key_that_may_be_a_record_of_a_newer_version_stops_the_claims_and_is_named(told: Any, name: bytes) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_key_that_may_be_a_record_of_a_newer_version_stops_the_claims_and_is_named(
+    run_scenario: Any, name: bytes
+) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in (1, 2):
             await a.store.append(grant, number, RECORD)
@@ -262,22 +264,22 @@ def test_a_key_that_may_be_a_record_of_a_newer_version_stops_the_claims_and_is_n
         with pytest.raises(StoreUnavailable, match=f"log/{name.decode()} may be a record of the claim log"):
             await open_term()
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_log_among_too_many_foreign_keys_stops_the_claims(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_log_among_too_many_foreign_keys_stops_the_claims(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         await a.win()
         for number in range(30):
             etcd.put_by_hand(LEADER + b"/log/7%d" % number, b"x")
         with pytest.raises(StoreUnavailable, match="too many keys below the etcd key cronstable/leader/log/"):
             await a.store.span()
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_key_that_begins_with_no_digit_is_left_alone(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_key_that_begins_with_no_digit_is_left_alone(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         await a.store.append(grant, 1, RECORD)
         etcd.put_by_hand(LEADER + b"/log/notes", b"x")
@@ -286,11 +288,11 @@ def test_a_key_that_begins_with_no_digit_is_left_alone(told: Any) -> None:
         await a.store.trim(grant, 2)
         assert numbers(etcd) == [b"notes"]
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_a_new_term_reads_a_long_log_in_a_few_requests(told: Any, node: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_a_new_term_reads_a_long_log_in_a_few_requests(run_scenario: Any, node: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 301):
             await a.store.append(grant, number, b"%d" % number)
@@ -299,16 +301,16 @@ def test_a_new_term_reads_a_long_log_in_a_few_requests(told: Any, node: Any) -> 
         before = len(b.line.calls)
         assert [await b.store.read(number) for number in range(1, 301)] == [b"%d" % n for n in range(1, 301)]
         assert len(b.line.calls) - before <= 5
-        # What is not there yet is asked for each time.
+        # A missing record is not cached.
         assert await b.store.read(301) is None
         await a.store.append(grant, 301, RECORD)
         assert await b.store.read(301) == RECORD
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_the_stores_clock_is_what_the_member_says_and_may_be_missing(told: Any, answering: Answering) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_store_time_comes_from_the_member_and_is_optional(run_scenario: Any, answering: Answering) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         first = (await a.store.span()).at
         await a.host.clock.sleep(5)
@@ -319,11 +321,11 @@ def test_the_stores_clock_is_what_the_member_says_and_may_be_missing(told: Any, 
             a.line._serve = lambda *call, date=date: replace(real(*call), headers=date)
             assert (await a.store.span()).at is None
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_an_entry_is_on_a_lease_of_its_own_that_lives_while_it_is_refreshed(told: Any, node: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_an_entry_is_on_a_lease_of_its_own_that_lives_while_it_is_refreshed(run_scenario: Any, node: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         await a.store.put_entry(b"one")
         await a.store.release(grant, ())
@@ -337,11 +339,11 @@ def test_an_entry_is_on_a_lease_of_its_own_that_lives_while_it_is_refreshed(told
         await a.host.clock.sleep(TTL + 1)
         assert list(await b.store.entries()) == []
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_an_entry_whose_lease_is_gone_gets_another(told: Any) -> None:
-    async def story(etcd: Any, a: Any) -> None:
+def test_an_entry_whose_lease_is_gone_gets_another(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         await a.store.put_entry(b"one")
         (lease,) = etcd.leases
         etcd.revoke(lease)
@@ -351,28 +353,26 @@ def test_an_entry_whose_lease_is_gone_gets_another(told: Any) -> None:
         assert list(await a.store.entries()) == []
         assert etcd.leases == {}
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_of_two_clones_that_claim_one_number_exactly_one_wins_and_the_other_sees_that_it_did_not(
-    told: Any, node: Any
-) -> None:
-    """They share token, lease and term: what tells them apart is what they wrote (claims.md 4)."""
+def test_exactly_one_of_two_clones_wins_a_number(run_scenario: Any, node: Any) -> None:
+    """Clones share token, lease and term, so only their records differ."""
 
-    async def story(etcd: Any, a: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         clone = node(etcd, "a")
         assert isinstance(await a.store.append(grant, 1, RECORD), Won)
         assert await clone.store.append(grant, 1, OTHER) == Taken(RECORD)
         assert await clone.store.append(replace(grant, data=None), 1, OTHER) == Taken(RECORD)
 
-    told(story)
+    run_scenario(scenario)
 
 
-def test_an_etcd_restored_from_an_older_snapshot_shows_a_hole_and_lowers_no_fence(told: Any, node: Any) -> None:
-    """The promise ends there, and the next term can see it: a hole counts as damage (ADR 0026)."""
+def test_restore_from_a_snapshot_leaves_a_gap_and_keeps_the_fence(run_scenario: Any, node: Any) -> None:
+    """A restore can lose claims. The next term detects the gap and treats it as damage."""
 
-    async def story(etcd: Any, a: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
         grant = await a.win()
         for number in range(1, 4):
             await a.store.append(grant, number, RECORD)
@@ -380,7 +380,7 @@ def test_an_etcd_restored_from_an_older_snapshot_shows_a_hole_and_lowers_no_fenc
         for number in range(4, 7):
             await a.store.append(grant, number, RECORD)
         etcd.keys = snapshot
-        # The holder goes on where it was; its lease is in the snapshot too.
+        # The holder continues, because its lease is in the snapshot too.
         assert isinstance(await a.store.append(grant, 7, OTHER), Won)
         b = node(etcd, "b")
         span = await b.store.span()
@@ -389,4 +389,4 @@ def test_an_etcd_restored_from_an_older_snapshot_shows_a_hole_and_lowers_no_fenc
         await a.store.release(grant, ())
         assert (await b.win()).fence > grant.fence
 
-    told(story)
+    run_scenario(scenario)

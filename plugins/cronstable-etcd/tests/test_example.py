@@ -1,4 +1,4 @@
-"""What the README and ``example/etcd`` show is valid and is one cluster."""
+"""Validates the configurations in the README and in ``example/etcd``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every request of every call, struck by every fault of a network: what a store may say then, and what stands after."""
+"""Injects each network fault into each request of each call, and checks the result against the stored state."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ async def mark(node: Any, grant: Grant) -> object:
     return await node.store.mark_reboot(grant, "set", "job", nonce="n2")
 
 
-def struck(node: Any, etcd: Any, fault: HttpFault, number: int) -> tuple[Any, FaultyHttp]:
-    """A node whose request ``number`` from now on meets the fault."""
+def inject_fault(node: Any, etcd: Any, fault: HttpFault, number: int) -> tuple[Any, FaultyHttp]:
+    """Return a node whose request ``number``, counted from now, gets the fault."""
     one = node(etcd, "a")
     http = FaultyHttp(one.line, {("POST", number): fault}, one.host.clock)
     one.host.http = http
     return one, http
 
 
-async def said(what: Awaitable[object]) -> object:
+async def get_outcome(what: Awaitable[object]) -> object:
     try:
         with anyio.fail_after(60):
             return await what
@@ -50,13 +50,11 @@ async def said(what: Awaitable[object]) -> object:
 
 @pytest.mark.parametrize("number", [1, 2, 3])
 @pytest.mark.parametrize("fault", [*WITHOUT_AN_ANSWER, Twice()], ids=repr)
-def test_an_acquisition_that_is_struck_is_known_held_or_can_be_found_out(
-    model: Any, node: Any, fault: HttpFault, number: int
-) -> None:
-    async def story() -> None:
+def test_faulted_acquire_is_held_or_recoverable(model: Any, node: Any, fault: HttpFault, number: int) -> None:
+    async def scenario() -> None:
         etcd = model()
-        one, http = struck(node, etcd, fault, number)
-        answer = await said(one.store.acquire(one.me, 15.0, nonce="n1"))
+        one, http = inject_fault(node, etcd, fault, number)
+        answer = await get_outcome(one.store.acquire(one.me, 15.0, nonce="n1"))
         assert len(http.requests) >= number
         found = await node(etcd, "b").store.observe()
         if isinstance(answer, Held):
@@ -67,21 +65,21 @@ def test_an_acquisition_that_is_struck_is_known_held_or_can_be_found_out(
             assert answer.ambiguous, "it holds the lease, and was told that it cannot"
             assert found.record.nonce == "n1"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("number", [1, 2])
 @pytest.mark.parametrize("fault", [*WITHOUT_AN_ANSWER, Twice()], ids=repr)
 @pytest.mark.parametrize("call", [renew, append, release, mark])
-def test_a_call_under_a_term_that_is_struck_says_nothing_that_is_not_so(
+def test_faulted_call_never_reports_a_false_result(
     model: Any, node: Any, call: Call, fault: HttpFault, number: int
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
-        one, http = struck(node, etcd, fault, 1_000)
+        one, http = inject_fault(node, etcd, fault, 1_000)
         grant = await one.win()
         http.plan = {("POST", len(http.requests) + number): fault}
-        answer = await said(call(one, grant))
+        answer = await get_outcome(call(one, grant))
         other = node(etcd, "b").store
         found = await other.observe()
         if call is renew:
@@ -109,4 +107,4 @@ def test_a_call_under_a_term_that_is_struck_says_nothing_that_is_not_so(
         elif isinstance(found, Vacant):
             assert found.returned == ("run-1",)
 
-    run_virtual(story)
+    run_virtual(scenario)

@@ -1,4 +1,4 @@
-"""Members that fail, tokens that die, answers that are none: over the model, in virtual time."""
+"""Failing members, expired tokens and invalid answers, on the model in virtual time."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ def paths(node: Any) -> list[str]:
         (200, b"\xff\xfe"),
     ],
 )
-def test_b35_a_member_without_a_usable_answer_is_left_for_the_next_one(
+def test_unusable_answer_fails_over_to_the_next_member(
     model: Any, node: Any, answering: Answering, answer: Any
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=3)
         a.line.before = lambda url, path, body: answering(answer[1], answer[0]) if "member-1" in url else None
         assert "header" in await read(a)
@@ -59,13 +59,13 @@ def test_b35_a_member_without_a_usable_answer_is_left_for_the_next_one(
         await read(a)
         assert members(a) == ["1", "2", "2"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_calls_at_the_same_time_find_the_one_member_that_answers(model: Any, node: Any) -> None:
-    """A state store asks several things at once: one call's failure must not lead another one past that member."""
+def test_concurrent_calls_find_the_only_working_member(model: Any, node: Any) -> None:
+    """One call's failure must not make a concurrent call skip the working member."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=4)
 
         async def slow(url: str, path: str, body: Any) -> None:
@@ -88,11 +88,11 @@ def test_calls_at_the_same_time_find_the_one_member_that_answers(model: Any, nod
         await read(a)
         assert members(a) == ["3"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_calls_at_the_same_time_share_one_new_token(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_concurrent_calls_share_one_new_token(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         etcd.users["cron"] = "secret"
         a = node(etcd, "a", password="secret")
@@ -110,11 +110,11 @@ def test_calls_at_the_same_time_share_one_new_token(model: Any, node: Any) -> No
         assert paths(a).count("authenticate") == 1
         assert paths(a).count("txn") == 16
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b35_a_member_that_hangs_costs_its_share_of_the_round_and_no_more(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_hung_member_costs_one_request_timeout(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=2)
 
         async def hang(url: str, path: str, body: Any) -> None:
@@ -125,11 +125,11 @@ def test_b35_a_member_that_hangs_costs_its_share_of_the_round_and_no_more(model:
         await read(a)
         assert a.line.model.now == pytest.approx(1.8)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b34_an_older_raft_term_of_a_member_does_not_matter(model: Any, node: Any, answering: Answering) -> None:
-    async def story() -> None:
+def test_an_older_raft_term_of_a_member_does_not_matter(model: Any, node: Any, answering: Answering) -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=3)
         old = {"header": {"revision": "1", "raft_term": "1"}, "succeeded": True}
         a.line.before = lambda url, path, body: answering(old) if "member-1" in url else None
@@ -137,11 +137,11 @@ def test_b34_an_older_raft_term_of_a_member_does_not_matter(model: Any, node: An
         a.line.before = lambda url, path, body: answering({"error": "x", "code": 14}, 503) if "1:" in url else None
         assert (await read(a))["header"]["raft_term"] == "2"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_when_no_member_answers_every_one_was_asked_once_and_all_are_named(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=3)
         a.line.cut = "refused"
         with pytest.raises(StoreUnavailable, match=r"member-1.*member-2.*member-3") as failure:
@@ -149,11 +149,11 @@ def test_when_no_member_answers_every_one_was_asked_once_and_all_are_named(model
         assert failure.value.ambiguous
         assert members(a) == ["1", "2", "3"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_refusal_is_not_taken_to_another_member(model: Any, node: Any, answering: Answering) -> None:
-    async def story() -> None:
+def test_refusal_does_not_fail_over(model: Any, node: Any, answering: Answering) -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=3)
         denied = {"error": "etcdserver: permission denied", "message": "etcdserver: permission denied", "code": 7}
         a.line.before = lambda url, path, body: answering(denied, 403)
@@ -164,7 +164,7 @@ def test_a_refusal_is_not_taken_to_another_member(model: Any, node: Any, answeri
         with pytest.raises(StoreUnavailable, match="kv/txn: etcdserver: permission denied"):
             await a.store.observe()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(
@@ -182,30 +182,28 @@ def test_a_refusal_is_not_taken_to_another_member(model: Any, node: Any, answeri
         {"header": {"revision": "1"}, "responses": []},
     ],
 )
-def test_json_that_is_no_transactions_answer_is_unavailable_and_nothing_else(
+def test_invalid_transaction_answer_raises_store_unavailable(
     model: Any, node: Any, answering: Answering, document: Any
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         a.line.before = lambda url, path, body: answering(document)
         with pytest.raises(StoreUnavailable):
             await a.store.observe()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("body", [b'{"ID": "x", "TTL": "15"}', b'{"TTL": "15"}', b'{"ID": "5"}', b'{"ID": []}'])
-def test_a_grant_that_is_none_is_unavailable_and_not_used(
-    model: Any, node: Any, answering: Answering, body: bytes
-) -> None:
-    async def story() -> None:
+def test_invalid_lease_grant_raises_store_unavailable(model: Any, node: Any, answering: Answering, body: bytes) -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         a.line.before = lambda url, path, _: answering(body) if path.endswith("grant") else None
         with pytest.raises(StoreUnavailable):
             await a.store.acquire(a.me, 15.0, nonce="n")
         assert paths(a) == ["txn", "grant"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 # -- auth
@@ -218,13 +216,13 @@ def secured(model: Any) -> Any:
 
 
 def test_a_token_is_fetched_once_and_sent_as_it_is(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(secured(model), "a", password="secret")
         await read(a)
         await read(a)
         assert paths(a) == ["authenticate", "txn", "txn"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(
@@ -237,10 +235,10 @@ def test_a_token_is_fetched_once_and_sent_as_it_is(model: Any, node: Any) -> Non
         (401, b"Unauthorized"),
     ],
 )
-def test_b28_a_dead_token_is_replaced_whatever_call_says_so(
+def test_expired_token_is_replaced_on_any_call(
     model: Any, node: Any, answering: Answering, status: int, error: Any
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = secured(model)
         a = node(etcd, "a", password="secret")
         await read(a)
@@ -251,11 +249,11 @@ def test_b28_a_dead_token_is_replaced_whatever_call_says_so(
         await read(a)
         assert paths(a) == ["authenticate", "txn", "txn", "authenticate", "txn"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b27_a_connection_that_is_closed_without_a_byte_may_mean_a_dead_token(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_empty_response_triggers_a_new_login(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = secured(model)
         a = node(etcd, "a", members=2, password="secret")
         await read(a)
@@ -270,11 +268,11 @@ def test_b27_a_connection_that_is_closed_without_a_byte_may_mean_a_dead_token(mo
         assert paths(a) == ["authenticate", "txn", "txn", "authenticate", "txn"]
         assert set(members(a)) == {"1"}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b27_a_member_that_goes_on_hanging_up_is_left_after_one_more_try(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_a_member_that_goes_on_hanging_up_is_left_after_one_more_try(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         a = node(model(), "a", members=2)
 
         def hang_up(url: str, path: str, body: Any) -> None:
@@ -285,13 +283,11 @@ def test_b27_a_member_that_goes_on_hanging_up_is_left_after_one_more_try(model: 
         await read(a)
         assert members(a) == ["1", "1", "2"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_token_that_is_refused_again_at_once_is_not_fetched_for_ever(
-    model: Any, node: Any, answering: Answering
-) -> None:
-    async def story() -> None:
+def test_token_refresh_is_not_retried_forever(model: Any, node: Any, answering: Answering) -> None:
+    async def scenario() -> None:
         a = node(secured(model), "a", password="secret")
         refusal = {"error": "etcdserver: invalid auth token", "code": 16}
         a.line.before = lambda url, path, body: answering(refusal, 401) if path.endswith("txn") else None
@@ -299,21 +295,21 @@ def test_a_token_that_is_refused_again_at_once_is_not_fetched_for_ever(
             await read(a)
         assert paths(a) == ["authenticate", "txn", "authenticate", "txn"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_wrong_password_is_named_without_being_repeated(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_wrong_password_is_reported_but_not_shown(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         a = node(secured(model), "a", password="hunter2")
         with pytest.raises(StoreUnavailable, match="does not accept the user cron") as failure:
             await a.store.observe()
         assert "hunter2" not in str(failure.value)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_an_etcd_without_authentication_is_used_without_and_warned_about(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_disabled_authentication_is_accepted_with_a_warning(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         a = node(model(), "a", password="secret")
         await read(a)
         await read(a)
@@ -323,27 +319,27 @@ def test_an_etcd_without_authentication_is_used_without_and_warned_about(model: 
         await read(a)
         assert paths(a)[3:] == ["txn", "authenticate", "txn"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 CN = "CommonName of client sending a request against gateway will be ignored and not used as expected"
 
 
-@pytest.mark.parametrize("said", [{"error": CN, "message": CN, "code": 3}, CN.encode() + b"\n"])
-def test_b38_a_client_certificate_with_a_common_name_is_explained(
-    model: Any, node: Any, answering: Answering, said: Any
+@pytest.mark.parametrize("message", [{"error": CN, "message": CN, "code": 3}, CN.encode() + b"\n"])
+def test_a_client_certificate_with_a_common_name_is_explained(
+    model: Any, node: Any, answering: Answering, message: Any
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
-        a.line.before = lambda url, path, body: answering(said, 400)
+        a.line.before = lambda url, path, body: answering(message, 400)
         with pytest.raises(StoreUnavailable, match="takes no client certificate that has a common name"):
             await a.store.observe()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_64_bit_numbers_cross_the_wire_as_text(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         await a.store.acquire(a.me, 15.0, nonce="n")
         numbers: list[str] = []
@@ -353,4 +349,4 @@ def test_64_bit_numbers_cross_the_wire_as_text(model: Any, node: Any) -> None:
         assert len(sent) == 3
         assert numbers == []
 
-    run_virtual(story)
+    run_virtual(scenario)

@@ -1,4 +1,4 @@
-"""The store on bad days, over the model of etcd in virtual time. Names say what goes wrong."""
+"""The lease store under faults, on the model in virtual time."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ Answering = Callable[..., HttpResponse]
 Story = Callable[[], Awaitable[None]]
 
 
-# -- what stands in etcd
+# -- stored keys
 
 
 def test_the_value_of_the_key_is_the_name_of_the_leader(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "node-a")
         grant = await a.renewed(await a.win())
         keys = a.line.model.keys
@@ -39,11 +39,11 @@ def test_the_value_of_the_key_is_the_name_of_the_leader(model: Any, node: Any) -
         assert keys[LEADER].lease == keys[LEADER + b"/term"].lease == a.store.lease_id
         assert keys[LEADER + b"/fence"].lease == 0
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_dead_holder_is_forgotten_after_the_ttl_and_its_fence_is_not(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_dead_holder_expires_and_its_fence_remains(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -53,11 +53,11 @@ def test_a_dead_holder_is_forgotten_after_the_ttl_and_its_fence_is_not(model: An
         assert await b.store.observe() == Vacant(grant.fence)
         assert (await b.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_renewal_extends_the_lease_by_a_whole_ttl(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a, b = (node(etcd, name) for etcd in [model()] for name in "ab")
         grant = await a.win()
         for _ in range(5):
@@ -66,11 +66,11 @@ def test_a_renewal_extends_the_lease_by_a_whole_ttl(model: Any, node: Any) -> No
         assert isinstance(await b.store.observe(), Seen)
         assert grant.expires_at == a.host.clock.now().wall + TTL
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_two_nodes_of_one_name_are_told_apart(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_nodes_with_the_same_name_are_distinguished(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, twin = node(etcd, "same"), node(etcd, "same")
         twin.me = Holder("same", "another token")
@@ -80,31 +80,31 @@ def test_two_nodes_of_one_name_are_told_apart(model: Any, node: Any) -> None:
         assert answer.record.holder == a.me
         await a.renewed(grant)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-# -- leases that are not what was asked for
+# -- unexpected ttls
 
 
 @pytest.mark.parametrize(
     "reply", [{"result": {"header": {"revision": "9"}, "ID": "7"}}, {"result": {"TTL": "-644865"}}]
 )
-def test_b31_a_keepalive_without_a_ttl_means_that_the_lease_is_lost(
+def test_a_keepalive_without_a_ttl_means_that_the_lease_is_lost(
     model: Any, node: Any, answering: Answering, reply: Any
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         grant = await a.win()
         a.line.before = lambda url, path, body: answering(reply) if path.endswith("keepalive") else None
         assert isinstance(await a.store.renew(grant, nonce="n"), Vacant)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b25_a_key_that_outlives_its_lease_is_taken_back_by_its_own_process_and_by_no_other(
+def test_key_that_outlives_its_lease_is_reclaimed_only_by_its_process(
     model: Any, node: Any, answering: Answering
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -115,22 +115,22 @@ def test_b25_a_key_that_outlives_its_lease_is_taken_back_by_its_own_process_and_
         assert isinstance(await b.store.acquire(b.me, TTL, nonce="n"), Seen)
         assert (await a.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_b36_a_ttl_beyond_what_was_asked_for_is_not_believed(model: Any, node: Any, answering: Answering) -> None:
-    async def story() -> None:
+def test_granted_ttl_is_capped_at_the_requested_one(model: Any, node: Any, answering: Answering) -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         grant = await a.win()
         reply = {"result": {"ID": "1", "TTL": "9223372036"}}
         a.line.before = lambda url, path, body: answering(reply) if path.endswith("keepalive") else None
         assert (await a.renewed(grant)).ttl == TTL
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_ttl_below_what_was_asked_for_is_honoured_and_recovers(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_shorter_granted_ttl_is_honoured_and_recovers(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         etcd.longest = 4
         a = node(etcd, "a")
@@ -140,11 +140,11 @@ def test_a_ttl_below_what_was_asked_for_is_honoured_and_recovers(model: Any, nod
         etcd.longest = 1 << 40
         assert (await a.renewed(grant)).ttl == TTL
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_lease_revoked_by_hand_ends_the_term_at_the_next_renewal(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -152,11 +152,11 @@ def test_a_lease_revoked_by_hand_ends_the_term_at_the_next_renewal(model: Any, n
         assert await a.store.renew(grant, nonce="n") == Vacant(grant.fence)
         assert (await a.win()).fence > grant.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_race_that_is_lost_leaves_no_lease_behind(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
 
@@ -168,11 +168,11 @@ def test_a_race_that_is_lost_leaves_no_lease_behind(model: Any, node: Any) -> No
         assert isinstance(await a.store.acquire(a.me, TTL, nonce="n"), Seen)
         assert list(etcd.leases) == [b.store.lease_id]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_term_that_came_and_went_between_a_look_and_a_win_has_a_lower_fence(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_fence_exceeds_a_term_between_the_read_and_the_write(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         between: list[Grant] = []
@@ -185,14 +185,14 @@ def test_a_term_that_came_and_went_between_a_look_and_a_win_has_a_lower_fence(mo
         a.line.after = come_and_go
         assert (await a.win()).fence > between[0].fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 # -- answers that are lost
 
 
 def test_an_acquisition_whose_answer_is_lost_leaves_nothing_or_is_adopted(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
 
@@ -213,11 +213,11 @@ def test_an_acquisition_whose_answer_is_lost_leaves_nothing_or_is_adopted(model:
         adopted = Grant(record.holder, record.fence, record.nonce, record.ttl)
         assert (await a.renewed(adopted)).fence == record.fence
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_renewal_that_is_sent_twice_counts_once(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a", members=2)
         grant = await a.win()
@@ -234,14 +234,14 @@ def test_a_renewal_that_is_sent_twice_counts_once(model: Any, node: Any) -> None
         assert (again.grant.nonce, etcd.keys[LEADER].mod) == ("n2", again.grant.data.mod)  # type: ignore[attr-defined]
         await a.renewed(again.grant)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 # -- release
 
 
 def test_a_release_after_the_key_was_deleted_by_hand_ends_the_lease(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -249,11 +249,11 @@ def test_a_release_after_the_key_was_deleted_by_hand_ends_the_lease(model: Any, 
         await a.store.release(grant, ())
         assert await b.store.observe() == Vacant(grant.fence)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_release_ends_the_lease_and_keeps_fence_and_run_ids(model: Any, node: Any) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -262,11 +262,11 @@ def test_a_release_ends_the_lease_and_keeps_fence_and_run_ids(model: Any, node: 
         assert list(etcd.keys) == [LEADER + b"/fence"]
         assert await a.store.observe() == Vacant(grant.fence, ("r1",))
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_an_etcd_out_of_space_leaves_no_leader_and_still_lets_one_go(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_full_etcd_has_no_leader_but_allows_a_release(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -281,12 +281,12 @@ def test_an_etcd_out_of_space_leaves_no_leader_and_still_lets_one_go(model: Any,
             await a.store.acquire(a.me, TTL, nonce="n")
         assert etcd.leases == {}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("code", [3, 7, 16])
 def test_a_release_that_etcd_denies_is_not_tried_again(model: Any, node: Any, answering: Answering, code: int) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a = node(etcd, "a")
         grant = await a.win()
@@ -298,11 +298,11 @@ def test_a_release_that_etcd_denies_is_not_tried_again(model: Any, node: Any, an
         assert etcd.now == 0.0
         assert len(a.line.calls) - asked == 2, "the write, and the end of the lease"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_release_by_a_user_who_is_not_accepted_any_more_is_not_tried_again(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_release_with_rejected_credentials_is_not_retried(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         etcd.users = {"cron": "old"}
         a = node(etcd, "a", password="old")
@@ -312,14 +312,14 @@ def test_a_release_by_a_user_who_is_not_accepted_any_more_is_not_tried_again(mod
             await a.store.release(grant, ["r1"])
         assert etcd.now == 0.0
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 # -- watching
 
 
-def test_a_release_is_seen_at_once_by_who_watches(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_watcher_sees_a_release_at_once(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b", watch=5.0)
         grant = await a.win()
@@ -340,11 +340,11 @@ def test_a_release_is_seen_at_once_by_who_watches(model: Any, node: Any) -> None
         assert answers == [(3.0, Vacant(grant.fence))]
         assert b.line.watches == 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_watch_ends_by_itself_and_what_stands_there_is_read_afresh(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_lease_is_reread_after_a_watch_times_out(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b", watch=5.0)
         grant = await a.win()
@@ -354,11 +354,11 @@ def test_a_watch_ends_by_itself_and_what_stands_there_is_read_afresh(model: Any,
         assert isinstance(answer, Seen)
         assert (etcd.now, answer.record.nonce) == (5.0, grant.nonce)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_watch_that_fails_is_made_up_for_by_polling(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_failed_watch_falls_back_to_polling(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b", watch=5.0)
         await a.win()
@@ -371,7 +371,7 @@ def test_a_watch_that_fails_is_made_up_for_by_polling(model: Any, node: Any) -> 
             assert isinstance(await b.store.observe(), Seen)
         assert (etcd.now, b.line.watches) == (0.0, 1)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_host_without_streams_polls(model: Any, node: Any) -> None:
@@ -379,7 +379,7 @@ def test_a_host_without_streams_polls(model: Any, node: Any) -> None:
         def __init__(self, line: Any) -> None:
             self.request = line.request
 
-    async def story() -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b", watch=5.0)
         await a.win()
@@ -388,18 +388,16 @@ def test_a_host_without_streams_polls(model: Any, node: Any) -> None:
             assert isinstance(await b.store.observe(), Seen)
         assert etcd.now == 0.0
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 # -- marks
 
 
-def test_marks_of_old_job_sets_are_pruned_and_those_of_the_live_one_never(
-    model: Any, node: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("cronstable_etcd.reboot.KEPT", 4)
+def test_only_marks_of_old_job_sets_are_pruned(model: Any, node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cronstable_etcd.reboot.MAX_MARKS", 4)
 
-    async def story() -> None:
+    async def scenario() -> None:
         a = node(model(), "a")
         grant = await a.win()
         for scope in ("old", "live"):
@@ -410,11 +408,11 @@ def test_marks_of_old_job_sets_are_pruned_and_those_of_the_live_one_never(
         assert await a.store.reboot_marks("old") == frozenset()
         assert len(await a.store.reboot_marks("live")) == 5
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_mark_of_a_term_that_ended_is_refused_also_for_a_grant_that_was_rebuilt(model: Any, node: Any) -> None:
-    async def story() -> None:
+def test_rebuilt_grant_of_an_ended_term_cannot_mark(model: Any, node: Any) -> None:
+    async def scenario() -> None:
         etcd = model()
         a, b = node(etcd, "a"), node(etcd, "b")
         grant = await a.win()
@@ -425,4 +423,4 @@ def test_a_mark_of_a_term_that_ended_is_refused_also_for_a_grant_that_was_rebuil
         assert not await a.store.mark_reboot(rebuilt, "set", "two", nonce="m2")
         assert not await a.store.mark_reboot(grant, "set", "two", nonce="m2")
 
-    run_virtual(story)
+    run_virtual(scenario)

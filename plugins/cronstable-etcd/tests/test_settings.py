@@ -1,4 +1,4 @@
-"""What the section may say, what it may not, and that no message repeats a password."""
+"""Validation of the etcd settings. No message may show a password."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import jsonschema
 import pytest
 from cronstable_etcd import cronstable_check_config, cronstable_election_backends, cronstable_state_stores
-from cronstable_etcd.settings import EtcdSettings, StateSettings, TlsFiles, parse, parse_state, redacted
+from cronstable_etcd.settings import EtcdSettings, StateSettings, TlsFiles, parse, parse_state, redact
 
 from cronstable.api import Capability, InvalidSettings, SecretSource, Severity
 
@@ -28,7 +28,7 @@ def test_an_empty_section_means_an_etcd_on_this_machine() -> None:
     assert parse({}) == EtcdSettings(("http://127.0.0.1:2379",), "cronstable/leader", 15.0, None, None, TlsFiles())
 
 
-def test_the_descriptor_promises_what_the_store_does() -> None:
+def test_descriptor_declares_the_capabilities_of_the_store() -> None:
     (backend,) = cronstable_election_backends()
     assert backend.name == "etcd"
     assert backend.capabilities == {
@@ -48,7 +48,7 @@ def test_the_schemas_examples_and_defaults_are_usable() -> None:
     assert parse(defaults) == parse({})
 
 
-def test_endpoints_lose_their_slash_and_their_doubles() -> None:
+def test_endpoints_are_normalised_and_deduplicated() -> None:
     section: Any = {"endpoints": ["http://a:1/", "http://a:1", "https://[::1]:2379"]}
     assert parse(section).endpoints == ("http://a:1", "https://[::1]:2379")
 
@@ -68,7 +68,7 @@ def test_endpoints_lose_their_slash_and_their_doubles() -> None:
         ("", "must begin with http"),
     ],
 )
-def test_an_endpoint_that_is_no_url_of_a_member_is_refused(url: str, wrong: str) -> None:
+def test_invalid_endpoint_is_refused(url: str, wrong: str) -> None:
     assert wrong in refused({"endpoints": ["http://good:1", url]})[("endpoints", 1)]
 
 
@@ -78,9 +78,9 @@ def test_an_endpoint_that_is_no_url_of_a_member_is_refused(url: str, wrong: str)
 )
 def test_a_password_in_an_endpoint_is_refused_and_not_repeated(url: str) -> None:
     message = refused({"endpoints": [url]})[("endpoints", 0)]
-    assert "do not belong into the URL" in message
+    assert "do not belong in the URL" in message
     assert "hunter2" not in message
-    assert "***@" in redacted(url)
+    assert "***@" in redact(url)
 
 
 @pytest.mark.parametrize("value", [[], None, "http://etcd"])
@@ -98,7 +98,7 @@ def test_an_election_name_must_be_a_key(name: str) -> None:
     assert ("electionName",) in refused({"electionName": name})
 
 
-def test_user_and_password_come_together() -> None:
+def test_user_and_password_require_each_other() -> None:
     assert "no password" in refused({**SECURE, "username": "cron"})[("username",)]
     assert "no username" in refused({**SECURE, "password": {"value": "x"}})[("password",)]
     assert "blank" in refused({**SECURE, "username": " ", "password": {"value": "x"}})[("username",)]
@@ -126,21 +126,21 @@ def test_tls_needs_an_endpoint_that_uses_it() -> None:
     assert parse(mixed).tls.ca == "a"
 
 
-def test_all_mistakes_come_at_once() -> None:
+def test_all_problems_are_reported_together() -> None:
     section = {"endpoints": ["nonsense"], "ttl": 1, "electionName": "", "username": "x", "tls": {"key": "k"}}
     assert set(refused(section)) >= {("endpoints", 0), ("ttl",), ("electionName",), ("username",), ("tls", "key")}
 
 
-def test_a_short_ttl_is_worth_a_word_and_nine_seconds_are_not() -> None:
-    def said(ttl: Any, backend: str = "etcd") -> list[Any]:
+def test_ttl_below_nine_seconds_gets_an_advisory() -> None:
+    def message(ttl: Any, backend: str = "etcd") -> list[Any]:
         return list(cronstable_check_config({"cluster": {"backend": backend, "etcd": {"ttl": ttl}}}))
 
-    (problem,) = said(5)
+    (problem,) = message(5)
     assert (problem.path, problem.severity) == (("cluster", "etcd", "ttl"), Severity.ADVISORY)
     assert "0.47 s" in problem.message
-    assert said(9) == []
-    assert said(5, "filesystem") == []
-    assert said("x") == []
+    assert message(9) == []
+    assert message(5, "filesystem") == []
+    assert message("x") == []
     assert list(cronstable_check_config({})) == []
 
 

@@ -1,4 +1,4 @@
-"""Certificates: loaded at start, loaded again when they change, kept while what is on disk is half-written."""
+"""Loading and reloading certificates, including half-written files."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import anyio
 import pytest
 import trustme
 from cronstable_etcd.settings import TlsFiles
-from cronstable_etcd.tls import LANE, READ_TIMEOUT, RECHECK, Tls
+from cronstable_etcd.tls import FILE_POLL_INTERVAL, LANE, READ_TIMEOUT, Tls
 
 from cronstable.api import PluginError
 from cronstable.testing.clock import VirtualClock, run_virtual, until
@@ -57,17 +57,17 @@ def run(function: Any) -> None:
 
 
 def test_without_files_there_is_no_context(host: FakeHost) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         tls = Tls(TlsFiles(), host)
         await tls.load()
-        await tls.keep()
+        await tls.poll_files()
         assert tls.context is None
 
-    run(story)
+    run(scenario)
 
 
 def test_unchanged_files_keep_their_context(files: Files, host: FakeHost) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         tls = Tls(files.settings, host)
         await tls.load()
         before = tls.context
@@ -75,11 +75,11 @@ def test_unchanged_files_keep_their_context(files: Files, host: FakeHost) -> Non
         assert before is not None
         assert tls.context is before
 
-    run(story)
+    run(scenario)
 
 
 def test_rotated_files_give_a_new_context(files: Files, host: FakeHost) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         tls = Tls(files.settings, host)
         await tls.load()
         before = tls.context
@@ -91,14 +91,14 @@ def test_rotated_files_give_a_new_context(files: Files, host: FakeHost) -> None:
         await tls.refresh()
         assert tls.context is again
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("damage", ["half a certificate", "another key", "no key", "empty ca"])
-def test_row_23_a_half_written_rotation_changes_nothing_and_is_tried_again(
+def test_a_half_written_rotation_changes_nothing_and_is_tried_again(
     files: Files, host: FakeHost, tmp_path: Path, damage: str
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         tls = Tls(files.settings, host)
         await tls.load()
         before = tls.context
@@ -124,13 +124,13 @@ def test_row_23_a_half_written_rotation_changes_nothing_and_is_tried_again(
         await tls.refresh()
         assert tls.context is not before
 
-    run(story)
+    run(scenario)
 
 
 def test_a_swapped_symlink_is_a_rotation(tmp_path: Path, host: FakeHost) -> None:
-    """As Kubernetes mounts secrets."""
+    """Kubernetes rotates mounted secrets by swapping a symlink."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         for version in ("one", "two"):
             (tmp_path / version).mkdir()
             Files(tmp_path / version)
@@ -144,26 +144,26 @@ def test_a_swapped_symlink_is_a_rotation(tmp_path: Path, host: FakeHost) -> None
         await tls.refresh()
         assert tls.context is not before
 
-    run(story)
+    run(scenario)
 
 
-def test_the_files_are_looked_at_twice_a_minute(files: Files) -> None:
-    async def story() -> None:
+def test_files_are_polled_twice_a_minute(files: Files) -> None:
+    async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a")
         tls = Tls(files.settings, host)
         await tls.load()
         before = tls.context
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(tls.keep)
+            tasks.start_soon(tls.poll_files)
             files.issue()
-            await until(lambda: tls.context is not before, within=RECHECK + 1, what="the new context")
+            await until(lambda: tls.context is not before, within=FILE_POLL_INTERVAL + 1, what="the new context")
             tasks.cancel_scope.cancel()
 
-    run(story)
+    run(scenario)
 
 
-def test_a_disk_that_hangs_refuses_the_start_and_later_only_keeps_the_old(files: Files) -> None:
-    async def story() -> None:
+def test_hung_disk_fails_startup_but_later_keeps_the_old_context(files: Files) -> None:
+    async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a")
         tls = Tls(files.settings, host)
         host.threads.hang.add(LANE)
@@ -177,14 +177,14 @@ def test_a_disk_that_hangs_refuses_the_start_and_later_only_keeps_the_old(files:
         assert tls.context is before
         assert host.logged(f"cluster.etcd.tls: no answer from the disk within {READ_TIMEOUT:g} s")
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("which", ["ca", "cert", "key"])
-def test_a_file_that_is_no_certificate_or_key_is_named(files: Files, host: FakeHost, which: str) -> None:
-    async def story() -> None:
+def test_invalid_certificate_or_key_is_named_in_the_error(files: Files, host: FakeHost, which: str) -> None:
+    async def scenario() -> None:
         getattr(files, which).write_text("hello")
         with pytest.raises(PluginError, match=str(getattr(files, which))):
             await Tls(files.settings, host).load()
 
-    run(story)
+    run(scenario)

@@ -1,4 +1,4 @@
-"""Election and state over etcd: the hooks. Everything else is imported when ``backend: etcd`` is chosen."""
+"""Hooks of the ``etcd`` election backend and state store. Each is imported only when it is configured."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from importlib import resources
 from typing import cast
 
 from cronstable.api import Capability, ElectionBackend, Json, JsonSchema, Problem, StateStoreBackend, hookimpl
-from cronstable_etcd.settings import advisories, parse, parse_state
+from cronstable_etcd.settings import find_advisories, parse, parse_state
 
 CAPABILITIES = frozenset(
     {
@@ -23,11 +23,11 @@ CAPABILITIES = frozenset(
 
 @hookimpl
 def cronstable_election_backends() -> Iterable[ElectionBackend]:
-    """The backend ``etcd``."""
+    """Register the ``etcd`` election backend."""
     yield ElectionBackend(
         name="etcd",
         factory="cronstable_etcd.backend:make",
-        schema=_schema("schema.json"),
+        schema=_load_schema("schema.json"),
         capabilities=CAPABILITIES,
         parse=parse,
     )
@@ -35,23 +35,23 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
 
 @hookimpl
 def cronstable_state_stores() -> Iterable[StateStoreBackend]:
-    """The store ``etcd``."""
+    """Register the ``etcd`` state store."""
     yield StateStoreBackend(
-        name="etcd", factory="cronstable_etcd.state:make", schema=_schema("state.schema.json"), parse=parse_state
+        name="etcd", factory="cronstable_etcd.state:make", schema=_load_schema("state.schema.json"), parse=parse_state
     )
 
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """What is allowed and yet worth a word (reference 3.4)."""
+    """Report advisories for valid but risky ``cluster.etcd`` settings."""
     cluster = config.get("cluster")
     if not isinstance(cluster, Mapping) or cluster.get("backend") != "etcd":
         return
     section = cluster.get("etcd")
-    for problem in advisories(section if isinstance(section, Mapping) else {}):
+    for problem in find_advisories(section if isinstance(section, Mapping) else {}):
         yield Problem(("cluster", "etcd", *problem.path), problem.message, problem.severity, hint=problem.hint)
 
 
-def _schema(name: str) -> JsonSchema:
+def _load_schema(name: str) -> JsonSchema:
     text = resources.files("cronstable_etcd").joinpath(name).read_text(encoding="utf-8")
     return cast("JsonSchema", json.loads(text))

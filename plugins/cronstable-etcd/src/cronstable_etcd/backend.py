@@ -1,4 +1,4 @@
-"""The backend ``etcd``: the host's lease driver over our store, and the certificates that go with it."""
+"""The ``etcd`` election backend: runs the host's lease driver on etcd and reloads rotated certificates."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from cronstable_etcd.settings import EtcdSettings
 from cronstable_etcd.tls import Tls
 
 POSTS_PER_ROUND = 5
-"""A renewal is two requests; the rest is for members that do not answer and for a new token (reference 3.5)."""
+"""Requests that must fit in one round: two for a renewal, the rest for failover and a new auth token."""
 
 
 def make(context: ElectionContext, host: Host) -> EtcdElection:
-    """The factory of the descriptor. Touches neither files nor the network."""
+    """Create the election without accessing files or the network."""
     settings = context.settings
     if not isinstance(settings, EtcdSettings):
         raise PluginError(f"cronstable-etcd: cluster.etcd was not parsed by this plugin: {type(settings).__name__}")
     return EtcdElection(context, host, settings)
 
 
-def timing_of(ttl: Seconds, connect_timeout: Seconds) -> tuple[LeaseTiming, Seconds]:
-    """Cadence and deadlines, and the seconds that one request may take.
+def compute_timing(ttl: Seconds, connect_timeout: Seconds) -> tuple[LeaseTiming, Seconds]:
+    """Return the lease timing and the timeout of one request in seconds.
 
-    A call may use the whole round, since it is several requests. A watch ends early enough for the look that follows
-    it to count while the last one still does.
+    A store call makes several requests, so it may use the whole round. A watch ends early enough for the next read to
+    extend quorum in time.
     """
     base = LeaseTiming.for_ttl(ttl, connect_timeout)
     post = min(connect_timeout, base.round_deadline / POSTS_PER_ROUND)
@@ -38,37 +38,30 @@ def timing_of(ttl: Seconds, connect_timeout: Seconds) -> tuple[LeaseTiming, Seco
 
 
 class EtcdElection:
-    """``Election``, ``RebootLedger``, ``Observable``, ``Claimant``: ``LeaseBackend``, whose certificates may rotate."""
+    """A ``LeaseBackend`` on etcd that also reloads its certificates."""
 
     def __init__(self, context: ElectionContext, host: Host, settings: EtcdSettings) -> None:
         self._settings = settings
         self._node_name = context.node_name
-        timing, post_timeout = timing_of(settings.ttl, context.connect_timeout)
+        timing, post_timeout = compute_timing(settings.ttl, context.connect_timeout)
         self._tls = Tls(settings.tls, host)
-        credentials = None
-        if settings.username is not None and settings.password is not None:
-            credentials = Credentials(settings.username, settings.password)
+        credentials = Credentials.of(settings.username, settings.password)
         gateway = Gateway(host, settings.endpoints, post_timeout=post_timeout, tls=self._tls, credentials=credentials)
         self._store = EtcdLeaseStore(host, gateway, settings.election, ttl=settings.ttl, watch=timing.watch)
         self._lease = LeaseBackend(
-            self._store,
-            context,
-            host,
-            timing=timing,
-            capabilities=CAPABILITIES,
-            describe=self._describe,
+            self._store, context, host, timing=timing, capabilities=CAPABILITIES, describe=self._describe
         )
 
     def view(self) -> ClusterView:
-        """See ``Election.view``. The lease block has the entries of reference 3.5: the lease id names the term."""
+        """Return the cluster view. The term is shown by its etcd lease id, not by its fence."""
         view = self._lease.view()
         if view.lease is None:
             return view
         lease_id = str(self._store.lease_id) if view.is_leader else None
         expiry = view.lease.expiry if view.is_leader else None
         fields = (("electionName", self._settings.election), ("leaseId", lease_id))
-        shown = replace(view.lease, identity=self._node_name, expiry=expiry, fence=None, fields=fields)
-        return replace(view, lease=shown)
+        lease = replace(view.lease, identity=self._node_name, expiry=expiry, fence=None, fields=fields)
+        return replace(view, lease=lease)
 
     async def wait_change(self) -> None:
         """See ``LeaseBackend.wait_change``."""
@@ -83,23 +76,23 @@ class EtcdElection:
         return await self._lease.mark_reboot_ran(job)
 
     def hurry(self) -> None:
-        """See ``Hasty.hurry``."""
+        """See ``SupportsFastStop.hurry``."""
         self._lease.hurry()
 
     async def rehearse(self) -> None:
-        """See ``Rehearsable.rehearse``: the certificates."""
+        """Check that the certificates load."""
         await self._tls.load()
 
     @property
     def claims(self) -> Claims | None:
-        """See ``Claimant.claims``."""
+        """See ``HasClaimLog.claims``."""
         return self._lease.claims
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """See ``Election.run``. Raises ``PluginError`` before it starts with certificates that do not load."""
+        """Run the election. Raise ``PluginError`` before starting if the certificates do not load."""
         await self._tls.load()
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self._tls.keep)
+            tasks.start_soon(self._tls.poll_files)
             await self._lease.run(host, task_status=task_status)
             tasks.cancel_scope.cancel()
 

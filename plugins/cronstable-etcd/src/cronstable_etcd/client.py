@@ -1,86 +1,97 @@
-"""The calls that stores make, over a gateway: transactions and leases, with every failure as ``StoreUnavailable``."""
+"""etcd transactions and leases. Every failure is raised as ``StoreUnavailable``."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Final
 
 from cronstable.api import Host, Json, Seconds, StoreUnavailable
 from cronstable_etcd import wire
-from cronstable_etcd.gateway import DENIED, NOT_FOUND, Denied, Gateway, Refused, Reply
-from cronstable_etcd.wire import Answer, Comparison, Operation
+from cronstable_etcd.gateway import DENIED_CODES, NOT_FOUND, Denied, Gateway, Refused, Reply
+from cronstable_etcd.wire import Answer, Comparison, KeyValue, Operation
+
+PAGE_SIZE: Final = 1000
+"""Maximum number of keys listed or removed per request."""
 
 
 class Client:
-    """One gateway as stores use it."""
+    """Typed etcd calls over a ``Gateway``."""
 
     def __init__(self, host: Host, gateway: Gateway) -> None:
         self._host = host
-        self._gateway = gateway
-
-    @property
-    def gateway(self) -> Gateway:
-        """What the calls go through."""
-        return self._gateway
+        self.gateway = gateway
 
     async def transact(
         self, compare: Sequence[Comparison], success: Sequence[Operation], failure: Sequence[Operation] = ()
     ) -> Answer:
-        """See ``wire.Transact``."""
-        reply = await self._ask("/v3/kv/txn", wire.transaction(compare, success, failure))
+        """Atomically run ``success`` if all comparisons hold, else ``failure``."""
+        parts = {"compare": compare, "success": success, "failure": failure}
+        reply = await self._request("/v3/kv/txn", {name: [dict(item) for item in part] for name, part in parts.items()})
         try:
-            answer = wire.answer(reply.body, reply.at)
+            answer = wire.decode_answer(reply.body, reply.at)
         except wire.Malformed as error:
-            raise StoreUnavailable(
-                f"etcd answered a transaction with something else: {error}", ambiguous=True
-            ) from None
+            raise StoreUnavailable(f"etcd's answer to a transaction is invalid: {error}", ambiguous=True) from None
         if not compare and not answer.succeeded:
-            raise StoreUnavailable("etcd answered a transaction without conditions as if it had some", ambiguous=True)
+            raise StoreUnavailable("etcd reported a failed comparison in a transaction that has none", ambiguous=True)
         ranges = sum("request_range" in operation for operation in (success if answer.succeeded else failure))
         if len(answer.found) < ranges:
             raise StoreUnavailable("etcd answered a transaction in part", ambiguous=True)
         return answer
 
-    async def new_lease(self, ttl: Seconds) -> tuple[int, Seconds]:
-        """An etcd lease and for how long it was granted: never longer than asked for, whatever the answer says."""
-        body = (await self._ask("/v3/lease/grant", {"TTL": str(math.ceil(ttl))})).body
-        lease, granted = _numbers(body, "ID", "TTL")
-        if lease == 0 or granted <= 0:
+    async def get(self, key: bytes) -> KeyValue | None:
+        """Read one key. Return None if it does not exist."""
+        return (await self.transact((), (wire.get(key),))).entries[0]
+
+    async def list_keys(self, prefix: bytes) -> AsyncIterator[bytes]:
+        """Yield the keys that start with ``prefix``, in order."""
+        start, stop = prefix, wire.increment_prefix(prefix)
+        while True:
+            page = (await self.transact((), (wire.scan(start, stop, limit=PAGE_SIZE, keys_only=True),))).found[0]
+            for entry in page:
+                yield entry.key
+            if len(page) < PAGE_SIZE:
+                return
+            start = page[-1].key + b"\0"
+
+    async def grant_lease(self, ttl: Seconds) -> tuple[int, Seconds]:
+        """Create an etcd lease. Return its id and its granted ttl, capped at ``ttl``."""
+        lease = _decode_lease((await self._request("/v3/lease/grant", {"TTL": str(math.ceil(ttl))})).body)
+        if lease.id == 0 or lease.ttl <= 0:
             raise StoreUnavailable("etcd granted no lease")
-        return lease, min(float(granted), ttl)
+        return lease.id, min(float(lease.ttl), ttl)
 
     async def keep_alive(self, lease: int, ttl: Seconds) -> Seconds:
-        """Seconds that ``lease`` lives from now on, at most ``ttl``; 0 when it is over, which etcd says by silence."""
+        """Extend ``lease``. Return its remaining seconds, capped at ``ttl``, or 0 if it has expired."""
         try:
-            body = await self._gateway.call("/v3/lease/keepalive", {"ID": str(lease)})
+            body = await self.gateway.call("/v3/lease/keepalive", {"ID": str(lease)})
         except Refused as error:
             if error.code == NOT_FOUND:
                 return 0.0
             raise StoreUnavailable(f"keepalive: {error}") from None
-        (granted,) = _numbers(body, "TTL")
-        return max(0.0, min(float(granted), ttl))
+        return max(0.0, min(float(_decode_lease(body).ttl), ttl))
 
-    async def end_lease(self, lease: int) -> bool:
-        """Revoke, best effort: a lease that is left ends by itself. True when it is over, and with it its keys."""
+    async def revoke_lease(self, lease: int) -> bool:
+        """Try to revoke ``lease``. Return True if it and its keys are gone. Otherwise it expires on its own."""
         try:
-            await self._gateway.call("/v3/lease/revoke", {"ID": str(lease)})
+            await self.gateway.call("/v3/lease/revoke", {"ID": str(lease)})
         except (Refused, StoreUnavailable) as error:
             if isinstance(error, Refused) and error.code == NOT_FOUND:
                 return True
-            self._host.log.debug("an etcd lease runs out by itself: %s", error)
+            self._host.log.debug("an etcd lease could not be revoked and will expire: %s", error)
             return False
         return True
 
-    async def _ask(self, path: str, body: Mapping[str, Json]) -> Reply:
+    async def _request(self, path: str, body: Mapping[str, Json]) -> Reply:
         try:
-            return await self._gateway.ask(path, body)
+            return await self.gateway.send(path, body)
         except Refused as error:
-            sort = Denied if error.code in DENIED else StoreUnavailable
-            raise sort(f"{path.removeprefix('/v3/')}: {error}") from None
+            error_type = Denied if error.code in DENIED_CODES else StoreUnavailable
+            raise error_type(f"{path.removeprefix('/v3/')}: {error}") from None
 
 
-def _numbers(body: Mapping[str, Json], *keys: str) -> tuple[int, ...]:
+def _decode_lease(body: Mapping[str, Json]) -> wire.Lease:
     try:
-        return tuple(wire.number(body.get(key)) for key in keys)
+        return wire.convert(body, wire.Lease)
     except wire.Malformed as error:
-        raise StoreUnavailable(f"etcd answered about a lease with something else: {error}") from None
+        raise StoreUnavailable(f"etcd's answer to a lease request is invalid: {error}") from None

@@ -1,4 +1,4 @@
-"""Unfinished runs: a key per process on a lease of its own, since letting go revokes the term's (claims.md 16)."""
+"""Unfinished-runs entries. Each process has one key on its own etcd lease, because a release revokes the term's."""
 
 from __future__ import annotations
 
@@ -10,11 +10,8 @@ from cronstable_etcd.client import Client
 from cronstable_etcd.record import Keys
 
 
-class EntryShelf:
-    """The entries of one election, and the one of this process among them. Raises ``StoreUnavailable``.
-
-    ``ttl``: seconds that an entry outlives its last refresh; who reads it has given up on it by then.
-    """
+class EntryKeys:
+    """The entries of one election. Each expires ``ttl`` seconds after its last write. Raises ``StoreUnavailable``."""
 
     def __init__(self, host: Host, client: Client, keys: Keys, ttl: Seconds) -> None:
         self._host = host
@@ -25,14 +22,14 @@ class EntryShelf:
         self._lease = 0
 
     async def put(self, data: bytes) -> None:
-        """Replace this process's entry and keep it for another ttl; nothing to say removes it."""
+        """Replace this process's entry and extend its ttl, or remove it if ``data`` is empty."""
         if not data:
             await self._remove()
             return
         if self._lease and await self._client.keep_alive(self._lease, self._ttl) <= 0:
             self._lease = 0
         if not self._lease:
-            self._lease, _ = await self._client.new_lease(self._ttl)
+            self._lease, _ = await self._client.grant_lease(self._ttl)
         self._name = self._name or self._host.ids.token(6).encode("ascii")
         await self._client.transact((), (wire.put(self._keys.runs + self._name, data, self._lease),))
 
@@ -42,10 +39,10 @@ class EntryShelf:
             self._name = b""
         lease, self._lease = self._lease, 0
         if lease:
-            await self._client.end_lease(lease)
+            await self._client.revoke_lease(lease)
 
-    async def all(self) -> Sequence[bytes]:
-        """What all processes say."""
+    async def read_all(self) -> Sequence[bytes]:
+        """Return the entries of all processes."""
         runs = self._keys.runs
-        answer = await self._client.transact((), (wire.scan(runs, wire.after(runs)),))
+        answer = await self._client.transact((), (wire.scan(runs, wire.increment_prefix(runs)),))
         return [entry.value for entry in answer.found[0]]

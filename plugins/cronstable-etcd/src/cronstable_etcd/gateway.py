@@ -1,4 +1,4 @@
-"""One etcd cluster through the JSON gateway of its members: which member to ask, as whom, and what errors mean."""
+"""HTTP access to etcd's JSON gateway: failover between members, authentication and error mapping."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import math
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from typing import Final
 
 import anyio
+from msgspec import Struct
 
 from cronstable.api import Host, HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable
 from cronstable_etcd import wire
@@ -22,22 +22,22 @@ NOT_FOUND: Final = 5
 PERMISSION_DENIED: Final = 7
 INVALID_ARGUMENT: Final = 3
 FAILED_PRECONDITION: Final = 9
-DENIED: Final = frozenset({INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED})
-"""gRPC codes of an answer that another try at once would not change."""
+DENIED_CODES: Final = frozenset({INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED})
+"""gRPC codes that an immediate retry would not change."""
 
-ELSEWHERE: Final = frozenset({4, 8, 13, 14})
-"""gRPC codes (deadline exceeded, resource exhausted, internal, unavailable) that another member may not answer."""
+FAILOVER_CODES: Final = frozenset({4, 8, 13, 14})
+"""gRPC codes that justify trying another member: deadline exceeded, resource exhausted, internal, unavailable."""
 
-STALE_TOKEN: Final = ("invalid auth token", "user name is empty", "revision of auth store is old")
-"""What etcd says with other codes when it means: authenticate again."""
+STALE_TOKEN_ERRORS: Final = ("invalid auth token", "user name is empty", "revision of auth store is old")
+"""Error messages that mean "authenticate again" although their code is not UNAUTHENTICATED."""
 
-TRY_TWICE_EVERY: Seconds = 5.0
+RESEND_INTERVAL: Seconds = 5.0
 
-COMMON_NAME: Final = "CommonName of client sending a request against gateway"
+COMMON_NAME_ERROR: Final = "CommonName of client sending a request against gateway"
 
 
 class Refused(Exception):
-    """etcd understood and said no. ``code``: gRPC's."""
+    """etcd rejected the request with the gRPC status ``code``."""
 
     def __init__(self, message: str, code: int) -> None:
         super().__init__(message)
@@ -45,45 +45,48 @@ class Refused(Exception):
 
 
 class Denied(StoreUnavailable):
-    """etcd answered, and does not let this node do it."""
+    """etcd denied the request, and a retry would not help."""
 
 
-class _TryElsewhere(Exception):
-    """This member gave no usable answer; ``emptied``: it hung up after the request was sent."""
+class _MemberFailed(Exception):
+    """A member gave no usable answer. ``hung_up`` means that it closed the connection after the request was sent."""
 
-    def __init__(self, message: str, *, emptied: bool = False) -> None:
+    def __init__(self, message: str, *, hung_up: bool = False) -> None:
         super().__init__(message)
-        self.emptied = emptied
+        self.hung_up = hung_up
 
 
 class _BadToken(Exception):
-    """The request was not looked at: the token is dead."""
+    """etcd did not process the request because the auth token is no longer valid."""
 
 
-@dataclass(frozen=True, slots=True)
-class Reply:
-    """What a member answered. ``at``: its clock then, wall seconds from the ``Date`` header, None when it sent none."""
+class Reply(Struct, frozen=True):
+    """A member's answer. ``at`` is the Unix time from its ``Date`` header, if any."""
 
     body: Mapping[str, Json]
     at: float | None
 
 
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """An etcd user. The password is read each time it is needed, so that a rotated one counts."""
+class Credentials(Struct, frozen=True):
+    """An etcd user. The password is reread at each login, so it can be rotated."""
 
     username: str
     password: SecretSource
 
+    @classmethod
+    def of(cls, username: str | None, password: SecretSource | None) -> Credentials | None:
+        """Return the credentials, or None if none are configured."""
+        return None if username is None or password is None else cls(username, password)
+
 
 class Gateway:
-    """Calls to a cluster. ``post_timeout``: seconds for one request to one member.
+    """Sends requests to an etcd cluster, and moves on to the next member when one fails.
 
-    ``where``: the section that describes it, for messages. ``watch_files``: nobody else looks after ``tls``.
+    A request may be sent twice, so callers must recognise their own writes by a nonce. Calls raise ``StoreUnavailable``
+    if no member gives a usable answer, and ``Refused`` if etcd rejects the request.
 
-    A member that fails is left for the next one, and the next call begins where the last one ended. Every request may
-    be sent again: whoever makes one knows its own effect by a nonce. Raises ``StoreUnavailable`` when no member gave a
-    usable answer, ``Refused`` when one said no.
+    ``post_timeout`` limits one request to one member. ``where`` is the configuration section named in errors. With
+    ``watch_files``, requests also check for rotated certificates.
     """
 
     def __init__(
@@ -106,61 +109,60 @@ class Gateway:
         self._watch_files = watch_files
         self._current = 0
         self._token: str | None = None
-        self._open = False
-        """The server said that it knows no authentication."""
-        self._once_until = -math.inf
+        self._auth_disabled = False
+        self._no_resend_before = -math.inf
         self._authenticating = anyio.Lock()
 
     async def call(self, path: str, body: Mapping[str, Json]) -> Mapping[str, Json]:
-        """POST ``body`` and give what came back, out of its ``result`` where the gateway streams."""
-        return (await self.ask(path, body)).body
+        """POST ``body`` to ``path`` and return the body of the answer."""
+        return (await self.send(path, body)).body
 
-    async def ask(self, path: str, body: Mapping[str, Json]) -> Reply:
-        """As ``call``, with the clock of whoever answered."""
+    async def send(self, path: str, body: Mapping[str, Json]) -> Reply:
+        """POST ``body`` to ``path`` and return the answer with the member's time."""
         if self._watch_files:
-            await self._tls.look_now_and_then()
+            await self._tls.refresh_if_due()
         failures: dict[int, str] = {}
-        again = True
+        may_retry = True
         while True:
-            number = self._next(failures)
+            number = self._pick_member(failures)
             endpoint = self._endpoints[number]
             try:
-                return await self._ask(endpoint, path, body)
+                return await self._post_authenticated(endpoint, path, body)
             except _BadToken as error:
-                if not again:
+                if not may_retry:
                     raise StoreUnavailable(f"{endpoint} refuses a token that it has just given: {error}") from None
-                again = False
-            except _TryElsewhere as error:
-                if error.emptied and again and self._may_try_twice():
-                    # Some builds hang up on a dead token; a pooled connection may also have died while it was idle.
-                    self._token, again = None, False
+                may_retry = False
+            except _MemberFailed as error:
+                if error.hung_up and may_retry and self._may_resend():
+                    # Some etcd builds hang up on an expired token. An idle pooled connection may also have closed.
+                    self._token, may_retry = None, False
                     continue
                 failures[number] = f"{endpoint}: {error}"
                 if len(failures) == len(self._endpoints):
                     raise StoreUnavailable("; ".join(failures.values()), ambiguous=True) from None
-                self._current = self._next(failures)
+                self._current = self._pick_member(failures)
 
-    def _next(self, failures: Mapping[int, str]) -> int:
-        """The member to ask: the one that answered last, or the first after it that this call has not tried.
+    def _pick_member(self, failures: Mapping[int, str]) -> int:
+        """Return the index of the current member, or of the next one that this call has not tried.
 
-        Calls may overlap, and one that fails must not lead another past the only member that answers.
+        Failures are tracked per call, so that concurrent calls cannot make each other skip the only working member.
         """
         number = self._current
         while number in failures:
             number = (number + 1) % len(self._endpoints)
         return number
 
-    def _may_try_twice(self) -> bool:
-        """Not each time: a member that does nothing but hang up is not to be asked twice as often."""
+    def _may_resend(self) -> bool:
+        """Rate-limit immediate retries, so that a member that always hangs up does not get twice the load."""
         boot = self._host.clock.now().boot
-        if boot < self._once_until:
+        if boot < self._no_resend_before:
             return False
-        self._once_until = boot + TRY_TWICE_EVERY
+        self._no_resend_before = boot + RESEND_INTERVAL
         return True
 
     @asynccontextmanager
     async def watch(self, request: Mapping[str, Json]) -> AsyncIterator[AsyncIterator[Mapping[str, Json]]]:
-        """The messages of a watch, from the member that was asked last. Raises ``StoreUnavailable``, also inside."""
+        """Stream the messages of a watch from the current member. Opening and reading raise ``StoreUnavailable``."""
         http, endpoint = self._host.http, self._endpoints[self._current]
         if not isinstance(http, HttpStreams):
             raise StoreUnavailable("this host's HTTP client has no streams")
@@ -170,39 +172,39 @@ class Gateway:
                 http.stream(
                     "POST",
                     f"{endpoint}/v3/watch",
-                    headers=self._headers(),
+                    headers=self._build_headers(),
                     content=content,
                     timeout=self._post_timeout,
-                    tls=self._context(endpoint),
+                    tls=self._get_tls_context(endpoint),
                 ) as stream,
-                aclosing(self._messages(stream.lines)) as messages,
+                aclosing(self._decode_messages(stream.lines)) as messages,
             ):
                 yield messages
         except OSError as error:
-            raise StoreUnavailable(f"{endpoint}: {_text(error)}") from None
+            raise StoreUnavailable(f"{endpoint}: {_describe(error)}") from None
 
-    async def _messages(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Mapping[str, Json], None]:
+    async def _decode_messages(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Mapping[str, Json], None]:
         async for line in lines:
             try:
-                yield _result(wire.document(line))
+                yield _unwrap(wire.parse_object(line))
             except wire.Malformed as error:
                 raise StoreUnavailable(f"a watch was answered with something else: {error}") from None
             except Refused as error:
                 raise StoreUnavailable(f"a watch was refused: {error}") from None
 
-    async def _ask(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
-        if self._credentials is not None and self._token is None and not self._open:
+    async def _post_authenticated(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
+        if self._credentials is not None and self._token is None and not self._auth_disabled:
             async with self._authenticating:
-                if self._token is None and not self._open:
+                if self._token is None and not self._auth_disabled:
                     await self._authenticate(endpoint, self._credentials)
         token = self._token
         try:
             return await self._post(endpoint, path, body)
         except Refused as error:
             if self._credentials is not None and _is_stale(error):
-                self._open = False
+                self._auth_disabled = False
                 if self._token == token:
-                    # Else another call has got a new one meanwhile.
+                    # Keep a newer token that a concurrent call has fetched.
                     self._token = None
                 raise _BadToken(str(error)) from None
             raise
@@ -217,13 +219,13 @@ class Gateway:
             token = (await self._post(endpoint, "/v3/auth/authenticate", body)).body.get("token")
         except Refused as error:
             if error.code == FAILED_PRECONDITION:
-                self._open = True
+                self._auth_disabled = True
                 self._host.log.warning("cluster: etcd has no authentication enabled: username and password go unused")
                 return
-            sort = Denied if error.code in DENIED else StoreUnavailable
-            raise sort(f"{endpoint} does not accept the user {credentials.username}: {error}") from None
+            error_type = Denied if error.code in DENIED_CODES else StoreUnavailable
+            raise error_type(f"{endpoint} does not accept the user {credentials.username}: {error}") from None
         if not isinstance(token, str) or not token:
-            raise _TryElsewhere("it authenticated without giving a token")
+            raise _MemberFailed("it authenticated without giving a token")
         self._token = token
 
     async def _post(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
@@ -231,57 +233,58 @@ class Gateway:
             answer = await self._host.http.request(
                 "POST",
                 endpoint + path,
-                headers=self._headers(),
+                headers=self._build_headers(),
                 content=json.dumps(body).encode(),
                 timeout=self._post_timeout,
-                tls=self._context(endpoint),
+                tls=self._get_tls_context(endpoint),
             )
         except TimeoutError:
-            raise _TryElsewhere(f"no answer within {self._post_timeout:g} s") from None
+            raise _MemberFailed(f"no answer within {self._post_timeout:g} s") from None
         except OSError as error:
-            raise _TryElsewhere(_text(error), emptied=isinstance(error, ConnectionResetError)) from None
+            raise _MemberFailed(_describe(error), hung_up=isinstance(error, ConnectionResetError)) from None
         first = answer.content.lstrip().split(b"\n", 1)[0]
         try:
-            found = _result(wire.document(first))
+            found = _unwrap(wire.parse_object(first))
         except wire.Malformed as error:
             if answer.status == 401:
                 raise Refused("HTTP 401", UNAUTHENTICATED) from None
-            if COMMON_NAME.encode() in first:
-                raise Refused(_explained(first.decode("utf-8", "replace")), INVALID_ARGUMENT) from None
-            raise _TryElsewhere(f"HTTP {answer.status}: {error}", emptied=not first) from None
+            if COMMON_NAME_ERROR.encode() in first:
+                raise Refused(_add_hint(first.decode("utf-8", "replace")), INVALID_ARGUMENT) from None
+            raise _MemberFailed(f"HTTP {answer.status}: {error}", hung_up=not first) from None
         except Refused as error:
-            if error.code in ELSEWHERE or answer.status >= 500:
-                raise _TryElsewhere(str(error)) from None
+            if error.code in FAILOVER_CODES or answer.status >= 500:
+                raise _MemberFailed(str(error)) from None
             if answer.status == 401:
                 raise Refused(str(error), UNAUTHENTICATED) from None
             raise
         if answer.status != 200:
-            raise _TryElsewhere(f"HTTP {answer.status}")
-        return Reply(found, _date(answer.headers.get("date")))
+            raise _MemberFailed(f"HTTP {answer.status}")
+        return Reply(found, _parse_date(answer.headers.get("date")))
 
-    def _headers(self) -> dict[str, str]:
+    def _build_headers(self) -> dict[str, str]:
         headers = {"content-type": "application/json"}
         if self._token is not None:
-            # As it is: etcd wants no scheme in front of it.
+            # etcd expects the bare token, without "Bearer".
             headers["authorization"] = self._token
         return headers
 
-    def _context(self, endpoint: str) -> ssl.SSLContext | None:
+    def _get_tls_context(self, endpoint: str) -> ssl.SSLContext | None:
         return self._tls.context if endpoint.startswith("https://") else None
 
 
-def _result(body: Mapping[str, Json]) -> Mapping[str, Json]:
-    """What is inside, plain or streamed. Raises ``Refused`` for an error in either form, whatever the status."""
+def _unwrap(body: Mapping[str, Json]) -> Mapping[str, Json]:
+    """Unwrap a plain or streamed answer. Raise ``Refused`` if it contains an error, whatever the HTTP status."""
     error = body.get("error")
     if error is not None:
         details = error if isinstance(error, Mapping) else body
         message = details.get("message") or (error if isinstance(error, str) else "an error without a message")
-        raise Refused(_explained(str(message)), wire.number(details.get("grpc_code", details.get("code"))))
+        code = details.get("grpc_code", details.get("code"))
+        raise Refused(_add_hint(str(message)), wire.convert(code or 0, int))
     result = body.get("result")
     return result if isinstance(result, Mapping) else body
 
 
-def _date(text: str | None) -> float | None:
+def _parse_date(text: str | None) -> float | None:
     try:
         return None if text is None else parsedate_to_datetime(text).timestamp()
     except (ValueError, OverflowError):
@@ -289,14 +292,14 @@ def _date(text: str | None) -> float | None:
 
 
 def _is_stale(error: Refused) -> bool:
-    return error.code == UNAUTHENTICATED or any(text in str(error) for text in STALE_TOKEN)
+    return error.code == UNAUTHENTICATED or any(text in str(error) for text in STALE_TOKEN_ERRORS)
 
 
-def _explained(message: str) -> str:
-    if COMMON_NAME in message:
+def _add_hint(message: str) -> str:
+    if COMMON_NAME_ERROR in message:
         return f"{message} (with auth on, etcd's gateway takes no client certificate that has a common name)"
     return message
 
 
-def _text(error: OSError) -> str:
+def _describe(error: OSError) -> str:
     return str(error) or type(error).__name__

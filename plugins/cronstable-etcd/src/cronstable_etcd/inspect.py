@@ -1,30 +1,27 @@
-"""Looking over a state store in etcd for what operators, restores and copies leave behind: keys that do not fit."""
+"""Finds and repairs inconsistent keys for ``cronstable state check``, such as those left by a partial restore."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
-from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import Damage
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
-from cronstable_etcd.layout import DIGITS, Layout, decoded, name_of, number_of, shown
+from cronstable_etcd.layout import DIGITS, Layout, decode_name, describe_key, name_of, parse_number
 from cronstable_etcd.wire import KeyValue
 
-AT_ONCE: Final = 1000
 
-
-@dataclass(slots=True)
-class _Found:
-    """A stream as its records tell it."""
+class _Stream(Struct):
+    """A stream's encoded name and the highest number among its records."""
 
     name: bytes
     highest: int
 
 
 class Inspector:
-    """One look at one store. Raises ``StoreUnavailable``."""
+    """One check of a state store. Raises ``StoreUnavailable``."""
 
     def __init__(self, client: Client, layout: Layout, *, repair: bool) -> None:
         self._client = client
@@ -32,115 +29,87 @@ class Inspector:
         self._repair = repair
 
     async def run(self) -> AsyncIterator[Damage]:
-        """Everything that is wrong. Names alone are read, and the numbers of the streams."""
-        dropped = await self._one(self._layout.dropped)
-        if dropped is not None and number_of(dropped) is None:
-            # How high it was nobody knows; any number that is in use is a bound for those that are.
-            yield await self._rewritten(dropped, await self._highest_of_all(), "is no number")
-        below = self._layout.documents
-        async for key in self._keys(below):
-            if not _is_name(key.removeprefix(below)):
-                yield self._foreign(key)
-        async for damage in self._streams():
+        """Yield each inconsistency. Only key names and counters are read, not records or documents."""
+        dropped = await self._client.get(self._layout.dropped)
+        if dropped is not None and parse_number(dropped) is None:
+            # The old value is lost. The highest number in use is the best available replacement.
+            repaired = await self._set_counter(dropped.key, dropped.mod, await self._find_highest_number())
+            yield Damage(describe_key(dropped.key), "is not a number", repaired=repaired)
+        prefix = self._layout.documents
+        async for key in self._client.list_keys(prefix):
+            if not decode_name(key.removeprefix(prefix)):
+                yield self._report_unknown(key)
+        async for damage in self._check_streams():
             yield damage
 
-    async def _streams(self) -> AsyncIterator[Damage]:
+    async def _check_streams(self) -> AsyncIterator[Damage]:
         with_records: set[bytes] = set()
-        async for one in self._streams_with_records():
-            if isinstance(one, Damage):
-                yield one
+        async for stream in self._scan_records():
+            if isinstance(stream, Damage):
+                yield stream
                 continue
-            with_records.add(one.name)
-            marker = self._layout.streams + one.name
-            end = await self._one(marker)
+            with_records.add(stream.name)
+            marker = self._layout.streams + stream.name
+            end = await self._client.get(marker)
             if end is None:
-                yield await self._made(marker, one)
-            elif (number_of(end) or 0) < one.highest:
-                yield await self._rewritten(end, one.highest, f"ends before its record {name_of(one.highest)}")
-        async for key in self._keys(self._layout.streams):
+                label = f"stream {decode_name(stream.name)}"
+                repaired = await self._set_counter(marker, 0, stream.highest)
+                yield Damage(label, f"has records, and {describe_key(marker)} is missing", repaired=repaired)
+            elif (parse_number(end) or 0) < stream.highest:
+                repaired = await self._set_counter(marker, end.mod, stream.highest)
+                yield Damage(
+                    describe_key(marker), f"ends before its record {name_of(stream.highest)}", repaired=repaired
+                )
+        async for key in self._client.list_keys(self._layout.streams):
             name = key.removeprefix(self._layout.streams)
-            if not _is_name(name):
-                yield self._foreign(key)
+            if not decode_name(name):
+                yield self._report_unknown(key)
             elif name not in with_records:
-                end = await self._one(key)
+                end = await self._client.get(key)
                 if end is not None:
-                    yield await self._removed(end)
+                    yield await self._remove_counter(end)
 
-    async def _streams_with_records(self) -> AsyncIterator[_Found | Damage]:
-        below = self._layout.records
-        found: _Found | None = None
-        async for key in self._keys(below):
-            name, _, digits = key.removeprefix(below).rpartition(b"/")
-            if not _is_name(name) or len(digits) != DIGITS or not digits.isdigit():
-                yield self._foreign(key)
+    async def _scan_records(self) -> AsyncIterator[_Stream | Damage]:
+        prefix = self._layout.records
+        found: _Stream | None = None
+        async for key in self._client.list_keys(prefix):
+            name, _, digits = key.removeprefix(prefix).rpartition(b"/")
+            if not decode_name(name) or len(digits) != DIGITS or not digits.isdigit():
+                yield self._report_unknown(key)
                 continue
             if found is not None and found.name != name:
                 yield found
                 found = None
-            found = _Found(name, int(digits))
+            found = _Stream(name, int(digits))
         if found is not None:
             yield found
 
-    async def _highest_of_all(self) -> int:
-        highest = 0
-        async for one in self._streams_with_records():
-            if isinstance(one, _Found):
-                highest = max(highest, one.highest)
-        return highest
+    async def _find_highest_number(self) -> int:
+        return max([item.highest async for item in self._scan_records() if isinstance(item, _Stream)], default=0)
 
-    # -- what is done about it
+    # -- repairs
 
-    async def _made(self, marker: bytes, stream: _Found) -> Damage:
-        what = f"stream {decoded(stream.name)}"
-        detail = f"has records, and {shown(marker)} is missing"
+    async def _set_counter(self, key: bytes, revision: int, number: int) -> bool:
+        """If repairing, write ``number`` to ``key`` unless it changed since ``revision``. Return True if written."""
+        unchanged, write = wire.compare_mod(key, revision), wire.put(key, b"%d" % number)
+        return self._repair and (await self._client.transact((unchanged,), (write,))).succeeded
+
+    async def _remove_counter(self, end: KeyValue) -> Damage:
+        label = f"stream {decode_name(end.key.removeprefix(self._layout.streams))}"
+        detail = f"{describe_key(end.key)} names a stream that has no records"
         if not self._repair:
-            return Damage(what, detail)
-        answer = await self._client.transact((wire.absent(marker),), (wire.put(marker, b"%d" % stream.highest),))
-        return Damage(what, detail, repaired=answer.succeeded)
-
-    async def _rewritten(self, found: KeyValue, number: int, detail: str) -> Damage:
-        if not self._repair:
-            return Damage(shown(found.key), detail)
-        stands = (wire.modified(found.key, found.mod),)
-        answer = await self._client.transact(stands, (wire.put(found.key, b"%d" % number),))
-        return Damage(shown(found.key), detail, repaired=answer.succeeded)
-
-    async def _removed(self, end: KeyValue) -> Damage:
-        what = f"stream {decoded(end.key.removeprefix(self._layout.streams))}"
-        detail = f"{shown(end.key)} names a stream that has no records"
-        if not self._repair:
-            return Damage(what, detail)
-        dropped = await self._one(self._layout.dropped)
-        stands = (
-            wire.modified(end.key, end.mod),
-            wire.modified(self._layout.dropped, 0 if dropped is None else dropped.mod),
+            return Damage(label, detail)
+        dropped = await self._client.get(self._layout.dropped)
+        unchanged = (
+            wire.compare_mod(end.key, end.mod),
+            wire.compare_mod(self._layout.dropped, 0 if dropped is None else dropped.mod),
         )
-        highest = max(number_of(end) or 0, 0 if dropped is None else number_of(dropped) or 0)
+        highest = max(parse_number(end) or 0, 0 if dropped is None else parse_number(dropped) or 0)
         answer = await self._client.transact(
-            stands, (wire.delete(end.key), wire.put(self._layout.dropped, b"%d" % highest))
+            unchanged, (wire.delete(end.key), wire.put(self._layout.dropped, b"%d" % highest))
         )
-        return Damage(what, detail, repaired=answer.succeeded)
+        return Damage(label, detail, repaired=answer.succeeded)
 
-    def _foreign(self, key: bytes) -> Damage:
-        """Not ours: nobody reads it, and nobody but its owner may remove it."""
-        return Damage(shown(key), "is no key of this store")
-
-    # -- reading
-
-    async def _keys(self, below: bytes) -> AsyncIterator[bytes]:
-        start, stop = below, wire.after(below)
-        while True:
-            answer = await self._client.transact((), (wire.scan(start, stop, limit=AT_ONCE, bare=True),))
-            for found in answer.found[0]:
-                yield found.key
-            if len(answer.found[0]) < AT_ONCE:
-                return
-            start = answer.found[0][-1].key + b"\0"
-
-    async def _one(self, key: bytes) -> KeyValue | None:
-        answer = await self._client.transact((), (wire.get(key),))
-        return answer.found[0][0] if answer.found[0] else None
-
-
-def _is_name(encoded_name: bytes) -> bool:
-    return decoded(encoded_name) is not None and encoded_name != b""
+    def _report_unknown(self, key: bytes) -> Damage:
+        """Report an unknown key. It is never removed, because another program may own it."""
+        return Damage(describe_key(key), "is not a key of this store")

@@ -1,19 +1,19 @@
-"""Where things are below ``state.etcd.prefix`` (ADR 0032)."""
+"""Key names below ``state.etcd.prefix``. The README describes the layout."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
+
+from msgspec import Struct
 
 from cronstable_etcd.wire import KeyValue
 
 DIGITS: Final = 16
 
 
-@dataclass(frozen=True, slots=True)
-class Layout:
-    """The keys of one store; those that end in ``/`` have names below them."""
+class Layout(Struct, frozen=True):
+    """The keys and key prefixes of one state store."""
 
     meta: bytes
     dropped: bytes
@@ -25,7 +25,7 @@ class Layout:
 
     @classmethod
     def of(cls, prefix: str) -> Layout:
-        """The keys below ``prefix``."""
+        """Return the layout below ``prefix``."""
         root = prefix.encode("utf-8", "surrogatepass")
         return cls(
             meta=root + b"/meta",
@@ -38,51 +38,51 @@ class Layout:
         )
 
     def end_of(self, stream: str) -> bytes:
-        """What says where a stream ends."""
-        return self.streams + encoded(stream)
+        """Return the key that holds a stream's last record number."""
+        return self.streams + encode_name(stream)
 
     def record(self, stream: str, name: str) -> bytes:
-        """One record."""
-        return self.records + encoded(stream) + b"/" + name.encode("utf-8", "surrogatepass")
+        """Return the key of a record."""
+        return self.records + encode_name(stream) + b"/" + name.encode("utf-8", "surrogatepass")
 
-    def records_of(self, stream: str) -> tuple[bytes, bytes]:
-        """All records of a stream are from the first key to before the second one: what begins with a digit."""
-        below = self.records + encoded(stream) + b"/"
-        return below, below + b":"
+    def locate_records(self, stream: str) -> tuple[bytes, bytes]:
+        """Return the half-open key range of a stream's records."""
+        prefix = self.records + encode_name(stream) + b"/"
+        return prefix, prefix + b":"
 
-    def document(self, name: str) -> bytes:
-        """One document."""
-        return self.documents + encoded(name)
+    def locate_document(self, name: str) -> bytes:
+        """Return the key of a document."""
+        return self.documents + encode_name(name)
 
-    def lease(self, name: str) -> str:
-        """The election that is the lease of this name."""
-        return self.leases + encoded(name).decode("ascii")
+    def locate_lease(self, name: str) -> str:
+        """Return the election name under which the lease ``name`` is stored."""
+        return self.leases + encode_name(name).decode("ascii")
 
 
-def encoded(name: str) -> bytes:
-    """Without a slash, so that what stands below one name cannot be another's."""
+def encode_name(name: str) -> bytes:
+    """Percent-encode a name, including its slashes, so that no name's keys lie below another's."""
     return quote(name, safe="", errors="surrogatepass").encode("ascii")
 
 
-def decoded(key: bytes) -> str | None:
-    """The name that ``encoded`` was given; None for what it never gives."""
+def decode_name(key: bytes) -> str | None:
+    """Reverse ``encode_name``. Return None if ``key`` is not an encoded name."""
     try:
         name = unquote_to_bytes(key).decode("utf-8", "surrogatepass")
     except UnicodeDecodeError:
         return None
-    return name if encoded(name) == key else None
+    return name if encode_name(name) == key else None
 
 
 def name_of(number: int) -> str:
-    """A record's name."""
+    """Return the name of record ``number``."""
     return f"{number:0{DIGITS}d}"
 
 
-def number_of(found: KeyValue) -> int | None:
-    """The number that stands there, None when there is something else."""
+def parse_number(found: KeyValue) -> int | None:
+    """Return a key's value as a number, or None if it is not one."""
     return int(found.value) if found.value.isdigit() else None
 
 
-def shown(key: bytes) -> str:
-    """A key in a message."""
+def describe_key(key: bytes) -> str:
+    """Format a key for an error message."""
     return f"the etcd key {key.decode('utf-8', 'replace')}"

@@ -1,4 +1,4 @@
-"""The lease store: four coroutines over three keys and one etcd lease (ADR 0022, claims.md 9 and 11)."""
+"""A lease store on three etcd keys and one etcd lease. The README explains the keys."""
 
 from __future__ import annotations
 
@@ -26,30 +26,29 @@ from cronstable.api import (
     Vacant,
 )
 from cronstable_etcd import wire
-from cronstable_etcd.claims import ClaimShelf
+from cronstable_etcd.claims import ClaimKeys
 from cronstable_etcd.client import Client
-from cronstable_etcd.entries import EntryShelf
+from cronstable_etcd.entries import EntryKeys
 from cronstable_etcd.gateway import Denied, Gateway
-from cronstable_etcd.reboot import RebootShelf
-from cronstable_etcd.record import Bond, Keys, Standing, encode, fence_document, term_document
+from cronstable_etcd.reboot import RebootMarkKeys
+from cronstable_etcd.record import Keys, Snapshot, TermHandle, encode, encode_fence, encode_term
 
-TRIES: Final = 3
-"""Transactions in one call: another round is due when what was compared has moved, and moving takes others as long."""
+MAX_TRIES: Final = 3
+"""Maximum number of transactions per call. One is repeated only if another write changed the compared keys."""
 
-REMEMBERED: Final = 32
+NONCES_KEPT: Final = 32
 
-RELEASE_AGAIN: Seconds = 0.5
-"""Between two tries at a release: at most two requests a second to an etcd that fails (L4)."""
+RELEASE_RETRY_INTERVAL: Seconds = 0.5
+"""Seconds between tries to release the lease while etcd is failing."""
 
 ENTRY_TTLS: Final = 2
-"""An entry that stands still for one ttl is a dead process's; etcd keeps it a little longer (claims.md 16)."""
+"""Lifetime of an unfinished-runs entry, in ttls. Readers treat its process as dead after one ttl without a change."""
 
 
 class EtcdLeaseStore:
-    """``LeaseStore``, ``RebootMarks`` and ``ClaimLog`` over one election name. One instance per process and lease.
+    """``LeaseStore``, ``RebootMarks`` and ``ClaimLog`` for one election. Use one instance per process and lease.
 
-    ``ttl``: seconds asked for; each ``acquire`` says it anew. ``watch``: how long ``observe`` may wait for the end of
-    the term that it showed last (0: never).
+    ``ttl`` applies until ``acquire`` passes another. ``observe`` may wait ``watch`` seconds for a term to end.
     """
 
     def __init__(self, host: Host, gateway: Gateway, election: str, *, ttl: Seconds, watch: Seconds = 0.0) -> None:
@@ -58,147 +57,145 @@ class EtcdLeaseStore:
         self._keys = Keys.of(election)
         self._ttl = ttl
         self._watch = watch
-        self._shelf = RebootShelf(self._keys, self._client.transact)
-        self._claims = ClaimShelf(self._keys, self._client.transact, partial(host.log.warning, "cluster: %s"))
-        self._entries = EntryShelf(host, self._client, self._keys, ENTRY_TTLS * ttl)
-        self._highest = 0
+        self._reboot_marks = RebootMarkKeys(self._keys, self._client)
+        self._claims = ClaimKeys(self._keys, self._client, partial(host.log.warning, "cluster: %s"))
+        self._entries = EntryKeys(host, self._client, self._keys, ENTRY_TTLS * ttl)
+        self._highest_fence = 0
         self._lease = 0
         self._nonces: tuple[str, ...] = ()
-        self._ended = 0
-        self._shown: Seen | Vacant | None = None
+        self._expired_lease = 0
+        self._last_observed: Seen | Vacant | None = None
         self._no_watch_before = -math.inf
-        self._put_by_hand: tuple[int, float] | None = None
+        self._unleased_since: tuple[int, float] | None = None
 
     # -- LeaseStore
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
         """See ``LeaseStore.acquire``."""
         self._ttl = ttl
-        standing = await self._look()
+        snapshot = await self._read_snapshot()
         lease, granted, held = 0, ttl, False
         try:
-            for _ in range(TRIES):
-                shown = self._show(standing)
-                if isinstance(shown, Seen):
-                    found = shown.record
+            for _ in range(MAX_TRIES):
+                observed = self._interpret(snapshot)
+                if isinstance(observed, Seen):
+                    found = observed.record
                     if found.holder.token == me.token and found.nonce == nonce:
                         held = True
-                        return Held(Grant(me, found.fence, nonce, found.ttl, data=standing.bond))
-                    over_it = over is not None and found.mark == over.record.mark
-                    if not over_it and not self._is_left_over(standing, shown):
-                        return shown
+                        return Held(Grant(me, found.fence, nonce, found.ttl, data=snapshot.handle))
+                    may_replace = over is not None and found.mark == over.record.mark
+                    if not may_replace and not self._is_left_over(snapshot, observed):
+                        return observed
                 elif over is not None:
-                    return shown
+                    return observed
                 wall = self._host.clock.now().wall
                 if not lease:
-                    lease, granted = await self._client.new_lease(ttl)
-                fence = max(self._highest + 1, int(wall))
+                    lease, granted = await self._client.grant_lease(ttl)
+                fence = max(self._highest_fence + 1, int(wall))
                 grant = Grant(me, fence, nonce, granted, wall + granted)
-                answer = await self._create(standing, grant, lease)
+                answer = await self._create(snapshot, grant, lease)
                 if answer.succeeded:
                     held = True
-                    self._highest = max(self._highest, fence)
-                    # A key that is written over keeps its create revision.
-                    created = standing.leader.create if standing.leader is not None else answer.revision
-                    return Held(replace(grant, data=Bond(lease, created, answer.revision)))
-                standing = Standing.of(answer)
-            return self._show(standing)
+                    self._highest_fence = max(self._highest_fence, fence)
+                    # An overwritten key keeps its create revision.
+                    created = snapshot.leader.create if snapshot.leader is not None else answer.revision
+                    return Held(replace(grant, data=TermHandle(lease, created, answer.revision)))
+                snapshot = Snapshot.of(answer)
+            return self._interpret(snapshot)
         finally:
             if lease and not held:
-                await self._client.end_lease(lease)
+                await self._client.revoke_lease(lease)
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """See ``LeaseStore.renew``. The transaction proves that the term is ours, then the keepalive extends it.
+        """Verify the term with a transaction, then extend it with a keepalive.
 
-        In this order: etcd asks for no token at a keepalive, and a holder that may write no more would keep its key
-        from everybody for ever.
+        The order matters. A keepalive needs no auth token, so a holder that lost its write permission could otherwise
+        block the election forever.
         """
-        bond = await self._bond_of(grant)
-        if not isinstance(bond, Bond):
-            return bond
+        handle = await self._find_handle(grant)
+        if not isinstance(handle, TermHandle):
+            return handle
         wall = self._host.clock.now().wall
-        self._remember(bond.lease, nonce)
+        self._remember(handle.lease, nonce)
         wanted = replace(grant, nonce=nonce, tried=())
-        proven = await self._write_again(grant, wanted, bond)
-        if not isinstance(proven, Bond):
+        proven = await self._rewrite(grant, wanted, handle)
+        if not isinstance(proven, TermHandle):
             return proven
-        granted = await self._client.keep_alive(bond.lease, self._ttl)
+        granted = await self._client.keep_alive(handle.lease, self._ttl)
         if granted <= 0:
-            self._ended = bond.lease
-            return self._show(await self._look())
+            self._expired_lease = handle.lease
+            return self._interpret(await self._read_snapshot())
         return Held(replace(wanted, ttl=granted, expires_at=wall + granted, data=proven))
 
     async def observe(self) -> Observation:
-        """See ``LeaseStore.observe``. Waits for the end of a term that was shown before."""
-        standing = await self._look()
-        shown = self._show(standing)
-        if self._may_watch() and _same_holder(self._shown, shown):
+        """Read the lease. If its term is the one reported last time, first wait a while for that term to end."""
+        snapshot = await self._read_snapshot()
+        observed = self._interpret(snapshot)
+        if self._may_watch() and _has_same_holder(self._last_observed, observed):
             with anyio.move_on_after(self._watch):
-                await self._until_it_changes(standing)
-            standing = await self._look()
-        if await self._removed_by_hand_put(standing):
-            standing = await self._look()
-        self._shown = shown = self._show(standing)
-        return shown
+                await self._wait_for_deletion(snapshot)
+            snapshot = await self._read_snapshot()
+        if await self._remove_unleased_key(snapshot):
+            snapshot = await self._read_snapshot()
+        self._last_observed = observed = self._interpret(snapshot)
+        return observed
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """See ``LeaseStore.release``. The keys go in one write that keeps fence and run ids, then the lease goes.
+        """Delete the term's keys and store its fence and ``returned`` run ids, then revoke the etcd lease.
 
-        It is tried until the host ends it, etcd denies it, or the lease is over by itself: whoever waits for it waits
-        for a whole ttl otherwise, and longer where a keepalive that nobody answered is still on its way.
+        Failures are retried until the call is cancelled, etcd denies it, or the lease expires. Without a release, the
+        successor waits for at least one ttl.
         """
-        until, refused = self._host.clock.now().boot + grant.ttl, False
+        deadline, refused = self._host.clock.now().boot + grant.ttl, False
         while True:
             try:
-                bond = await self._bond_of(grant)
-                if not isinstance(bond, Bond) or not await self._let_go(grant, bond, returned):
+                handle = await self._find_handle(grant)
+                if not isinstance(handle, TermHandle) or not await self._delete_term(grant, handle, returned):
                     return
                 break
             except StoreUnavailable as error:
-                # A full store refuses that write, but not the end of a lease, which takes the keys along.
-                known = grant.data if isinstance(grant.data, Bond) and not returned and not refused else None
-                if known is not None and await self._client.end_lease(known.lease):
+                # A full etcd rejects the transaction but accepts a revoke, which also deletes the keys.
+                known = grant.data if isinstance(grant.data, TermHandle) and not returned and not refused else None
+                if known is not None and await self._client.revoke_lease(known.lease):
                     return
                 refused = True
-                if isinstance(error, Denied) or self._host.clock.now().boot + RELEASE_AGAIN >= until:
+                if isinstance(error, Denied) or self._host.clock.now().boot + RELEASE_RETRY_INTERVAL >= deadline:
                     raise
                 self._host.log.debug("cluster: the lease is not released yet: %s", error)
-            await self._host.clock.sleep(RELEASE_AGAIN)
-        await self._client.end_lease(bond.lease)
+            await self._host.clock.sleep(RELEASE_RETRY_INTERVAL)
+        await self._client.revoke_lease(handle.lease)
 
     # -- RebootMarks
 
     async def reboot_marks(self, job_set_id: str) -> frozenset[str]:
-        """See ``RebootMarks.reboot_marks``. After a mark was made, old ones of other ids are pruned in passing."""
-        return await self._shelf.names(job_set_id)
+        """See ``RebootMarks.reboot_marks``."""
+        return await self._reboot_marks.list_jobs(job_set_id)
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         """See ``RebootMarks.mark_reboot``."""
-        bond = await self._bond_of_term(grant)
-        if bond is None:
-            return False
-        return await self._shelf.create(bond, grant, job_set_id, job, nonce)
+        handle = await self._find_term_handle(grant)
+        return handle is not None and await self._reboot_marks.create(handle, grant, job_set_id, job, nonce)
 
     # -- ClaimLog
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
-        """See ``ClaimLog.append``. Never ``Full``: an etcd out of space may refuse what it has written."""
-        bond = await self._bond_of_term(grant)
-        return Fenced() if bond is None else await self._claims.append(bond, number, record)
+        """See ``ClaimLog.append``. Never return ``Full``: a full etcd may report an error for a write it applied."""
+        handle = await self._find_term_handle(grant)
+        return Fenced() if handle is None else await self._claims.append(handle, number, record)
 
     async def read(self, number: int) -> bytes | None:
         """See ``ClaimLog.read``."""
         return await self._claims.read(number)
 
     async def span(self) -> Span:
-        """See ``ClaimLog.span``. No hint: etcd tells it as it is."""
-        return await self._claims.span()
+        """See ``ClaimLog.span``. The result is never stale."""
+        return await self._claims.read_span()
 
     async def trim(self, grant: Grant, first: int) -> None:
         """See ``ClaimLog.trim``."""
-        bond = await self._bond_of_term(grant)
-        if bond is not None:
-            await self._claims.trim(bond, first)
+        handle = await self._find_term_handle(grant)
+        if handle is not None:
+            await self._claims.trim(handle, first)
 
     async def put_entry(self, entry: bytes) -> None:
         """See ``ClaimLog.put_entry``."""
@@ -206,139 +203,133 @@ class EtcdLeaseStore:
 
     async def entries(self) -> Sequence[bytes]:
         """See ``ClaimLog.entries``."""
-        return await self._entries.all()
+        return await self._entries.read_all()
 
     @property
     def lease_id(self) -> int | None:
-        """The etcd lease of this process's last term."""
+        """The id of the etcd lease of this process's latest term."""
         return self._lease or None
 
-    # -- what stands there
+    # -- reads
 
-    async def _look(self) -> Standing:
-        answer = await self._client.transact((), self._keys.all_three)
-        try:
-            return Standing.of(answer)
-        except wire.Malformed as error:
-            raise StoreUnavailable(str(error)) from None
+    async def _read_snapshot(self) -> Snapshot:
+        return Snapshot.of(await self._client.transact((), self._keys.snapshot_reads))
 
-    def _show(self, standing: Standing) -> Seen | Vacant:
-        shown = standing.shown(self._ttl)
-        last = shown.record.fence if isinstance(shown, Seen) else 0
-        self._highest = max(self._highest, standing.highest, last)
-        if standing.leader is not None and standing.leader.lease == self._ended != 0:
-            # etcd has said that this lease is over; its keys are about to go.
-            return standing.vacancy()
-        return shown
+    def _interpret(self, snapshot: Snapshot) -> Seen | Vacant:
+        observed = snapshot.to_observation(self._ttl)
+        last = observed.record.fence if isinstance(observed, Seen) else 0
+        self._highest_fence = max(self._highest_fence, snapshot.to_vacancy().fence or 0, last)
+        if snapshot.leader is not None and snapshot.leader.lease == self._expired_lease != 0:
+            # etcd reported this lease as expired, and will delete its keys shortly.
+            return snapshot.to_vacancy()
+        return observed
 
-    def _is_left_over(self, standing: Standing, shown: Seen) -> bool:
-        """Its key was deleted under this very process, which is not leading on it any more: it asks to acquire."""
-        term = standing.term
-        mine = term is not None and term.lease == self._lease != 0
-        return standing.leader is None and mine and shown.record.nonce in self._nonces
+    def _is_left_over(self, snapshot: Snapshot, observed: Seen) -> bool:
+        """Return True if the term key is this process's own, left over after its leader key was deleted."""
+        term = snapshot.term
+        is_own = term is not None and term.lease == self._lease != 0
+        return snapshot.leader is None and is_own and observed.record.nonce in self._nonces
 
-    async def _bond_of(self, grant: Grant) -> Bond | Observation:
-        """The tie of ``grant``, looked up when the host rebuilt it; else what stands there instead."""
-        if isinstance(grant.data, Bond):
+    async def _find_handle(self, grant: Grant) -> TermHandle | Observation:
+        """Return the grant's handle, reading it from etcd if needed. If the grant is stale, return the observation."""
+        if isinstance(grant.data, TermHandle):
             return grant.data
-        standing = await self._look()
-        shown, bond = self._show(standing), standing.bond
-        return bond if isinstance(shown, Seen) and grant.owns(shown.record) and bond is not None else shown
+        snapshot = await self._read_snapshot()
+        observed, handle = self._interpret(snapshot), snapshot.handle
+        return handle if isinstance(observed, Seen) and grant.owns(observed.record) and handle is not None else observed
 
-    async def _bond_of_term(self, grant: Grant) -> Bond | None:
-        """The tie of ``grant``'s term, None when it is over.
-
-        Not ``owns``: a renewal may have changed the nonce since ``grant`` was taken, and marks and claims need none.
-        """
-        if isinstance(grant.data, Bond):
+    async def _find_term_handle(self, grant: Grant) -> TermHandle | None:
+        """Return the handle of the grant's term, or None if it has ended. A renewal may have changed the nonce."""
+        if isinstance(grant.data, TermHandle):
             return grant.data
-        standing = await self._look()
-        shown = self._show(standing)
-        return standing.bond if isinstance(shown, Seen) and _same_term(grant, shown) else None
+        snapshot = await self._read_snapshot()
+        observed = self._interpret(snapshot)
+        term = (observed.record.holder.token, observed.record.fence) if isinstance(observed, Seen) else None
+        return snapshot.handle if term == (grant.holder.token, grant.fence) else None
 
     # -- writes
 
-    async def _create(self, standing: Standing, grant: Grant, lease: int) -> wire.Answer:
+    async def _create(self, snapshot: Snapshot, grant: Grant, lease: int) -> wire.Answer:
         keys = self._keys
         self._lease, self._nonces = lease, (grant.nonce,)
         return await self._client.transact(
-            standing.unchanged(keys),
+            snapshot.compare_unchanged(keys),
             (
                 wire.put(keys.leader, encode(grant.holder.name), lease),
-                wire.put(keys.term, term_document(grant), lease),
-                wire.put(keys.fence, fence_document(grant.fence)),
+                wire.put(keys.term, encode_term(grant), lease),
+                wire.put(keys.fence, encode_fence(grant.fence)),
             ),
-            keys.all_three,
+            keys.snapshot_reads,
         )
 
-    async def _write_again(self, grant: Grant, wanted: Grant, bond: Bond) -> Bond | Seen | Vacant:
-        """Write name and term anew if we wrote last; the tie as it is then, or what stands there instead."""
+    async def _rewrite(self, grant: Grant, wanted: Grant, handle: TermHandle) -> TermHandle | Seen | Vacant:
+        """Rewrite the term's keys if this process wrote last. Return the new handle, or else the observation."""
         keys = self._keys
-        shown: Seen | Vacant
-        for _ in range(TRIES):
+        observed: Seen | Vacant
+        for _ in range(MAX_TRIES):
             answer = await self._client.transact(
-                bond.is_last_writer(keys),
+                handle.compare_last_write(keys),
                 (
-                    wire.put(keys.leader, encode(wanted.holder.name), bond.lease),
-                    wire.put(keys.term, term_document(wanted), bond.lease),
+                    wire.put(keys.leader, encode(wanted.holder.name), handle.lease),
+                    wire.put(keys.term, encode_term(wanted), handle.lease),
                 ),
-                keys.all_three,
+                keys.snapshot_reads,
             )
             if answer.succeeded:
-                return replace(bond, mod=answer.revision)
-            standing = Standing.of(answer)
-            shown, now = self._show(standing), standing.bond
-            if _deleted_under(bond, standing):
-                # To others the term stands until its lease ends; to us it is over.
-                return standing.vacancy()
-            if not isinstance(shown, Seen) or now is None:
-                return shown
-            if wanted.owns(shown.record):
-                # It had landed before, and only the answer was lost.
-                return now
-            if not grant.owns(shown.record):
-                return shown
-            bond = now
-        return shown
+                return TermHandle(handle.lease, handle.create, answer.revision)
+            snapshot = Snapshot.of(answer)
+            observed, latest = self._interpret(snapshot), snapshot.handle
+            if _is_leader_key_deleted(handle, snapshot):
+                # Other nodes respect the term until its lease expires, but the holder ends it now.
+                return snapshot.to_vacancy()
+            if not isinstance(observed, Seen) or latest is None:
+                return observed
+            if wanted.owns(observed.record):
+                # An earlier try succeeded, but its answer was lost.
+                return latest
+            if not grant.owns(observed.record):
+                return observed
+            handle = latest
+        return observed
 
-    async def _let_go(self, grant: Grant, bond: Bond, returned: Sequence[str]) -> bool:
+    async def _delete_term(self, grant: Grant, handle: TermHandle, returned: Sequence[str]) -> bool:
         keys = self._keys
-        for _ in range(TRIES):
+        for _ in range(MAX_TRIES):
             answer = await self._client.transact(
-                bond.is_last_writer(keys),
+                handle.compare_last_write(keys),
                 (
-                    wire.put(keys.fence, fence_document(grant.fence, returned)),
+                    wire.put(keys.fence, encode_fence(grant.fence, returned)),
                     wire.delete(keys.leader),
                     wire.delete(keys.term),
                 ),
-                keys.all_three,
+                keys.snapshot_reads,
             )
             if answer.succeeded:
                 return True
-            standing = Standing.of(answer)
-            if _deleted_under(bond, standing):
+            snapshot = Snapshot.of(answer)
+            if _is_leader_key_deleted(handle, snapshot):
                 return True
-            shown, now = self._show(standing), standing.bond
-            if not isinstance(shown, Seen) or now is None or not grant.owns(shown.record):
+            observed, latest = self._interpret(snapshot), snapshot.handle
+            if not isinstance(observed, Seen) or latest is None or not grant.owns(observed.record):
                 return False
-            bond = now
+            handle = latest
         return False
 
     def _remember(self, lease: int, nonce: str) -> None:
         if lease != self._lease:
             self._lease, self._nonces = lease, ()
-        self._nonces = (*self._nonces, nonce)[-REMEMBERED:]
+        self._nonces = (*self._nonces, nonce)[-NONCES_KEPT:]
 
-    # -- changes
+    # -- waiting
 
     def _may_watch(self) -> bool:
         return self._watch > 0 and self._host.clock.now().boot >= self._no_watch_before
 
-    async def _until_it_changes(self, standing: Standing) -> None:
-        """Until the key that stands there is deleted. Renewals are no news, and a watch that fails is made up for."""
-        found = standing.leader or standing.term
-        assert found is not None, "only what stands there is watched"
-        begin = str(standing.revision + 1)
+    async def _wait_for_deletion(self, snapshot: Snapshot) -> None:
+        """Wait until the holder's key is deleted. If the watch fails, return and use polling for one ttl."""
+        found = snapshot.leader or snapshot.term
+        assert found is not None, "only an existing key is watched"
+        begin = str(snapshot.revision + 1)
         request: dict[str, Json] = {"key": wire.b64(found.key), "start_revision": begin, "filters": ["NOPUT"]}
         try:
             async with self._client.gateway.watch(request) as messages:
@@ -352,35 +343,34 @@ class EtcdLeaseStore:
             self._no_watch_before = self._host.clock.now().boot + self._ttl
             self._host.log.debug("cluster: no watch for %g s, polling: %s", self._ttl, error)
 
-    async def _removed_by_hand_put(self, standing: Standing) -> bool:
-        """Delete a key that hangs on no lease, and so would stand in the way for ever, once it stood for one ttl."""
-        found = standing.leader or standing.term
+    async def _remove_unleased_key(self, snapshot: Snapshot) -> bool:
+        """Delete an election key that has had no lease for one ttl, as it would never expire.
+
+        Return True if deleted.
+        """
+        found = snapshot.leader or snapshot.term
         if found is None or found.lease != 0:
-            self._put_by_hand = None
+            self._unleased_since = None
             return False
         boot = self._host.clock.now().boot
-        if self._put_by_hand is None or self._put_by_hand[0] != found.mod:
-            self._put_by_hand = (found.mod, boot)
+        if self._unleased_since is None or self._unleased_since[0] != found.mod:
+            self._unleased_since = (found.mod, boot)
             self._host.log.warning(
                 "cluster: the etcd key of the election was written without a lease, by hand? It is removed in %g s",
                 self._ttl,
             )
-        if boot < self._put_by_hand[1] + self._ttl:
+        if boot < self._unleased_since[1] + self._ttl:
             return False
-        compare = (wire.leased(found.key, 0), wire.modified(found.key, found.mod))
+        compare = (wire.compare_lease(found.key, 0), wire.compare_mod(found.key, found.mod))
         return (await self._client.transact(compare, (wire.delete(found.key),))).succeeded
 
 
-def _deleted_under(bond: Bond, standing: Standing) -> bool:
-    """The leader key was deleted by hand; the term still hangs on the lease of ``bond``."""
-    return standing.leader is None and standing.term is not None and standing.term.lease == bond.lease
+def _is_leader_key_deleted(handle: TermHandle, snapshot: Snapshot) -> bool:
+    """Return True if the leader key was deleted while the term key is still attached to the handle's lease."""
+    return snapshot.leader is None and snapshot.term is not None and snapshot.term.lease == handle.lease
 
 
-def _same_holder(one: Observation | None, other: Observation) -> bool:
-    if not isinstance(one, Seen) or not isinstance(other, Seen):
+def _has_same_holder(previous: Observation | None, current: Observation) -> bool:
+    if not isinstance(previous, Seen) or not isinstance(current, Seen):
         return False
-    return one.record.holder == other.record.holder and one.record.fence == other.record.fence
-
-
-def _same_term(grant: Grant, shown: Seen) -> bool:
-    return shown.record.holder.token == grant.holder.token and shown.record.fence == grant.fence
+    return previous.record.holder == current.record.holder and previous.record.fence == current.record.fence

@@ -1,4 +1,4 @@
-"""Reboot marks: one key per job-set id and job, created once and never rewritten (claims.md 14)."""
+"""Reboot marks: one immutable key per job set and job records that an ``@reboot`` job has run."""
 
 from __future__ import annotations
 
@@ -7,57 +7,52 @@ from typing import Final
 
 from cronstable.api import Grant
 from cronstable_etcd import wire
-from cronstable_etcd.record import Bond, Keys, decoded, mark_document, nonce_of
-from cronstable_etcd.wire import Transact
+from cronstable_etcd.client import Client
+from cronstable_etcd.record import Keys, TermHandle, decode, decode_nonce, encode_mark
 
-KEPT: Final = 512
-"""Marks kept over all job-set ids, the newest (reference 3.5)."""
+MAX_MARKS: Final = 512
+"""Number of marks kept across all job sets."""
 
-AT_ONCE: Final = 100
+PRUNE_BATCH: Final = 100
 """Keys deleted in one transaction; etcd allows 128 operations."""
 
 
-class RebootShelf:
-    """The marks of one election."""
+class RebootMarkKeys:
+    """The reboot marks of one election."""
 
-    def __init__(self, keys: Keys, transact: Transact) -> None:
+    def __init__(self, keys: Keys, client: Client) -> None:
         self._keys = keys
-        self._transact = transact
+        self._transact = client.transact
         self._prune_due = False
 
-    async def names(self, job_set_id: str) -> frozenset[str]:
-        """Jobs marked under this id."""
-        prefix = self._keys.marks_of(job_set_id)
-        marks = await self._all()
+    async def list_jobs(self, job_set_id: str) -> frozenset[str]:
+        """Return the marked jobs of a job set. Also prune old marks if one was created since the last call."""
+        prefix = self._keys.locate_marks(job_set_id)
+        marks = [entry.key for entry in (await self._transact((), (wire.list_by_age(self._keys.marks),))).found[0]]
         if self._prune_due:
             await self._prune(marks, prefix)
             self._prune_due = False
-        mine = (decoded(key.removeprefix(prefix)) for key in marks if key.startswith(prefix))
-        return frozenset(name for name in mine if name is not None)
+        jobs = (decode(key.removeprefix(prefix)) for key in marks if key.startswith(prefix))
+        return frozenset(name for name in jobs if name is not None)
 
-    async def create(self, bond: Bond, grant: Grant, job_set_id: str, job: str, nonce: str) -> bool:
-        """Make the mark while the term lasts; True when it is there with ``nonce`` inside."""
-        key = self._keys.mark(job_set_id, job)
+    async def create(self, handle: TermHandle, grant: Grant, job_set_id: str, job: str, nonce: str) -> bool:
+        """Create the mark if the term is current. Return True if the stored mark has ``nonce``."""
+        key = self._keys.locate_mark(job_set_id, job)
         answer = await self._transact(
-            (wire.absent(key), *bond.holds(self._keys)),
-            (wire.put(key, mark_document(grant, job_set_id, job, nonce)),),
+            (wire.compare_absent(key), *handle.compare_term(self._keys)),
+            (wire.put(key, encode_mark(grant, job_set_id, job, nonce)),),
             (wire.get(key),),
         )
         if answer.succeeded:
-            # Not now: a mark that is made but not reported in time is a job that never runs.
+            # Prune later: a timeout here would leave the job marked but never run.
             self._prune_due = True
             return True
-        there = answer.found[0]
-        return bool(there) and nonce_of(there[0].value) == nonce
-
-    async def _all(self) -> list[bytes]:
-        """Keys of all marks, oldest first."""
-        answer = await self._transact((), (wire.names(self._keys.marks),))
-        return [found.key for ranged in answer.found for found in ranged]
+        existing = answer.entries[0]
+        return existing is not None and decode_nonce(existing.value) == nonce
 
     async def _prune(self, marks: Sequence[bytes], prefix: bytes) -> None:
-        """Drop the oldest marks of other job-set ids beyond ``KEPT``: those of the live one are still asked for."""
-        surplus = max(0, len(marks) - KEPT)
+        """Remove the oldest marks beyond ``MAX_MARKS``, but none below ``prefix``."""
+        surplus = max(0, len(marks) - MAX_MARKS)
         old = [key for key in marks if not key.startswith(prefix)][:surplus]
         if old:
-            await self._transact((), [wire.delete(key) for key in old[:AT_ONCE]])
+            await self._transact((), [wire.delete(key) for key in old[:PRUNE_BATCH]])

@@ -1,30 +1,45 @@
-"""The keys of an election and what stands in them (ADR 0022)."""
+"""The keys of an election and the format of their values."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Final, TypeGuard
+from typing import Annotated, Final, TypeVar
 from urllib.parse import quote
+
+from msgspec import Meta, Struct, ValidationError, convert
 
 from cronstable.api import Grant, Holder, Json, LeaseRecord, Seconds, Seen, Vacant
 from cronstable_etcd import wire
 from cronstable_etcd.wire import Answer, Comparison, KeyValue, Operation
 
-LONGEST_NAME: Final = 200
-"""Characters of a foreign value that are shown as a name."""
+MAX_NAME_LENGTH: Final = 200
+"""Maximum number of characters shown of a leader key that another program wrote."""
 
-LARGEST_FENCE: Final = 2**62
-"""Jobs keep fences in columns of 64 bits: whatever stands above it was written by hand."""
-
-LONGEST_TTL: Final[Seconds] = 1e15
-"""Seconds with which one can still calculate."""
+T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Keys:
-    """The keys below one election name; further siblings find room beside them."""
+class _Fence(Struct, frozen=True):
+    # Jobs store fences in 64-bit columns.
+    fence: Annotated[int, Meta(ge=0, le=2**62)]
+
+
+class _Term(_Fence, frozen=True):
+    holder: str
+    ttl: Annotated[float, Meta(gt=0, le=1e15)]
+    nonce: str
+
+
+class _Release(Struct, frozen=True):
+    returned: list[object]
+
+
+class _Mark(Struct, frozen=True):
+    nonce: str
+
+
+class Keys(Struct, frozen=True):
+    """The keys and key prefixes of one election."""
 
     leader: bytes
     term: bytes
@@ -36,7 +51,7 @@ class Keys:
 
     @classmethod
     def of(cls, election: str) -> Keys:
-        """The keys of ``cluster.etcd.electionName``."""
+        """Return the keys for the election name ``election``."""
         leader = encode(election)
         return cls(
             leader=leader,
@@ -48,44 +63,42 @@ class Keys:
             runs=leader + b"/runs/",
         )
 
-    def marks_of(self, job_set_id: str) -> bytes:
-        """The prefix of the @reboot marks of a job-set id."""
+    def locate_marks(self, job_set_id: str) -> bytes:
+        """Return the key prefix of a job set's reboot marks."""
         return self.marks + quote(job_set_id, safe="", errors="surrogatepass").encode("ascii") + b"/"
 
-    def mark(self, job_set_id: str, job: str) -> bytes:
-        """The @reboot mark of one job."""
-        return self.marks_of(job_set_id) + encode(job)
+    def locate_mark(self, job_set_id: str, job: str) -> bytes:
+        """Return the key of one job's reboot mark."""
+        return self.locate_marks(job_set_id) + encode(job)
 
     @property
-    def all_three(self) -> tuple[Operation, Operation, Operation]:
-        """Read what ``Standing.of`` wants."""
+    def snapshot_reads(self) -> tuple[Operation, Operation, Operation]:
+        """The operations that read a ``Snapshot``."""
         return wire.get(self.leader), wire.get(self.term), wire.get(self.fence)
 
 
-@dataclass(frozen=True, slots=True)
-class Bond:
-    """What ties a grant to the store: the lease, and the leader key's revisions as this process last wrote it."""
+class TermHandle(Struct, frozen=True):
+    """The identity of a term in etcd: its lease id, and the leader key's revisions after this process's last write."""
 
     lease: int
     create: int
     mod: int
 
-    def holds(self, keys: Keys) -> tuple[Comparison, ...]:
-        """True while the term is this one's, whoever wrote last."""
-        return wire.created(keys.leader, self.create), wire.leased(keys.leader, self.lease)
+    def compare_term(self, keys: Keys) -> tuple[Comparison, ...]:
+        """Return comparisons that hold while this term is current."""
+        return wire.compare_create(keys.leader, self.create), wire.compare_lease(keys.leader, self.lease)
 
-    def is_of(self, leader: KeyValue | None) -> bool:
-        """Whether ``leader``, as it was found, is this term's: what ``holds`` compares."""
+    def matches(self, leader: KeyValue | None) -> bool:
+        """Return True if the leader key belongs to this term."""
         return leader is not None and (leader.create, leader.lease) == (self.create, self.lease)
 
-    def is_last_writer(self, keys: Keys) -> tuple[Comparison, ...]:
-        """True while nobody wrote since."""
-        return (*self.holds(keys), wire.modified(keys.leader, self.mod))
+    def compare_last_write(self, keys: Keys) -> tuple[Comparison, ...]:
+        """Return comparisons that hold until the leader key is written again."""
+        return (*self.compare_term(keys), wire.compare_mod(keys.leader, self.mod))
 
 
-@dataclass(frozen=True, slots=True)
-class Standing:
-    """The three keys at one revision."""
+class Snapshot(Struct, frozen=True):
+    """The leader, term and fence keys at one revision."""
 
     revision: int
     leader: KeyValue | None
@@ -93,113 +106,93 @@ class Standing:
     fence: KeyValue | None
 
     @classmethod
-    def of(cls, answer: Answer) -> Standing:
-        """From the answer to ``Keys.all_three``. Raises ``wire.Malformed``."""
-        if len(answer.found) < 3:
-            raise wire.Malformed("a transaction was answered in part")
-        leader, term, fence = (found[0] if found else None for found in answer.found[:3])
-        return cls(answer.revision, leader, term, fence)
+    def of(cls, answer: Answer) -> Snapshot:
+        """Build a snapshot from the answer to ``Keys.snapshot_reads``."""
+        return cls(answer.revision, *answer.entries[:3])
 
     @property
-    def bond(self) -> Bond | None:
-        """The tie that whoever wrote this has."""
-        return None if self.leader is None else Bond(self.leader.lease, self.leader.create, self.leader.mod)
+    def handle(self) -> TermHandle | None:
+        """The handle of the stored term, or None without a leader key."""
+        return None if self.leader is None else TermHandle(self.leader.lease, self.leader.create, self.leader.mod)
 
-    @property
-    def highest(self) -> int:
-        """The last fence, 0 when it is not known."""
-        return self._last()[0] or 0
-
-    def unchanged(self, keys: Keys) -> tuple[Comparison, ...]:
-        """True while all three keys stand exactly so."""
+    def compare_unchanged(self, keys: Keys) -> tuple[Comparison, ...]:
+        """Return comparisons that hold while all three keys are unchanged."""
         pairs = ((keys.leader, self.leader), (keys.term, self.term), (keys.fence, self.fence))
-        return tuple(wire.modified(key, 0 if found is None else found.mod) for key, found in pairs)
+        return tuple(wire.compare_mod(key, 0 if found is None else found.mod) for key, found in pairs)
 
-    def vacancy(self) -> Vacant:
-        """The lease as free, with what the last term left behind."""
-        return Vacant(*self._last())
+    def to_vacancy(self) -> Vacant:
+        """Return a vacancy with the last fence and the returned run ids. Damage to one does not hide the other."""
+        value = b"" if self.fence is None else self.fence.value
+        last, release = _load(value, _Fence), _load(value, _Release)
+        returned = tuple(run for run in release.returned if isinstance(run, str)) if release else ()
+        return Vacant(last.fence if last else None, returned)
 
-    def shown(self, ttl: Seconds) -> Seen | Vacant:
-        """What the host is told. ``ttl`` stands in for the one that a foreign holder did not store."""
+    def to_observation(self, ttl: Seconds) -> Seen | Vacant:
+        """Return the state of the lease. ``ttl`` is assumed for a holder that stored none."""
         leader, term = self.leader, self.term
         if leader is None and term is None:
-            return self.vacancy()
+            return self.to_vacancy()
         if leader is None and term is not None:
-            # Deleted by hand: the lease lives, so its holder may still act.
-            return Seen(_record(term, f"deleted {term.mod}") or self._foreign(term, b"", ttl))
+            # The leader key was deleted by hand. Its holder may act until the lease expires.
+            return Seen(_decode_term(term, f"deleted {term.mod}") or self._make_foreign_record(term, b"", ttl))
         assert leader is not None
         mark = f"{leader.create} {leader.mod}"
-        # One transaction writes both, and so they have one revision.
-        record = _record(term, mark) if term is not None and term.mod == leader.mod else None
-        return Seen(record or self._foreign(leader, leader.value, ttl))
+        # A node writes both keys in one transaction. Different revisions mean that another program wrote.
+        record = _decode_term(term, mark) if term is not None and term.mod == leader.mod else None
+        return Seen(record or self._make_foreign_record(leader, leader.value, ttl))
 
-    def _foreign(self, found: KeyValue, name: bytes, ttl: Seconds) -> LeaseRecord:
-        text = name.decode("utf-8", "replace")[:LONGEST_NAME]
+    def _make_foreign_record(self, found: KeyValue, name: bytes, ttl: Seconds) -> LeaseRecord:
+        text = name.decode("utf-8", "replace")[:MAX_NAME_LENGTH]
         mark = f"{found.create} {found.mod}"
-        return LeaseRecord(Holder(text, ""), self.highest, f"revision {found.mod}", ttl, None, mark)
-
-    def _last(self) -> tuple[int | None, tuple[str, ...]]:
-        document = {} if self.fence is None else _document(self.fence.value)
-        fence, returned = document.get("fence"), document.get("returned")
-        known = fence if _counts(fence) else None
-        runs = returned if isinstance(returned, list) else []
-        return known, tuple(run for run in runs if isinstance(run, str))
+        return LeaseRecord(Holder(text, ""), self.to_vacancy().fence or 0, f"revision {found.mod}", ttl, None, mark)
 
 
 def encode(text: str) -> bytes:
-    """Any text as the bytes of a key or value."""
+    """Encode text as UTF-8, allowing lone surrogates."""
     return text.encode("utf-8", "surrogatepass")
 
 
-def decoded(data: bytes) -> str | None:
-    """What ``encode`` made these bytes of; None when it made none such."""
+def decode(data: bytes) -> str | None:
+    """Reverse ``encode``. Return None for invalid bytes."""
     try:
         return data.decode("utf-8", "surrogatepass")
     except UnicodeDecodeError:
         return None
 
 
-def term_document(grant: Grant) -> bytes:
-    """What ``NAME/term`` says."""
+def encode_term(grant: Grant) -> bytes:
+    """Return the value of the key ``NAME/term``."""
     return _dump({"holder": str(grant.holder), "fence": grant.fence, "ttl": grant.ttl, "nonce": grant.nonce})
 
 
-def fence_document(fence: int, returned: Sequence[str] = ()) -> bytes:
-    """What ``NAME/fence`` says."""
+def encode_fence(fence: int, returned: Sequence[str] = ()) -> bytes:
+    """Return the value of the key ``NAME/fence``."""
     return _dump({"fence": fence, "returned": list(returned)})
 
 
-def mark_document(grant: Grant, job_set_id: str, job: str, nonce: str) -> bytes:
-    """What an @reboot mark says."""
-    about: dict[str, Json] = {"jobSetId": job_set_id, "job": job}
-    return _dump({**about, "holder": str(grant.holder), "fence": grant.fence, "nonce": nonce})
+def encode_mark(grant: Grant, job_set_id: str, job: str, nonce: str) -> bytes:
+    """Return the value of a reboot mark."""
+    return _dump(
+        {"jobSetId": job_set_id, "job": job, "holder": str(grant.holder), "fence": grant.fence, "nonce": nonce}
+    )
 
 
-def nonce_of(data: bytes) -> str | None:
-    """The nonce of an @reboot mark."""
-    nonce = _document(data).get("nonce")
-    return nonce if isinstance(nonce, str) else None
+def decode_nonce(data: bytes) -> str | None:
+    """Return the nonce of a reboot mark, or None if the mark is damaged."""
+    return mark.nonce if (mark := _load(data, _Mark)) else None
 
 
-def _record(term: KeyValue, mark: str) -> LeaseRecord | None:
-    document = _document(term.value)
-    holder, fence, ttl, nonce = (document.get(key) for key in ("holder", "fence", "ttl", "nonce"))
-    if not isinstance(holder, str) or not isinstance(nonce, str):
-        return None
-    if not _counts(fence) or not isinstance(ttl, int | float) or isinstance(ttl, bool) or not 0 < ttl <= LONGEST_TTL:
-        return None
-    return LeaseRecord(Holder.parse(holder), fence, nonce, float(ttl), None, mark)
+def _decode_term(entry: KeyValue, mark: str) -> LeaseRecord | None:
+    term = _load(entry.value, _Term)
+    return LeaseRecord(Holder.parse(term.holder), term.fence, term.nonce, term.ttl, None, mark) if term else None
 
 
-def _counts(fence: Json) -> TypeGuard[int]:
-    return isinstance(fence, int) and not isinstance(fence, bool) and 0 <= fence <= LARGEST_FENCE
-
-
-def _document(data: bytes) -> Mapping[str, Json]:
+def _load(data: bytes, kind: type[T]) -> T | None:
+    # Names may contain lone surrogates, which msgspec's own parser rejects.
     try:
-        return wire.document(data)
-    except wire.Malformed:
-        return {}
+        return convert(json.loads(data), kind)
+    except (ValueError, ValidationError, RecursionError):
+        return None
 
 
 def _dump(document: Mapping[str, Json]) -> bytes:

@@ -1,4 +1,4 @@
-"""The sections ``cluster.etcd`` (reference 3.5, etcd table) and ``state.etcd`` as values."""
+"""Parses the ``cluster.etcd`` and ``state.etcd`` sections."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 from cronstable.api import InvalidSettings, Json, Problem, Seconds, SecretSource, Section, Severity
 
 MIN_TTL: Final = 3.0
-"""Seconds. A holder acts until ttl - 1 s and renews every max(1 s, ttl / 3): less leaves no room for a renewal."""
+"""Shortest ttl in seconds. A holder acts until ttl - 1 and renews every max(1, ttl / 3), so less allows no renewal."""
 
-COMFORTABLE_TTL: Final = 9.0
-"""Seconds. Below it one request gets less than a second: (ttl - ttl / 3 - 1) / 5."""
+ADVISED_TTL: Final = 9.0
+"""The ttl in seconds below which one request gets less than a second: (ttl - ttl / 3 - 1) / 5."""
 
 DEFAULT_TTL: Final = 15.0
 DEFAULT_ENDPOINTS: Final = ("http://127.0.0.1:2379",)
@@ -24,7 +24,7 @@ DEFAULT_PREFIX: Final = "cronstable/state"
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """Paths, each may be missing. ``cert`` and ``key`` come together."""
+    """Optional paths of TLS files. ``cert`` and ``key`` are both set or both None."""
 
     ca: str | None = None
     cert: str | None = None
@@ -36,7 +36,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class EtcdSettings:
-    """``endpoints``: URLs without a path. ``ttl`` in seconds. ``username`` and ``password`` come together."""
+    """The parsed ``cluster.etcd`` section. ``username`` and ``password`` are both set or both None."""
 
     endpoints: tuple[str, ...] = DEFAULT_ENDPOINTS
     election: str = DEFAULT_ELECTION
@@ -48,7 +48,7 @@ class EtcdSettings:
 
 @dataclass(frozen=True, slots=True)
 class StateSettings:
-    """``prefix``: what all keys begin with, without a slash at its end. The rest as in ``EtcdSettings``."""
+    """The parsed ``state.etcd`` section. ``prefix`` has no trailing slash."""
 
     endpoints: tuple[str, ...] = DEFAULT_ENDPOINTS
     prefix: str = DEFAULT_PREFIX
@@ -58,51 +58,41 @@ class StateSettings:
 
 
 def parse_state(section: Section) -> StateSettings:
-    """Check what JSON Schema cannot say of ``state.etcd``. Raises ``InvalidSettings`` with every mistake at once."""
+    """Validate ``state.etcd`` beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
     problems: list[Problem] = []
-    endpoints, username, password, tls = _connection(problems, section)
-    prefix = section.get("prefix", DEFAULT_PREFIX)
-    if not isinstance(prefix, str) or not prefix.strip().strip("/") or "\0" in prefix:
-        hint = f"leave the key out for {DEFAULT_PREFIX}"
-        problems.append(Problem(("prefix",), "prefix must be a key: not blank, no NUL character", hint=hint))
-        prefix = DEFAULT_PREFIX
+    endpoints, username, password, tls = _parse_connection(problems, section)
+    prefix = _parse_key(problems, section, "prefix", DEFAULT_PREFIX, padding="/")
     if problems:
         raise InvalidSettings(problems)
     return StateSettings(endpoints, prefix.rstrip("/"), username, password, tls)
 
 
 def parse(section: Section) -> EtcdSettings:
-    """Check what JSON Schema cannot say. Raises ``InvalidSettings`` with every mistake at once."""
+    """Validate ``cluster.etcd`` beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
     problems: list[Problem] = []
-    endpoints, username, password, tls = _connection(problems, section)
-    election = section.get("electionName", DEFAULT_ELECTION)
-    if not isinstance(election, str) or not election.strip() or "\0" in election:
-        hint = "leave the key out for cronstable/leader"
-        problems.append(
-            Problem(("electionName",), "electionName must be a key: not blank, no NUL character", hint=hint)
-        )
-        election = DEFAULT_ELECTION
-    ttl = _ttl(problems, section.get("ttl", DEFAULT_TTL))
+    endpoints, username, password, tls = _parse_connection(problems, section)
+    election = _parse_key(problems, section, "electionName", DEFAULT_ELECTION)
+    ttl = _parse_ttl(problems, section.get("ttl", DEFAULT_TTL))
     if problems:
         raise InvalidSettings(problems)
     return EtcdSettings(endpoints, election, ttl, username, password, tls)
 
 
-def advisories(section: Section) -> Iterator[Problem]:
-    """What is usable and yet worth a word."""
+def find_advisories(section: Section) -> Iterator[Problem]:
+    """Yield an advisory if the ttl leaves less than a second per request."""
     ttl = section.get("ttl")
-    if isinstance(ttl, int | float) and not isinstance(ttl, bool) and MIN_TTL <= ttl < COMFORTABLE_TTL:
+    if isinstance(ttl, int | float) and not isinstance(ttl, bool) and MIN_TTL <= ttl < ADVISED_TTL:
         budget = (ttl - max(1.0, ttl / 3) - 1) / 5
         yield Problem(
             ("ttl",),
             f"ttl {ttl:g} gives each request to etcd {budget:.2f} s",
             severity=Severity.ADVISORY,
-            hint=f"fine for an etcd nearby; from {COMFORTABLE_TTL:g} on a request has a second",
+            hint=f"fine for a nearby etcd; a ttl of {ADVISED_TTL:g} gives each request one second",
         )
 
 
-def redacted(url: str) -> str:
-    """``url`` without the user and password that it may hold."""
+def redact(url: str) -> str:
+    """Replace the user and password in ``url`` with asterisks."""
     userinfo, at, rest = url.rpartition("@")
     if not at:
         return url
@@ -110,18 +100,26 @@ def redacted(url: str) -> str:
     return f"{scheme}//***@{rest}" if slashes else f"***@{rest}"
 
 
-def _connection(
+def _parse_connection(
     problems: list[Problem], section: Section
 ) -> tuple[tuple[str, ...], str | None, SecretSource | None, TlsFiles]:
-    """What the election and the state store have in common."""
-    endpoints = _endpoints(problems, section.get("endpoints", list(DEFAULT_ENDPOINTS)))
-    username, password = _credentials(problems, section)
-    tls = _tls(problems, section.get("tls"))
-    problems += _protection(endpoints, username is not None or password is not None, tls)
+    endpoints = _parse_endpoints(problems, section.get("endpoints", list(DEFAULT_ENDPOINTS)))
+    username, password = _parse_credentials(problems, section)
+    tls = _parse_tls(problems, section.get("tls"))
+    problems += _check_encryption(endpoints, username is not None or password is not None, tls)
     return endpoints, username, password, tls
 
 
-def _endpoints(problems: list[Problem], value: Json) -> tuple[str, ...]:
+def _parse_key(problems: list[Problem], section: Section, name: str, default: str, padding: str = "") -> str:
+    value = section.get(name, default)
+    if isinstance(value, str) and value.strip().strip(padding) and "\0" not in value:
+        return value
+    hint = f"leave the key out for {default}"
+    problems.append(Problem((name,), f"{name} must be a key: not blank, no NUL character", hint=hint))
+    return default
+
+
+def _parse_endpoints(problems: list[Problem], value: Json) -> tuple[str, ...]:
     if not isinstance(value, list) or not value:
         problems.append(
             Problem(("endpoints",), "endpoints must name at least one URL", hint="for example http://127.0.0.1:2379")
@@ -130,19 +128,19 @@ def _endpoints(problems: list[Problem], value: Json) -> tuple[str, ...]:
     urls: list[str] = []
     for i, text in enumerate(value):
         url = text.strip() if isinstance(text, str) else ""
-        wrong = _wrong_with(url)
-        if wrong is not None:
+        error = _check_url(url)
+        if error is not None:
             hint = "write http://HOST:PORT or https://HOST:PORT"
-            problems.append(Problem(("endpoints", i), f"{redacted(url)!r} is not usable: {wrong}", hint=hint))
+            problems.append(Problem(("endpoints", i), f"{redact(url)!r} is not usable: {error}", hint=hint))
         elif url.rstrip("/") not in urls:
             urls.append(url.rstrip("/"))
     return tuple(urls)
 
 
-def _wrong_with(url: str) -> str | None:
-    # First of all: what else there is to say would quote from it.
+def _check_url(url: str) -> str | None:
+    # Check this first, so that no other message can quote a password.
     if "@" in url:
-        return "user and password do not belong into the URL; use the keys username and password"
+        return "user and password do not belong in the URL; use the keys username and password"
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -159,17 +157,16 @@ def _wrong_with(url: str) -> str | None:
     return None
 
 
-def _ttl(problems: list[Problem], value: Json) -> Seconds:
-    number = isinstance(value, int | float) and not isinstance(value, bool)
-    # NaN passes every comparison that asks "is it too small?", and infinity would never expire.
-    if number and math.isfinite(value) and value >= MIN_TTL:  # type: ignore[arg-type, operator]
-        return float(value)  # type: ignore[arg-type]
+def _parse_ttl(problems: list[Problem], value: Json) -> Seconds:
+    # The range also rejects NaN and booleans.
+    if isinstance(value, int | float) and MIN_TTL <= value < math.inf:
+        return float(value)
     allowed = (f"a number of seconds >= {MIN_TTL:g}",)
     problems.append(Problem(("ttl",), f"ttl {value!r} is not usable", allowed=allowed, hint="use 15"))
     return DEFAULT_TTL
 
 
-def _credentials(problems: list[Problem], section: Section) -> tuple[str | None, SecretSource | None]:
+def _parse_credentials(problems: list[Problem], section: Section) -> tuple[str | None, SecretSource | None]:
     username, password = section.get("username"), SecretSource.of(section.get("password"))
     if username is not None and (not isinstance(username, str) or not username.strip()):
         problems.append(Problem(("username",), "username must not be blank", hint="leave it out for an open etcd"))
@@ -182,7 +179,7 @@ def _credentials(problems: list[Problem], section: Section) -> tuple[str | None,
     return username if isinstance(username, str) else None, password
 
 
-def _tls(problems: list[Problem], value: Json) -> TlsFiles:
+def _parse_tls(problems: list[Problem], value: Json) -> TlsFiles:
     if not isinstance(value, dict):
         return TlsFiles()
     paths: dict[str, str | None] = {}
@@ -193,13 +190,15 @@ def _tls(problems: list[Problem], value: Json) -> TlsFiles:
             path = None
         paths[key] = path if isinstance(path, str) else None
     files = TlsFiles(**paths)
-    for one, other in (("cert", "key"), ("key", "cert")):
-        if paths[one] is not None and value.get(other) is None:
-            problems.append(Problem(("tls", one), f"tls.{one} needs tls.{other}", hint="give both or neither"))
+    for present, required in (("cert", "key"), ("key", "cert")):
+        if paths[present] is not None and value.get(required) is None:
+            problems.append(
+                Problem(("tls", present), f"tls.{present} needs tls.{required}", hint="give both or neither")
+            )
     return files
 
 
-def _protection(endpoints: Sequence[str], auth: bool, tls: TlsFiles) -> Iterator[Problem]:
+def _check_encryption(endpoints: Sequence[str], auth: bool, tls: TlsFiles) -> Iterator[Problem]:
     plain = [url for url in endpoints if url.startswith("http://")]
     if auth and plain:
         message = f"a password would cross the network in the clear to {', '.join(plain)}"

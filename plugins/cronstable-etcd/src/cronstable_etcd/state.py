@@ -1,10 +1,11 @@
-"""The state store ``etcd``: streams, documents and leases below one prefix (ADR 0032)."""
+"""The ``etcd`` state store: streams, documents and leases below one key prefix."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import (
     Damage,
@@ -19,68 +20,64 @@ from cronstable.api import (
     Topology,
 )
 from cronstable_etcd import wire
-from cronstable_etcd.client import Client
+from cronstable_etcd.client import PAGE_SIZE, Client
 from cronstable_etcd.gateway import Credentials, Gateway
 from cronstable_etcd.inspect import Inspector
-from cronstable_etcd.layout import DIGITS, Layout, decoded, encoded, name_of, number_of, shown
+from cronstable_etcd.layout import DIGITS, Layout, decode_name, describe_key, encode_name, name_of, parse_number
 from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.settings import StateSettings
 from cronstable_etcd.tls import Tls
 from cronstable_etcd.wire import Comparison, KeyValue
 
-WHERE: Final = "state.etcd"
+SECTION: Final = "state.etcd"
 
 POST_TIMEOUT: Final[Seconds] = 3.0
-"""For one request to one member; the host waits 10 s for an answer, so that three members can be asked."""
+"""Seconds allowed for one request to one member. Three members can be tried within the host's 10 s timeout."""
 
 LEASE_TTL: Final[Seconds] = 30.0
-"""Stands in for the one that a foreign holder did not store."""
+"""The ttl in seconds that is assumed for a holder that stored none."""
 
-LARGEST: Final = 1 << 20
-"""Bytes of one record or document; etcd takes 1.5 MiB in a request unless it was told otherwise."""
+MAX_BYTES: Final = 1 << 20
+"""Maximum size of a record or document in bytes. etcd's default request limit is 1.5 MiB."""
 
-NONCE: Final = 12
+NONCE_LENGTH: Final = 12
 VERSION: Final = b'{"schemaVersion": "v1"}'
 
-TRIES: Final = 50
-"""Transactions in one append: each that fails means that another process has added a record."""
+MAX_TRIES: Final = 50
+"""Maximum number of transactions per append. One fails only when another process appended first."""
 
-NAMES_AT_ONCE: Final = 1000
-"""Keys listed or removed in one request."""
+FIRST_PAGE_SIZE: Final = 8
+PAGE_BYTES: Final = 1 << 20
+"""Target size in bytes of each page of records after the first."""
 
-FEW: Final = 8
-PIECE: Final = 1 << 20
-"""Records are read in pieces: so many at first, then as many as make up about so many bytes."""
+MAX_CACHED_STREAMS: Final = 20_000
+"""Maximum number of streams whose last record number is cached. A miss costs one request."""
 
-REMEMBERED: Final = 20_000
-"""Streams whose end this process remembers; to forget one costs a request."""
-
-KEPT_ASIDE: Final = 256
+MAX_QUARANTINED: Final = 256
 
 
 def make(settings: object, host: Host) -> EtcdStateStore:
-    """The factory of the descriptor. Touches neither files nor the network."""
+    """Create the store without accessing files or the network."""
     if not isinstance(settings, StateSettings):
-        raise PluginError(f"cronstable-etcd: {WHERE} was not parsed by this plugin: {type(settings).__name__}")
-    tls = Tls(settings.tls, host, WHERE)
-    credentials = None
-    if settings.username is not None and settings.password is not None:
-        credentials = Credentials(settings.username, settings.password)
+        raise PluginError(f"cronstable-etcd: {SECTION} was not parsed by this plugin: {type(settings).__name__}")
+    tls = Tls(settings.tls, host, SECTION)
     gateway = Gateway(
         host,
         settings.endpoints,
         post_timeout=POST_TIMEOUT,
         tls=tls,
-        credentials=credentials,
-        where=WHERE,
+        credentials=Credentials.of(settings.username, settings.password),
+        where=SECTION,
         watch_files=True,
     )
     return EtcdStateStore(host, gateway, tls, settings.prefix, ", ".join(settings.endpoints))
 
 
-@dataclass(frozen=True, slots=True)
-class _End:
-    """A stream's end. ``mod``: revision of what says so, 0 when there is no stream: then ``dropped`` counts too."""
+class _StreamEnd(Struct, frozen=True):
+    """A stream's ``last`` record number, and the mod revision of its counter.
+
+    For a new stream ``mod`` is 0, and ``dropped`` is the mod revision of the key ``dropped``.
+    """
 
     mod: int
     last: int
@@ -88,11 +85,10 @@ class _End:
 
 
 class EtcdStateStore:
-    """Implements ``StateStore`` and ``Inspectable``. ``location``: the members, for people.
+    """``StateStore`` and ``Inspectable`` on etcd. ``location`` lists the members for display.
 
-    A stream has a key that says where it ends, and its records carry numbers; both are written in one transaction, so
-    a number is given once and nobody reads a record before one with a lower number. What is written begins with a
-    nonce: a request that was sent twice is told from one of somebody else.
+    One transaction writes a record and its stream's counter, so numbers are unique and appear in order. Every value
+    starts with a nonce, so a resent request recognises its own write.
     """
 
     def __init__(self, host: Host, gateway: Gateway, tls: Tls, prefix: str, location: str) -> None:
@@ -103,7 +99,7 @@ class EtcdStateStore:
         self._location = location
         self._client = Client(host, gateway)
         self._layout = Layout.of(prefix)
-        self._ends: dict[str, _End] = {}
+        self._ends: dict[str, _StreamEnd] = {}
 
     async def open(self) -> StoreInfo:
         """See ``StateStore.open``."""
@@ -112,92 +108,93 @@ class EtcdStateStore:
         except PluginError as error:
             raise StoreUnavailable(str(error)) from None
         answer = await self._client.transact(
-            (wire.absent(self._layout.meta),), (wire.put(self._layout.meta, VERSION),), (wire.get(self._layout.meta),)
+            (wire.compare_absent(self._layout.meta),),
+            (wire.put(self._layout.meta, VERSION),),
+            (wire.get(self._layout.meta),),
         )
         if not answer.succeeded:
-            there = _only(answer.found[0])
-            if there is None or there.value != VERSION:
-                raise StoreUnavailable(f"{shown(self._layout.meta)} is not of this version: {_value_of(there)!r:.60}")
+            version = entry.value if (entry := answer.entries[0]) else b""
+            if version != VERSION:
+                raise StoreUnavailable(f"{describe_key(self._layout.meta)} is not of this version: {version!r:.60}")
         self._ends.clear()
         return StoreInfo("etcd", Topology.SHARED, f"{self._location} below {self._prefix}")
 
     async def aclose(self) -> None:
-        """See ``StateStore.aclose``. The connections are the host's."""
+        """Do nothing, because the host owns the connections."""
 
     # -- streams
 
     async def append(self, stream: str, data: bytes) -> str:
-        """See ``StateStore.append``. One request while nobody else appends to the stream."""
-        nonce, end = self._nonce(), self._ends.get(stream)
-        value, marker = _sized(stream, nonce + data), self._layout.end_of(stream)
+        """See ``StateStore.append``. This takes one request unless another process appends to the stream."""
+        nonce, end = self._make_nonce(), self._ends.get(stream)
+        value, counter = _check_size(stream, nonce + data), self._layout.end_of(stream)
         if end is None:
-            answer = await self._client.transact((), (wire.get(marker), wire.get(self._layout.dropped)))
-            end = _end(answer.found)
-        for _ in range(TRIES):
+            answer = await self._client.transact((), (wire.get(counter), wire.get(self._layout.dropped)))
+            end = _decode_end(*answer.entries[:2])
+        for _ in range(MAX_TRIES):
             number = end.last + 1
             key = self._layout.record(stream, name_of(number))
             answer = await self._client.transact(
-                (*self._ends_so(marker, end), wire.absent(key)),
-                (wire.put(marker, b"%d" % number), wire.put(key, value)),
-                (wire.get(marker), wire.get(self._layout.dropped), wire.get(key)),
+                (*self._compare_end(counter, end), wire.compare_absent(key)),
+                (wire.put(counter, b"%d" % number), wire.put(key, value)),
+                (wire.get(counter), wire.get(self._layout.dropped), wire.get(key)),
             )
             if answer.succeeded:
-                self._remember(stream, _End(answer.revision, number))
+                self._remember(stream, _StreamEnd(answer.revision, number))
                 return name_of(number)
-            before, end = end, _end(answer.found)
-            there = _only(answer.found[2])
-            if there is not None and there.value.startswith(nonce):
-                # It had landed, and only the answer was lost.
+            before, end = end, _decode_end(*answer.entries[:2])
+            existing = answer.entries[2]
+            if existing is not None and existing.value.startswith(nonce):
+                # An earlier try succeeded, but its answer was lost.
                 self._remember(stream, end)
                 return name_of(number)
-            if there is not None and before == end:
-                raise StoreUnavailable(f"{shown(marker)} is damaged: the stream has records behind {end.last}")
-        raise StoreUnavailable(f"{shown(marker)} changes faster than one can append")
+            if existing is not None and before == end:
+                raise StoreUnavailable(f"{describe_key(counter)} is damaged: the stream has records behind {end.last}")
+        raise StoreUnavailable(f"{describe_key(counter)} changes too often to append a record")
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
-        """See ``StateStore.read``. A limit is served from the end: what is not wanted is not read."""
-        start, stop = self._layout.records_of(stream)
+        """See ``StateStore.read``. With a limit, only the newest records are fetched."""
+        start, stop = self._layout.locate_records(stream)
         if after:
             start = self._layout.record(stream, after + "\0")
         if limit is None:
-            return [record async for record in self._records(start, stop)]
+            return [record async for record in self._read_records(start, stop)]
         if limit <= 0:
             return []
-        answer = await self._client.transact((), (wire.get(self._layout.end_of(stream)),))
-        last = _number(_only(answer.found[0]))
+        last = _require_number(await self._client.get(self._layout.end_of(stream)))
         newest = max(start, self._layout.record(stream, name_of(max(0, last - limit + 1))))
-        found = [record async for record in self._records(newest, stop)]
+        found = [record async for record in self._read_records(newest, stop)]
         if len(found) < limit and newest > start:
-            # Records were put aside, so the newest ones reach further back.
-            found = [record async for record in self._records(start, stop)]
+            # Quarantined records left gaps in the numbers, so read further back.
+            found = [record async for record in self._read_records(start, stop)]
         return found[-limit:]
 
-    async def _records(self, start: bytes, stop: bytes) -> AsyncIterator[StoredRecord]:
-        count = FEW
+    async def _read_records(self, start: bytes, stop: bytes) -> AsyncIterator[StoredRecord]:
+        count = FIRST_PAGE_SIZE
         while True:
             answer = await self._client.transact((), (wire.scan(start, stop, limit=count),))
             found = answer.found[0]
             for record in found:
-                yield StoredRecord(record.key[-DIGITS:].decode("utf-8", "replace"), _data(record.value))
+                yield StoredRecord(record.key[-DIGITS:].decode("utf-8", "replace"), _strip_nonce(record.value))
             if len(found) < count:
                 return
             start = found[-1].key + b"\0"
             size = sum(len(record.value) for record in found)
-            count = max(1, min(NAMES_AT_ONCE, count * PIECE // max(1, size)))
+            count = max(1, min(PAGE_SIZE, count * PAGE_BYTES // max(1, size)))
 
     async def trim(self, stream: str, keep: int) -> None:
         """See ``StateStore.trim``."""
-        first, stop = self._layout.records_of(stream)
-        at_once = 1
+        first, stop = self._layout.locate_records(stream)
+        page_size = 1
         while True:
-            # Counted and listed at one revision: what is surplus then is so for ever.
+            # Count and list at one revision. Later appends cannot make a surplus record needed again.
             answer = await self._client.transact(
-                (), (wire.count(first, stop), wire.scan(first, stop, limit=at_once, bare=True))
+                (), (wire.count(first, stop), wire.scan(first, stop, limit=page_size, keys_only=True))
             )
             surplus = answer.counts[0] - max(keep, 0)
-            if at_once == 1 and surplus > 1:
-                # Most often there is nothing to drop: a thousand names are asked for only where there is.
-                at_once = min(NAMES_AT_ONCE, surplus)
+            if page_size == 1 and surplus > 1:
+                # Usually there is nothing to drop, so a full page of keys is fetched only now.
+                page_size = min(PAGE_SIZE, surplus)
                 continue
             keys = [record.key for record in answer.found[1]][: max(0, surplus)]
             if surplus <= len(keys) and keep <= 0:
@@ -210,87 +207,86 @@ class EtcdStateStore:
                 return
 
     async def _drop(self, stream: str) -> None:
-        """Remove a stream with what is left in it; its numbers are not given again."""
-        marker, records = self._layout.end_of(stream), self._layout.records_of(stream)
+        """Remove a stream and its records, and make sure that its numbers are not reused."""
+        counter, records = self._layout.end_of(stream), self._layout.locate_records(stream)
         self._ends.pop(stream, None)
-        for _ in range(TRIES):
-            answer = await self._client.transact((), (wire.get(marker), wire.get(self._layout.dropped)))
-            there, dropped = map(_only, answer.found)
-            if there is None:
+        for _ in range(MAX_TRIES):
+            answer = await self._client.transact((), (wire.get(counter), wire.get(self._layout.dropped)))
+            existing, dropped = answer.entries
+            if existing is None:
                 return
-            highest = max(_number(there), _number(dropped))
+            highest = max(_require_number(existing), _require_number(dropped))
             answer = await self._client.transact(
-                (wire.modified(marker, there.mod), wire.modified(self._layout.dropped, _mod(dropped))),
                 (
-                    wire.put(self._layout.dropped, b"%d" % highest),
-                    wire.delete(marker),
-                    wire.delete_all(*records),
+                    wire.compare_mod(counter, existing.mod),
+                    wire.compare_mod(self._layout.dropped, _get_revision(dropped)),
                 ),
+                (wire.put(self._layout.dropped, b"%d" % highest), wire.delete(counter), wire.delete_all(*records)),
             )
             if answer.succeeded:
                 return
-        raise StoreUnavailable(f"{shown(marker)} changes faster than one can remove it")
+        raise StoreUnavailable(f"{describe_key(counter)} changes too often to remove the stream")
 
     async def put_aside(self, stream: str, name: str) -> None:
-        """See ``StateStore.put_aside``. The newest 256 of a store are kept, below ``aside``."""
+        """Move a record below ``aside/``, which keeps the newest ``MAX_QUARANTINED`` records of the store."""
         if len(name) != DIGITS or not name.isdigit():
             return
         key = self._layout.record(stream, name)
-        answer = await self._client.transact((), (wire.get(key),))
-        there = _only(answer.found[0])
-        if there is None:
+        existing = await self._client.get(key)
+        if existing is None:
             return
         aside = self._layout.aside + key.removeprefix(self._layout.records)
-        await self._client.transact((wire.modified(key, there.mod),), (wire.put(aside, there.value), wire.delete(key)))
+        await self._client.transact(
+            (wire.compare_mod(key, existing.mod),), (wire.put(aside, existing.value), wire.delete(key))
+        )
         answer = await self._client.transact(
-            (), (wire.count(*self._layout.records_of(stream)), wire.names(self._layout.aside))
+            (), (wire.count(*self._layout.locate_records(stream)), wire.list_by_age(self._layout.aside))
         )
         if not answer.counts[0]:
             await self._drop(stream)
-        old = [record.key for record in answer.found[1]][:-KEPT_ASIDE]
+        old = [record.key for record in answer.found[1]][:-MAX_QUARANTINED]
         if old:
             await self._client.transact((), [wire.delete(key) for key in old[:100]])
 
     async def streams(self, prefix: str = "") -> Sequence[str]:
-        """See ``StateStore.streams``. The records are not touched: a stream has one key that says that it is there."""
-        return await self._names(self._layout.streams, prefix)
+        """See ``StateStore.streams``. Only the streams' counter keys are listed."""
+        return await self._list_names(self._layout.streams, prefix)
 
     # -- documents
 
     async def get(self, document: str) -> Document | None:
         """See ``StateStore.get``."""
-        answer = await self._client.transact((), (wire.get(self._layout.document(document)),))
-        there = _only(answer.found[0])
-        return None if there is None else Document(_data(there.value), str(there.mod))
+        existing = await self._client.get(self._layout.locate_document(document))
+        return None if existing is None else Document(_strip_nonce(existing.value), str(existing.mod))
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
         """See ``StateStore.put``. The version is etcd's mod revision."""
-        key, nonce = self._layout.document(document), self._nonce()
-        value = _sized(document, nonce + data)
-        stands = wire.absent(key) if expect is None else _is_version(key, expect)
-        if stands is None:
+        key, nonce = self._layout.locate_document(document), self._make_nonce()
+        value = _check_size(document, nonce + data)
+        comparison = wire.compare_absent(key) if expect is None else _compare_version(key, expect)
+        if comparison is None:
             return None
-        answer = await self._client.transact((stands,), (wire.put(key, value),), (wire.get(key),))
+        answer = await self._client.transact((comparison,), (wire.put(key, value),), (wire.get(key),))
         if answer.succeeded:
             return Document(data, str(answer.revision))
-        there = _only(answer.found[0])
-        if there is not None and there.value.startswith(nonce):
-            return Document(data, str(there.mod))
+        existing = answer.entries[0]
+        if existing is not None and existing.value.startswith(nonce):
+            return Document(data, str(existing.mod))
         return None
 
     async def delete(self, document: str, expect: str) -> bool:
-        """See ``StateStore.delete``. False too when a first request had removed it and its answer was lost."""
-        key = self._layout.document(document)
-        stands = _is_version(key, expect)
-        return stands is not None and (await self._client.transact((stands,), (wire.delete(key),))).succeeded
+        """See ``StateStore.delete``. Also return False if a resent request finds the document already deleted."""
+        key = self._layout.locate_document(document)
+        comparison = _compare_version(key, expect)
+        return comparison is not None and (await self._client.transact((comparison,), (wire.delete(key),))).succeeded
 
     async def documents(self, prefix: str = "") -> Sequence[str]:
         """See ``StateStore.documents``."""
-        return await self._names(self._layout.documents, prefix)
+        return await self._list_names(self._layout.documents, prefix)
 
     def lease(self, name: str) -> LeaseStore:
         """See ``StateStore.lease``."""
-        return EtcdLeaseStore(self._host, self._gateway, self._layout.lease(name), ttl=LEASE_TTL)
+        return EtcdLeaseStore(self._host, self._gateway, self._layout.locate_lease(name), ttl=LEASE_TTL)
 
     def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
         """See ``Inspectable.inspect``."""
@@ -298,74 +294,58 @@ class EtcdStateStore:
 
     # -- keys
 
-    def _ends_so(self, marker: bytes, end: _End) -> tuple[Comparison, ...]:
-        """True while the stream ends there. One that is new begins above what any dropped one had."""
-        there = wire.modified(marker, end.mod)
-        return (there,) if end.mod else (there, wire.modified(self._layout.dropped, end.dropped))
+    def _compare_end(self, counter: bytes, end: _StreamEnd) -> tuple[Comparison, ...]:
+        """Return comparisons that hold while the stream ends at ``end``. A new stream also depends on ``dropped``."""
+        existing = wire.compare_mod(counter, end.mod)
+        return (existing,) if end.mod else (existing, wire.compare_mod(self._layout.dropped, end.dropped))
 
-    async def _names(self, below: bytes, prefix: str) -> Sequence[str]:
-        start = below + encoded(prefix)
-        stop = wire.after(start)
-        names: list[str] = []
-        while True:
-            answer = await self._client.transact((), (wire.scan(start, stop, limit=NAMES_AT_ONCE, bare=True),))
-            found = answer.found[0]
-            # What somebody else put there is none of ours; ``inspect`` names it.
-            names += [name for one in found if (name := decoded(one.key.removeprefix(below))) is not None]
-            if len(found) < NAMES_AT_ONCE:
-                return sorted(names)
-            start = found[-1].key + b"\0"
+    async def _list_names(self, parent: bytes, prefix: str) -> Sequence[str]:
+        keys = self._client.list_keys(parent + encode_name(prefix))
+        # Keys of other programs are skipped here and reported by `inspect`.
+        return sorted([name async for key in keys if (name := decode_name(key.removeprefix(parent))) is not None])
 
-    def _nonce(self) -> bytes:
-        return self._host.ids.token(NONCE // 2).encode("ascii") + b" "
+    def _make_nonce(self) -> bytes:
+        return self._host.ids.token(NONCE_LENGTH // 2).encode("ascii") + b" "
 
-    def _remember(self, stream: str, end: _End) -> None:
-        if len(self._ends) >= REMEMBERED:
+    def _remember(self, stream: str, end: _StreamEnd) -> None:
+        if len(self._ends) >= MAX_CACHED_STREAMS:
             self._ends.clear()
         self._ends[stream] = end
 
 
-def _end(found: Sequence[Sequence[KeyValue]]) -> _End:
-    """From what stands at a stream's end and at ``dropped``."""
-    marker, dropped = _only(found[0]), _only(found[1])
-    if marker is None:
-        return _End(0, _number(dropped), _mod(dropped))
-    return _End(marker.mod, _number(marker))
+def _decode_end(counter: KeyValue | None, dropped: KeyValue | None) -> _StreamEnd:
+    if counter is None:
+        return _StreamEnd(0, _require_number(dropped), _get_revision(dropped))
+    return _StreamEnd(counter.mod, _require_number(counter))
 
 
-def _number(found: KeyValue | None) -> int:
+def _require_number(found: KeyValue | None) -> int:
     if found is None:
         return 0
-    number = number_of(found)
+    number = parse_number(found)
     if number is None:
-        raise StoreUnavailable(f"{shown(found.key)} is damaged: it must be a number, not {found.value!r:.60}")
+        raise StoreUnavailable(f"{describe_key(found.key)} is damaged: it must be a number, not {found.value!r:.60}")
     return number
 
 
-def _mod(found: KeyValue | None) -> int:
+def _get_revision(found: KeyValue | None) -> int:
     return 0 if found is None else found.mod
 
 
-def _only(found: Sequence[KeyValue]) -> KeyValue | None:
-    return found[0] if found else None
+def _strip_nonce(value: bytes) -> bytes:
+    """Return a value without its nonce, or unchanged if it has none."""
+    return value[NONCE_LENGTH + 1 :] if value[NONCE_LENGTH : NONCE_LENGTH + 1] == b" " else value
 
 
-def _value_of(found: KeyValue | None) -> bytes:
-    return b"" if found is None else found.value
-
-
-def _data(value: bytes) -> bytes:
-    """What was written, without the nonce; as it is when somebody else put it there."""
-    return value[NONCE + 1 :] if value[NONCE : NONCE + 1] == b" " else value
-
-
-def _sized(name: str, value: bytes) -> bytes:
-    if len(value) > LARGEST + NONCE + 1:
-        raise StoreUnavailable(f"{name}: {len(value) - NONCE - 1} bytes are more than the {LARGEST} that a store keeps")
+def _check_size(name: str, value: bytes) -> bytes:
+    if len(value) > MAX_BYTES + NONCE_LENGTH + 1:
+        raise StoreUnavailable(
+            f"{name}: {len(value) - NONCE_LENGTH - 1} bytes are more than the {MAX_BYTES} that a store keeps"
+        )
     return value
 
 
-def _is_version(key: bytes, version: str) -> Comparison | None:
-    """True while ``key`` stands in ``version``; None for what no version can be."""
+def _compare_version(key: bytes, version: str) -> Comparison | None:
+    """Return a comparison that holds while ``key`` has ``version``, or None if the version is malformed."""
     usable = version.isascii() and version.isdigit() and len(version) < 19 and int(version) > 0
-    return wire.modified(key, int(version)) if usable else None
+    return wire.compare_mod(key, int(version)) if usable else None

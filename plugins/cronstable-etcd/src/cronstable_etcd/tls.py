@@ -1,4 +1,4 @@
-"""The TLS context for https endpoints, made in one place and made again when its files change."""
+"""Builds the TLS context for https endpoints, and rebuilds it when its files change."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from cronstable.api import Host, PluginError, Seconds
 from cronstable_etcd.settings import TlsFiles
 
 LANE: Final = "cronstable-etcd"
-RECHECK: Seconds = 30.0
-"""Between two looks at the files: twice within the minute after which a rotation must count."""
+FILE_POLL_INTERVAL: Seconds = 30.0
+"""Seconds between checks of the files, so that a rotation takes effect within a minute."""
 
 READ_TIMEOUT: Seconds = 5.0
 
@@ -20,93 +20,90 @@ Signature: TypeAlias = "tuple[tuple[str, int, int, int], ...]"
 
 
 class Tls:
-    """Certificates on disk and the context made of them. ``context`` is None while nothing is configured.
+    """The TLS context for the configured files. ``context`` is None if there are none.
 
-    ``where``: the section that names them, for messages.
+    ``where`` is the configuration section named in messages.
     """
 
     def __init__(self, files: TlsFiles, host: Host, where: str = "cluster.etcd") -> None:
         self._files = files
         self._where = f"{where}.tls"
-        self._next_look = 0.0
+        self._timeout_message = f"{self._where}: no answer from the disk within {READ_TIMEOUT:g} s"
+        self._next_check = 0.0
         self._host = host
         self._loaded: Signature | None = None
-        self._complaint = ""
+        self._last_error = ""
         self.context: ssl.SSLContext | None = None
 
     async def load(self) -> None:
-        """Load for the first time. Raises ``PluginError`` that names the file."""
+        """Load the files for the first time. Raise ``PluginError`` with the name of a file that fails."""
         if self._files:
             try:
                 self._loaded, self.context = await self._read()
             except TimeoutError:
-                raise PluginError(self._silent_disk) from None
+                raise PluginError(self._timeout_message) from None
 
-    async def keep(self) -> None:
-        """Look at the files now and then, until cancelled."""
+    async def poll_files(self) -> None:
+        """Reload changed files periodically, until cancelled."""
         while self._files:
-            await self._host.clock.sleep(RECHECK)
+            await self._host.clock.sleep(FILE_POLL_INTERVAL)
             await self.refresh()
 
-    async def look_now_and_then(self) -> None:
-        """As ``keep`` does, for whoever has no task: to be called before each request."""
+    async def refresh_if_due(self) -> None:
+        """Reload changed files if a check is due. Callers without a background task call this before each request."""
         boot = self._host.clock.now().boot
-        if self._files and boot >= self._next_look:
-            self._next_look = boot + RECHECK
+        if self._files and boot >= self._next_check:
+            self._next_check = boot + FILE_POLL_INTERVAL
             await self.refresh()
 
     async def refresh(self) -> None:
-        """Load changed files. Files that do not load, as half-written ones, change nothing and are tried again."""
+        """Reload changed files. If they fail to load, for example while half-written, keep the old context."""
         try:
-            now = await self._host.threads.run(self._signature, timeout=READ_TIMEOUT, lane=LANE)
+            now = await self._host.threads.run(self._stat_files, timeout=READ_TIMEOUT, lane=LANE)
             if now == self._loaded:
                 return
             self._loaded, self.context = await self._read()
         except (TimeoutError, PluginError) as error:
-            complaint = str(error) if isinstance(error, PluginError) else self._silent_disk
-            if complaint != self._complaint:
-                self._host.log.warning("cluster: %s; the certificates loaded before stay in use", complaint)
-            self._complaint = complaint
+            message = str(error) if isinstance(error, PluginError) else self._timeout_message
+            if message != self._last_error:
+                self._host.log.warning("cluster: %s; the certificates loaded before stay in use", message)
+            self._last_error = message
             return
-        self._complaint = ""
+        self._last_error = ""
         self._host.log.info("cluster: the certificates of %s were loaded again", self._where)
 
-    @property
-    def _silent_disk(self) -> str:
-        return f"{self._where}: no answer from the disk within {READ_TIMEOUT:g} s"
-
     async def _read(self) -> tuple[Signature, ssl.SSLContext]:
-        return await self._host.threads.run(self._make, timeout=READ_TIMEOUT, lane=LANE)
+        return await self._host.threads.run(self._build_context, timeout=READ_TIMEOUT, lane=LANE)
 
-    def _make(self) -> tuple[Signature, ssl.SSLContext]:
-        # Before the load: a file that changes meanwhile then differs at the next look.
-        signature = self._signature()
+    def _build_context(self) -> tuple[Signature, ssl.SSLContext]:
+        # Take the signature first, so that the next check notices a change during the load.
+        signature = self._stat_files()
         files = self._files
         try:
             context = ssl.create_default_context(cafile=files.ca)
         except (OSError, ValueError) as error:
-            raise PluginError(f"{self._where}.ca: {files.ca} cannot be used: {_reason(error)}") from None
+            raise PluginError(f"{self._where}.ca: {files.ca} cannot be used: {_describe(error)}") from None
         if files.cert is not None:
             try:
                 context.load_cert_chain(files.cert, files.key)
             except (OSError, ValueError) as error:
                 both = f"{files.cert} with {files.key}"
-                raise PluginError(f"{self._where}.cert: {both} cannot be used: {_reason(error)}") from None
+                raise PluginError(f"{self._where}.cert: {both} cannot be used: {_describe(error)}") from None
         return signature, context
 
-    def _signature(self) -> Signature:
+    def _stat_files(self) -> Signature:
         found = []
         for path in (self._files.ca, self._files.cert, self._files.key):
             if path is not None:
                 try:
                     status = os.stat(path)
                 except (OSError, ValueError) as error:
-                    raise PluginError(f"{self._where}: {path} cannot be read: {_reason(error)}") from None
+                    raise PluginError(f"{self._where}: {path} cannot be read: {_describe(error)}") from None
                 found.append((path, status.st_mtime_ns, status.st_size, status.st_ino))
         return tuple(found)
 
 
-def _reason(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         return error.reason or "it is not a certificate or key"
     return error.strerror if isinstance(error, OSError) and error.strerror else "it is not a certificate or key"

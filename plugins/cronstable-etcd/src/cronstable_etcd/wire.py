@@ -1,161 +1,162 @@
-"""etcd's v3 JSON: what a transaction looks like on the way out and on the way back.
+"""Builds etcd v3 JSON requests and decodes the answers.
 
-The gateway writes 64-bit numbers as strings and bytes in base64, and leaves out whatever is zero, false or empty.
+The gateway writes 64-bit numbers as strings and bytes as base64. It omits fields that are zero, false or empty.
 """
 
 from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from collections.abc import Mapping
+from typing import TypeAlias, TypeVar
+
+import msgspec
+from msgspec import Struct
 
 from cronstable.api import Json
 
 Operation: TypeAlias = Mapping[str, Json]
-"""One element of ``success`` or ``failure``."""
-
 Comparison: TypeAlias = Mapping[str, Json]
+T = TypeVar("T")
 
 
 class Malformed(Exception):
-    """This is no answer of etcd."""
+    """An answer does not have etcd's format."""
 
 
-@dataclass(frozen=True, slots=True)
-class KeyValue:
-    """A key as it stands. ``lease``: 0 when it hangs on none. ``create``, ``mod``: revisions, never 0."""
+class KeyValue(Struct, frozen=True, rename={"create": "create_revision", "mod": "mod_revision"}):
+    """A stored key with its create and mod revisions. ``lease`` is 0 if the key has no lease."""
 
-    key: bytes
-    value: bytes
-    create: int
-    mod: int
-    lease: int
+    key: bytes = b""
+    value: bytes = b""
+    create: int = 0
+    mod: int = 0
+    lease: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """A transaction's outcome: at which revision, and what each range found, in order.
+class Lease(Struct, frozen=True, rename="upper"):
+    """The answer to a lease grant or keepalive. ``ttl`` is 0 for an expired lease."""
 
-    ``counts``: how many keys each range has, whatever its limit. ``at``: the clock of the member that answered, wall
-    seconds, None when it did not say.
+    id: int = 0
+    ttl: int = 0
+
+
+class _Header(Struct):
+    revision: int = 0
+
+
+class _Range(Struct):
+    kvs: tuple[KeyValue, ...] | None = None
+    count: int = 0
+
+
+class _Response(Struct):
+    response_range: _Range | None = None
+
+
+class _Transaction(Struct):
+    header: _Header
+    succeeded: object = False  # Not `bool`: lax conversion would accept 1 and "true".
+    responses: list[_Response] | None = None
+
+
+class Answer(Struct, frozen=True):
+    """The result of a transaction. ``at`` is the member's Unix time, if known.
+
+    For each read, ``found`` has the returned keys and ``counts`` the number of matches regardless of its limit.
     """
 
     succeeded: bool
     revision: int
-    found: tuple[tuple[KeyValue, ...], ...]
-    counts: tuple[int, ...] = ()
-    at: float | None = None
+    found: list[tuple[KeyValue, ...]]
+    counts: list[int]
+    at: float | None
+
+    @property
+    def entries(self) -> list[KeyValue | None]:
+        """The first key of each read, or None for a read that found nothing."""
+        return [keys[0] if keys else None for keys in self.found]
 
 
-class Transact(Protocol):
-    """Carries out a transaction. Raises ``StoreUnavailable`` only."""
-
-    async def __call__(
-        self,
-        compare: Sequence[Comparison],
-        success: Sequence[Operation],
-        failure: Sequence[Operation] = (),
-    ) -> Answer: ...
+def compare_absent(key: bytes) -> Comparison:
+    """Build a comparison that holds if ``key`` does not exist."""
+    return compare_create(key, 0)
 
 
-def absent(key: bytes) -> Comparison:
-    """True when ``key`` does not exist."""
-    return created(key, 0)
-
-
-def created(key: bytes, revision: int) -> Comparison:
-    """True when ``key`` was created at ``revision``; 0: when it does not exist."""
+def compare_create(key: bytes, revision: int) -> Comparison:
+    """Build a comparison of the key's create revision, which is 0 for a missing key."""
     return {"target": "CREATE", "result": "EQUAL", "key": b64(key), "create_revision": str(revision)}
 
 
-def modified(key: bytes, revision: int) -> Comparison:
-    """True when ``key`` was last written at ``revision``; 0: when it does not exist."""
+def compare_mod(key: bytes, revision: int) -> Comparison:
+    """Build a comparison of the key's mod revision, which is 0 for a missing key."""
     return {"target": "MOD", "result": "EQUAL", "key": b64(key), "mod_revision": str(revision)}
 
 
-def leased(key: bytes, lease: int) -> Comparison:
-    """True when ``key`` hangs on ``lease``; 0: when it hangs on none."""
+def compare_lease(key: bytes, lease: int) -> Comparison:
+    """Build a comparison of the key's lease id, which is 0 for a key without a lease."""
     return {"target": "LEASE", "result": "EQUAL", "key": b64(key), "lease": str(lease)}
 
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Operation:
-    """Write ``key``, hanging on ``lease``."""
+    """Build a write of ``key``, attached to ``lease`` unless that is 0."""
     return {"request_put": {"key": b64(key), "value": b64(value), "lease": str(lease)}}
 
 
 def get(key: bytes) -> Operation:
-    """Read ``key``."""
+    """Build a read of ``key``."""
     return {"request_range": {"key": b64(key)}}
 
 
-def names(prefix: bytes) -> Operation:
-    """All keys that begin with ``prefix``, without their values, oldest first."""
+def list_by_age(prefix: bytes) -> Operation:
+    """Build a read of the keys that start with ``prefix``, oldest first and without values."""
     order = {"sort_order": "ASCEND", "sort_target": "CREATE"}
-    return {"request_range": {"key": b64(prefix), "range_end": b64(after(prefix)), "keys_only": True, **order}}
+    return {
+        "request_range": {"key": b64(prefix), "range_end": b64(increment_prefix(prefix)), "keys_only": True, **order}
+    }
 
 
-def scan(start: bytes, end: bytes, *, limit: int = 0, bare: bool = False, newest_first: bool = False) -> Operation:
-    """Keys from ``start`` to before ``end`` in their order. ``limit`` 0: all; ``bare``: without their values."""
-    request: dict[str, Json] = {"key": b64(start), "range_end": b64(end), "limit": str(limit), "keys_only": bare}
+def scan(start: bytes, end: bytes, *, limit: int = 0, keys_only: bool = False, newest_first: bool = False) -> Operation:
+    """Build a read of the key range [start, end). A ``limit`` of 0 means no limit."""
+    request: dict[str, Json] = {"key": b64(start), "range_end": b64(end), "limit": str(limit), "keys_only": keys_only}
     if newest_first:
         request |= {"sort_order": "DESCEND", "sort_target": "KEY"}
     return {"request_range": request}
 
 
 def count(start: bytes, end: bytes) -> Operation:
-    """How many keys there are from ``start`` to before ``end``."""
+    """Build a count of the key range [start, end)."""
     return {"request_range": {"key": b64(start), "range_end": b64(end), "count_only": True}}
 
 
 def delete(key: bytes) -> Operation:
-    """Remove ``key``."""
+    """Build a deletion of ``key``."""
     return {"request_delete_range": {"key": b64(key)}}
 
 
 def delete_all(start: bytes, end: bytes) -> Operation:
-    """Remove all keys from ``start`` to before ``end``."""
+    """Build a deletion of the key range [start, end)."""
     return {"request_delete_range": {"key": b64(start), "range_end": b64(end)}}
 
 
-def transaction(
-    compare: Sequence[Comparison], success: Sequence[Operation], failure: Sequence[Operation] = ()
-) -> dict[str, Json]:
-    """The body of ``/v3/kv/txn``."""
-    return {"compare": _plain(compare), "success": _plain(success), "failure": _plain(failure)}
+def decode_answer(body: Mapping[str, Json], at: float | None) -> Answer:
+    """Decode the answer to a transaction. Raises ``Malformed``."""
+    result = convert(body, _Transaction)
+    ranges = [response.response_range for response in result.responses or () if response.response_range]
+    found, counts = [item.kvs or () for item in ranges], [item.count for item in ranges]
+    return Answer(result.succeeded is True, result.header.revision, found, counts, at)
 
 
-def answer(body: Mapping[str, Json], at: float | None = None) -> Answer:
-    """Read the answer to a transaction, given at ``at``. Raises ``Malformed``."""
-    found: list[tuple[KeyValue, ...]] = []
-    counts: list[int] = []
-    for response in _items(body.get("responses")):
-        ranged = response.get("response_range")
-        if isinstance(ranged, Mapping):
-            found.append(tuple(_key_value(kv) for kv in _items(ranged.get("kvs"))))
-            counts.append(number(ranged.get("count")))
-    return Answer(body.get("succeeded") is True, revision(body), tuple(found), tuple(counts), at)
-
-
-def revision(body: Mapping[str, Json]) -> int:
-    """The store's revision in an answer's header. Raises ``Malformed``: a proxy's page has none."""
-    header = body.get("header")
-    if not isinstance(header, Mapping):
-        raise Malformed("the answer has no header")
-    return number(header.get("revision"))
-
-
-def number(value: Json) -> int:
-    """A 64-bit number; one that is missing is 0. Raises ``Malformed``."""
+def convert(value: object, kind: type[T]) -> T:
+    """Convert parsed JSON to ``kind``, accepting numbers written as strings. Raises ``Malformed``."""
     try:
-        return int(value) if isinstance(value, str | int) else _zero(value)
-    except ValueError:
-        raise Malformed(f"{value!r:.60} is not a number") from None
+        return msgspec.convert(value, kind, strict=False)
+    except (msgspec.ValidationError, ValueError) as error:
+        raise Malformed(str(error)) from None
 
 
-def document(data: bytes) -> Mapping[str, Json]:
-    """A JSON object. Raises ``Malformed``."""
+def parse_object(data: bytes) -> Mapping[str, Json]:
+    """Parse a JSON object. Raises ``Malformed``."""
     try:
         value = json.loads(data)
     except (ValueError, RecursionError):
@@ -166,45 +167,10 @@ def document(data: bytes) -> Mapping[str, Json]:
 
 
 def b64(data: bytes) -> str:
-    """Bytes as JSON text."""
+    """Encode bytes as base64 text."""
     return base64.b64encode(data).decode("ascii")
 
 
-def after(prefix: bytes) -> bytes:
-    """The first key behind all that begin with ``prefix``, which ends in a byte below 0xff."""
+def increment_prefix(prefix: bytes) -> bytes:
+    """Return the first key after all keys that start with ``prefix``. Its last byte must be below 0xff."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
-
-
-def _zero(value: Json) -> int:
-    if value is None:
-        return 0
-    raise Malformed(f"{value!r:.60} is not a number")
-
-
-def _key_value(kv: Mapping[str, Json]) -> KeyValue:
-    return KeyValue(
-        key=_bytes(kv.get("key")),
-        value=_bytes(kv.get("value")),
-        create=number(kv.get("create_revision")),
-        mod=number(kv.get("mod_revision")),
-        lease=number(kv.get("lease")),
-    )
-
-
-def _bytes(value: Json) -> bytes:
-    try:
-        return base64.b64decode(value if isinstance(value, str) else "", validate=True)
-    except ValueError:
-        raise Malformed("a key or value is not base64") from None
-
-
-def _items(value: Json) -> list[Mapping[str, Json]]:
-    if value is None:
-        return []
-    if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
-        raise Malformed("a list of objects was expected")
-    return [item for item in value if isinstance(item, dict)]
-
-
-def _plain(entries: Sequence[Mapping[str, Json]]) -> list[Json]:
-    return [dict(entry) for entry in entries]

@@ -1,4 +1,4 @@
-"""Real etcd servers and stores over them; they end with their recorded processes only."""
+"""Fixtures that start real etcd servers and build stores on them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Ports = Callable[[int], list[int]]
 
 
 class Server:
-    """One member. Ends with its recorded process only."""
+    """One etcd member's process."""
 
     def __init__(self, directory: Path, name: str, ports: tuple[int, int], scheme: str, extra: Sequence[str]) -> None:
         self.name, self.directory, self.extra = name, directory, extra
@@ -62,7 +62,7 @@ class Server:
 
 
 class Cluster:
-    """Real members, each of them at two of the ports."""
+    """A cluster of real members, each with two ports."""
 
     def __init__(self, directory: Path, ports: Sequence[int], scheme: str = "http", extra: Sequence[str] = ()) -> None:
         directory.mkdir(parents=True, exist_ok=True)
@@ -85,7 +85,7 @@ class Cluster:
     async def call(
         self, path: str, body: Mapping[str, Any], *, only: Server | None = None, **kw: Any
     ) -> dict[str, Any]:
-        """By other means than the code under test, at the first member that answers."""
+        """Call the first member that answers, bypassing the code under test."""
         client = HttpxClient()
         try:
             for member in self.members if only is None else [only]:
@@ -100,7 +100,7 @@ class Cluster:
             await client.close()
 
     async def ready(self, within: float = 30.0, **kw: Any) -> None:
-        """A linearizable read works, which needs a leader."""
+        """Check that a linearizable read works, which needs a Raft leader."""
         with anyio.fail_after(within):
             while True:
                 try:
@@ -113,7 +113,7 @@ class Cluster:
 
 @pytest.fixture(scope="session")
 def etcd_binary() -> str:
-    """The server, or a skip that says what is missing."""
+    """Return the path of etcd, or skip the test if it is not installed."""
     if ETCD is None:
         pytest.skip("no etcd on this machine: Debian's etcd-server makes these tests run")
     return ETCD
@@ -122,16 +122,16 @@ def etcd_binary() -> str:
 @pytest.fixture
 def make_cluster(etcd_binary: str, tmp_path: Path, free_ports: Ports) -> Iterator[Callable[..., Cluster]]:
     """Start real clusters that are stopped whatever happens."""
-    made: list[Cluster] = []
+    created: list[Cluster] = []
 
     def make(count: int = 1, **kw: Any) -> Cluster:
-        cluster = Cluster(tmp_path / f"etcd-{len(made)}", free_ports(2 * count), **kw)
-        made.append(cluster)
+        cluster = Cluster(tmp_path / f"etcd-{len(created)}", free_ports(2 * count), **kw)
+        created.append(cluster)
         cluster.start()
         return cluster
 
     yield make
-    for cluster in made:
+    for cluster in created:
         cluster.stop()
 
 
@@ -144,8 +144,8 @@ def shared_etcd(etcd_binary: str, tmp_path_factory: pytest.TempPathFactory, free
     cluster.stop()
 
 
-class Real:
-    """A store over real members and everything it was made of."""
+class RealNode:
+    """A store on real members, with its components."""
 
     def __init__(self, urls: Sequence[str], election: str, *, ttl: float = 15.0, post_timeout: float = 2.0, **kw: Any):
         self.client = HttpxClient()
@@ -159,22 +159,22 @@ class Real:
 
 
 @pytest.fixture
-async def real() -> AsyncIterator[Callable[..., Real]]:
+async def real() -> AsyncIterator[Callable[..., RealNode]]:
     """Make stores over real members; their connections are closed at the end."""
-    made: list[Real] = []
+    created: list[RealNode] = []
 
-    def make(urls: Sequence[str], election: str = "cronstable/leader", **kw: Any) -> Real:
-        made.append(Real(urls, election, **kw))
-        return made[-1]
+    def make(urls: Sequence[str], election: str = "cronstable/leader", **kw: Any) -> RealNode:
+        created.append(RealNode(urls, election, **kw))
+        return created[-1]
 
     yield make
-    for one in made:
+    for one in created:
         await one.client.close()
 
 
 @pytest.fixture
 def read_back() -> Callable[[Mapping[bytes, bytes], bytes], LeaseRecord | None]:
-    """The record from bare keys, by other means than the store's."""
+    """Return a function that decodes the lease from raw keys, independently of the store."""
 
     def read(keys: Mapping[bytes, bytes], leader: bytes) -> LeaseRecord | None:
         if leader not in keys:
@@ -193,7 +193,7 @@ ROOT = {"name": "root", "password": "r00t"}
 
 
 async def enable_auth(cluster: Any, **kw: Any) -> None:
-    """A root, and a user ``cron`` that may read and write below ``cron/`` only."""
+    """Create root, and a user ``cron`` that may access only ``cron/``."""
     end = {"key": base64.b64encode(b"cron/").decode(), "range_end": base64.b64encode(b"cron0").decode()}
     for path, body in (
         ("user/add", ROOT),
@@ -210,7 +210,7 @@ async def enable_auth(cluster: Any, **kw: Any) -> None:
 
 @pytest.fixture
 def with_users() -> Callable[..., Awaitable[None]]:
-    """Switch authentication on; afterwards ``cron`` may do what a daemon needs below ``cron/``."""
+    """Return a function that enables authentication and gives the user ``cron`` access to ``cron/``."""
     return enable_auth
 
 

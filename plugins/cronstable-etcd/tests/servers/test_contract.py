@@ -21,15 +21,15 @@ from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.election_contract import ElectionContract, LeaseWorld
 from cronstable.testing.fault_contract import ClaimFaultContract, LeaseFaultContract
 from cronstable.testing.host import FakeHost
-from cronstable.testing.lease_contract import LeaseDoor, LeaseStoreContract
+from cronstable.testing.lease_contract import LeaseHarness, LeaseStoreContract
 from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
 
 NUMBERS: Iterator[int] = itertools.count()
 
 
-class ModelDoor:
-    """Front and back door of the model."""
+class ModelHarness:
+    """The contract harness for the model."""
 
     def __init__(self, model: Any, node: Any, read: Any) -> None:
         self.model, self._node, self._read = model, node, read
@@ -71,15 +71,15 @@ class ModelDoor:
 
     @asynccontextmanager
     async def rollback(self) -> AsyncIterator[None]:
-        """As after a restore of a snapshot: revisions are counted a second time."""
+        """Simulate a snapshot restore, after which revisions repeat."""
         model = self.model
         before = copy.deepcopy((model.keys, model.leases, model.deleted, model.revision))
         yield
         model.keys, model.leases, model.deleted, model.revision = before
 
 
-class RealDoor:
-    """Front and back door of one election name of a real etcd."""
+class RealHarness:
+    """The contract harness for one election in a real etcd."""
 
     def __init__(self, cluster: Any, make_real: Any, read: Any, credentials: Credentials | None = None) -> None:
         self._cluster, self._make, self._read, self._credentials = cluster, make_real, read, credentials
@@ -111,7 +111,7 @@ class RealDoor:
 
     @asynccontextmanager
     async def rollback(self) -> AsyncIterator[None]:
-        """As after a restore of a copy of the keys, whose leases still live."""
+        """Simulate restoring a copy of the keys while their leases are alive."""
         before = await self._everything()
         yield
         await self._call("kv/deleterange", self._prefix)
@@ -150,34 +150,34 @@ class RealDoor:
 
 
 @pytest.fixture(params=["model", pytest.param("etcd", marks=pytest.mark.integration)])
-async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any, read_back: Any) -> LeaseDoor:
+async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any, read_back: Any) -> LeaseHarness:
     if request.param == "model":
-        return ModelDoor(model(), node, read_back)
+        return ModelHarness(model(), node, read_back)
     cluster = request.getfixturevalue("shared_etcd")
     await cluster.ready()
-    return RealDoor(cluster, real, read_back)
+    return RealHarness(cluster, real, read_back)
 
 
 class TestEtcdLease(LeaseStoreContract):
-    """The lease; the fixture ``door`` is of this module."""
+    """The lease contract."""
 
 
 class TestEtcdMarks(RebootMarksContract):
-    """The marks."""
+    """The reboot marks contract."""
 
 
 class TestEtcdClaims(ClaimLogContract):
-    """The claim log."""
+    """The claim log contract."""
 
 
 class TestEtcdLeaseFaults(LeaseFaultContract):
-    """The lease while things go wrong."""
+    """The lease contract under faults."""
 
     expires_itself = True
 
 
 class TestEtcdClaimFaults(ClaimFaultContract):
-    """The claim log while things go wrong."""
+    """The claim log contract under faults."""
 
 
 def test_the_backend_is_certified_for_all_that_it_declares() -> None:
@@ -186,16 +186,16 @@ def test_the_backend_is_certified_for_all_that_it_declares() -> None:
 
 @pytest.mark.integration
 class TestEtcdClaimsOfAUser(ClaimLogContract):
-    """The claim log of an etcd with authentication, by a user that may touch nothing but its own prefix."""
+    """The claim log contract for an etcd user restricted to its own prefix."""
 
     @pytest.fixture
-    async def door(self, shared_users_etcd: Any, real: Any, read_back: Any) -> LeaseDoor:
+    async def door(self, shared_users_etcd: Any, real: Any, read_back: Any) -> LeaseHarness:
         await shared_users_etcd.as_root("/v3/kv/range", {"key": "eA=="})
-        return RealDoor(shared_users_etcd, real, read_back, Credentials("cron", SecretSource(value="s3cret")))
+        return RealHarness(shared_users_etcd, real, read_back, Credentials("cron", SecretSource(value="s3cret")))
 
 
 class TestStoreUnderTheDriver(ElectionContract):
-    """The store alone, which the host polls."""
+    """The election contract for the bare store, polled by the host."""
 
     @pytest.fixture
     def make_world(self, model: Any, node: Any) -> Callable[[], LeaseWorld]:
@@ -203,8 +203,8 @@ class TestStoreUnderTheDriver(ElectionContract):
             etcd = model()
 
             def store(host: FakeHost) -> LeaseStore:
-                made: LeaseStore = node(etcd, host.name).store
-                return made
+                created: LeaseStore = node(etcd, host.name).store
+                return created
 
             return LeaseWorld(store, capabilities=CAPABILITIES)
 
@@ -212,7 +212,7 @@ class TestStoreUnderTheDriver(ElectionContract):
 
 
 class EtcdWorld:
-    """The backend as the daemon makes it, watch included."""
+    """The backend as the daemon builds it, including the watch."""
 
     def __init__(self, etcd: Any, node: Any) -> None:
         self._etcd, self._node = etcd, node
@@ -221,7 +221,7 @@ class EtcdWorld:
 
     @property
     def bound(self) -> float:
-        """ttl + 2 s (DESIGN 6, L1), and what a request may take."""
+        """The documented takeover bound of ttl + 2 s, plus one request."""
         return 15 + 2 + 1.8
 
     def election(self, host: FakeHost) -> Election:
@@ -237,7 +237,7 @@ class EtcdWorld:
 
 
 class TestEtcdElection(ElectionContract):
-    """The backend."""
+    """The election contract for the whole backend."""
 
     @pytest.fixture
     def make_world(self, model: Any, node: Any) -> Callable[[], EtcdWorld]:

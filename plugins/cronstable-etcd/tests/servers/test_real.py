@@ -39,8 +39,8 @@ A, B = Holder("node-a", "aaaaaaaaaaaa"), Holder("node-b", "bbbbbbbbbbbb")
 LONG = 60.0
 """A ttl that no test outlives."""
 
-PATIENCE = 60.0
-"""Seconds for what takes milliseconds on an idle machine."""
+WAIT_TIMEOUT = 60.0
+"""A generous timeout in seconds, for steps that normally take milliseconds."""
 
 
 async def win(store: Any, me: Holder = A, ttl: float = LONG, nonce: str = "n0") -> Grant:
@@ -49,15 +49,15 @@ async def win(store: Any, me: Holder = A, ttl: float = LONG, nonce: str = "n0") 
     return answer.grant
 
 
-async def renewed(store: Any, grant: Grant, nonce: str) -> Grant:
+async def renew(store: Any, grant: Grant, nonce: str) -> Grant:
     answer = await store.renew(grant, nonce=nonce)
     assert isinstance(answer, Held), answer
     return answer.grant
 
 
 async def eventually(call: Callable[[], Awaitable[Any]]) -> Any:
-    """What ``call`` gives once the store is available again."""
-    with anyio.fail_after(PATIENCE):
+    """Retry ``call`` until the store is available, and return its result."""
+    with anyio.fail_after(WAIT_TIMEOUT):
         while True:
             try:
                 return await call()
@@ -66,12 +66,12 @@ async def eventually(call: Callable[[], Awaitable[Any]]) -> Any:
 
 
 async def until(condition: Callable[[], object]) -> None:
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         while not condition():
             await SystemClock().sleep(0.05)
 
 
-def started(election: Any, host: Any) -> Any:
+def start_cluster(election: Any, host: Any) -> Any:
     async def run(*, task_status: Any) -> None:
         await election.run(host, task_status=task_status)
 
@@ -79,7 +79,7 @@ def started(election: Any, host: Any) -> Any:
 
 
 async def until_vacant(store: Any) -> Vacant:
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         while True:
             answer = await store.observe()
             if isinstance(answer, Vacant):
@@ -92,8 +92,8 @@ async def until_vacant(store: Any) -> Vacant:
 async def test_a_release_ends_the_watch_of_a_waiting_node(shared_etcd: Any, real: Any) -> None:
     await shared_etcd.ready()
     leader = real(shared_etcd.urls, "watched", ttl=LONG).store
-    # If the watch did not tell, nobody would look again before the deadline of this test.
-    waiting = real(shared_etcd.urls, "watched", ttl=LONG, watch=10 * PATIENCE).store
+    # The next poll is after the test's deadline, so only the watch can report the release.
+    waiting = real(shared_etcd.urls, "watched", ttl=LONG, watch=10 * WAIT_TIMEOUT).store
     grant = await win(leader)
     assert isinstance(await waiting.observe(), Seen)
     answers: list[Any] = []
@@ -101,20 +101,20 @@ async def test_a_release_ends_the_watch_of_a_waiting_node(shared_etcd: Any, real
     async def wait() -> None:
         answers.append(await waiting.observe())
 
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             for number in range(5):
-                grant = await renewed(leader, grant, f"n{number}")
+                grant = await renew(leader, grant, f"n{number}")
             assert answers == []
             await leader.release(grant, ["r1"])
     assert answers == [Vacant(grant.fence, ("r1",))]
 
 
-async def test_a_dead_holders_key_goes_with_its_lease_and_the_watch_tells(shared_etcd: Any, real: Any) -> None:
+async def test_watch_reports_the_expiry_of_a_dead_holders_key(shared_etcd: Any, real: Any) -> None:
     await shared_etcd.ready()
     dead = real(shared_etcd.urls, "expires", ttl=3.0).store
-    waiting = real(shared_etcd.urls, "expires", ttl=3.0, watch=10 * PATIENCE).store
+    waiting = real(shared_etcd.urls, "expires", ttl=3.0, watch=10 * WAIT_TIMEOUT).store
     grant = await win(dead, ttl=3.0)
     vacant = await until_vacant(waiting)
     assert vacant == Vacant(grant.fence)
@@ -156,7 +156,7 @@ async def test_a_key_deleted_by_hand_waits_for_its_lease(shared_etcd: Any, real:
     await win(other, B)
 
 
-async def test_an_etcd_that_was_killed_and_comes_back_keeps_the_term(make_cluster: Any, real: Any) -> None:
+async def test_term_survives_an_etcd_restart(make_cluster: Any, real: Any) -> None:
     cluster = make_cluster()
     await cluster.ready()
     one = real(cluster.urls, ttl=LONG)
@@ -179,7 +179,7 @@ async def test_an_etcd_that_is_paused_is_unavailable_until_it_wakes(make_cluster
     with pytest.raises(StoreUnavailable, match="no answer within 2 s"):
         await one.store.renew(grant, nonce="n1")
     cluster.members[0].send(signal.SIGCONT)
-    # Whether the first try landed is nobody's guess: its nonce is among those that were tried.
+    # The first try may have succeeded, so its nonce is listed as tried.
     unsure = Grant(grant.holder, grant.fence, grant.nonce, grant.ttl, tried=("n1",), data=grant.data)
     again = await eventually(lambda: one.store.renew(unsure, nonce="n2"))
     assert isinstance(again, Held)
@@ -188,9 +188,9 @@ async def test_an_etcd_that_is_paused_is_unavailable_until_it_wakes(make_cluster
 # -- three members
 
 
-async def raft_leader(cluster: Any) -> int:
-    """Index of the member that leads among etcd's own."""
-    with anyio.fail_after(PATIENCE):
+async def find_raft_leader(cluster: Any) -> int:
+    """Return the index of the Raft leader."""
+    with anyio.fail_after(WAIT_TIMEOUT):
         while True:
             for number, member in enumerate(cluster.members):
                 status = await cluster.call("/v3/maintenance/status", {}, timeout=5, only=member)
@@ -199,13 +199,11 @@ async def raft_leader(cluster: Any) -> int:
             await SystemClock().sleep(0.1)
 
 
-async def test_of_three_members_the_leading_one_may_be_paused_and_killed_while_a_majority_is_left(
-    make_cluster: Any, real: Any
-) -> None:
+async def test_term_survives_pausing_and_killing_the_raft_leader(make_cluster: Any, real: Any) -> None:
     cluster = make_cluster(3)
     await cluster.ready()
-    number = await raft_leader(cluster)
-    # Asked first, so that it is the one that fails.
+    number = await find_raft_leader(cluster)
+    # List this member first, so that requests hit the failure.
     urls = cluster.urls[number:] + cluster.urls[:number]
     leader, follower = (real(urls, ttl=LONG, post_timeout=3.0).store for _ in range(2))
     grant = await win(leader)
@@ -246,11 +244,11 @@ async def test_a_user_elects_below_its_own_prefix_and_nowhere_else(
     await cluster.ready()
     await with_users(cluster)
     store = real(cluster.urls, "cron/leader", ttl=LONG, credentials=cron()).store
-    waiting = real(cluster.urls, "cron/leader", ttl=LONG, credentials=cron(), watch=10 * PATIENCE).store
-    grant = await renewed(store, await win(store), "n1")
+    waiting = real(cluster.urls, "cron/leader", ttl=LONG, credentials=cron(), watch=10 * WAIT_TIMEOUT).store
+    grant = await renew(store, await win(store), "n1")
     assert await store.mark_reboot(grant, "set", "job", nonce="m")
     await waiting.observe()
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(waiting.observe)
             await store.release(grant, ())
@@ -262,9 +260,7 @@ async def test_a_user_elects_below_its_own_prefix_and_nowhere_else(
         await real(cluster.urls, "cron/leader").store.observe()
 
 
-async def test_b28_b29_a_token_that_expired_is_replaced_and_the_lease_kept(
-    make_cluster: Any, real: Any, with_users: Any
-) -> None:
+async def test_expired_token_is_replaced_and_the_lease_kept(make_cluster: Any, real: Any, with_users: Any) -> None:
     cluster = make_cluster(extra=["--auth-token-ttl", "1"])
     await cluster.ready()
     await with_users(cluster)
@@ -272,28 +268,26 @@ async def test_b28_b29_a_token_that_expired_is_replaced_and_the_lease_kept(
     grant = await win(one.store)
     lease, token = one.store.lease_id, one.gateway._token
     range_ = {"key": base64.b64encode(b"cron/x").decode()}
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         while True:
-            # A look with the token would refresh it: wait for longer than it lives between two looks.
+            # Each use refreshes the token, so wait longer than its lifetime between reads.
             await SystemClock().sleep(2.5)
             answer = await cluster.call("/v3/kv/range", range_, timeout=20, headers={"authorization": token})
             if answer["status"] == 401:
                 break
-    grant = await renewed(one.store, grant, "n1")
+    grant = await renew(one.store, grant, "n1")
     assert one.gateway._token != token
     assert (one.store.lease_id, grant.fence) == (lease, grant.fence)
 
 
-async def test_authentication_that_is_switched_on_later_is_met_with_a_token(
-    make_cluster: Any, real: Any, with_users: Any
-) -> None:
+async def test_node_logs_in_when_authentication_is_enabled_later(make_cluster: Any, real: Any, with_users: Any) -> None:
     cluster = make_cluster()
     await cluster.ready()
     one = real(cluster.urls, "cron/leader", ttl=LONG, credentials=cron())
     grant = await win(one.store)
     assert one.host.logged("no authentication enabled")
     await with_users(cluster)
-    await renewed(one.store, grant, "n1")
+    await renew(one.store, grant, "n1")
 
 
 # -- TLS
@@ -343,18 +337,16 @@ def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path / "certificates")
 
 
-async def test_members_and_clients_prove_themselves(
-    make_cluster: Any, real: Any, authority: Authority, tmp_path: Path
-) -> None:
+async def test_mutual_tls_is_verified(make_cluster: Any, real: Any, authority: Authority, tmp_path: Path) -> None:
     cluster = make_cluster(scheme="https", extra=authority.flags)
     await cluster.ready(tls=authority.context())
     one = real(cluster.urls, ttl=LONG, files=authority.files)
     await one.tls.load()
     grant = await win(one.store)
-    waiting = real(cluster.urls, ttl=LONG, files=authority.files, watch=10 * PATIENCE)
+    waiting = real(cluster.urls, ttl=LONG, files=authority.files, watch=10 * WAIT_TIMEOUT)
     await waiting.tls.load()
     await waiting.store.observe()
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(waiting.store.observe)
             await one.store.release(grant, ())
@@ -368,9 +360,7 @@ async def test_members_and_clients_prove_themselves(
         await nobody.store.observe()
 
 
-async def test_certificates_that_are_rotated_cost_neither_lease_nor_term(
-    make_cluster: Any, real: Any, authority: Authority
-) -> None:
+async def test_certificate_rotation_keeps_the_term(make_cluster: Any, real: Any, authority: Authority) -> None:
     cluster = make_cluster(scheme="https", extra=authority.flags)
     await cluster.ready(tls=authority.context())
     one = real(cluster.urls, ttl=LONG, files=authority.files)
@@ -384,11 +374,11 @@ async def test_certificates_that_are_rotated_cost_neither_lease_nor_term(
     with pytest.raises(StoreUnavailable):
         await one.store.renew(grant, nonce="n1")
     await one.tls.refresh()
-    grant = await renewed(one.store, grant, "n2")
+    grant = await renew(one.store, grant, "n2")
     assert one.store.lease_id == lease
 
 
-async def test_b38_a_certificate_with_a_common_name_under_auth_is_explained(
+async def test_a_certificate_with_a_common_name_under_auth_is_explained(
     make_cluster: Any, real: Any, with_users: Any, authority: Authority
 ) -> None:
     plain = authority.context()
@@ -403,12 +393,12 @@ async def test_b38_a_certificate_with_a_common_name_under_auth_is_explained(
     cluster.start()
     named = real(cluster.urls, "cron/leader", files=authority.files, ttl=LONG)
     await named.tls.load()
-    said: list[str] = []
-    with anyio.fail_after(PATIENCE):
-        while not any("takes no client certificate that has a common name" in text for text in said):
+    message: list[str] = []
+    with anyio.fail_after(WAIT_TIMEOUT):
+        while not any("takes no client certificate that has a common name" in text for text in message):
             with pytest.raises(StoreUnavailable) as refusal:
                 await named.store.observe()
-            said.append(str(refusal.value))
+            message.append(str(refusal.value))
 
 
 async def test_the_backend_as_configured_leads_with_user_and_tls_and_survives_a_new_password(
@@ -433,9 +423,9 @@ async def test_the_backend_as_configured_leads_with_user_and_tls_and_survives_a_
     host = real(cluster.urls).host
     host.threads = ThreadLanes()
     election = make(host.context("etcd", settings), host)
-    with anyio.fail_after(2 * PATIENCE):
+    with anyio.fail_after(2 * WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
-            await tasks.start(started(election, host))
+            await tasks.start(start_cluster(election, host))
             await until(lambda: election.view().is_leader)
             root = (
                 await cluster.call(
@@ -456,7 +446,7 @@ async def test_the_backend_as_configured_leads_with_user_and_tls_and_survives_a_
             def shown() -> Any:
                 return election.view().lease
 
-            # Renewed twice: whatever was under way when the password changed was not all.
+            # Wait for two renewals: the first may have started before the password changed.
             await until(lambda: (shown().expiry or 0) > before.expiry + 4)
             assert election.view().is_leader
             assert shown().fields == before.fields
@@ -465,7 +455,7 @@ async def test_the_backend_as_configured_leads_with_user_and_tls_and_survives_a_
     assert not host.logged("leadership lost: the")
 
 
-async def test_a_key_that_does_not_fit_its_certificate_is_said_at_the_start(real: Any, authority: Authority) -> None:
+async def test_mismatched_key_and_certificate_fail_at_startup(real: Any, authority: Authority) -> None:
     files = TlsFiles(authority.files.ca, authority.files.cert, str(authority.directory / "server.key"))
     with pytest.raises(PluginError, match=r"tls\.cert.*cannot be used"):
         await real(["https://127.0.0.1:1"], files=files).tls.load()
@@ -498,11 +488,11 @@ async def test_a_state_store_in_an_etcd_that_fills_up_and_stops_loses_nothing_ac
 
     with pytest.raises(StoreUnavailable, match="database space exceeded"):
         await fill()
-    # The one that crossed the line may be there although it was refused.
-    there = [record.data for record in await store.read("logs/a")]
-    assert there[: len(kept)] == kept
-    assert len(there) <= len(kept) + 1
-    # What an operator does: make room, compact, defragment, disarm.
+    # The write that exceeded the quota may exist although it was rejected.
+    stored = [record.data for record in await store.read("logs/a")]
+    assert stored[: len(kept)] == kept
+    assert len(stored) <= len(kept) + 1
+    # Recover as an operator would: delete, compact, defragment, disarm.
     await store.trim("logs/a", 1)
     found = await call_ok(cluster, "/v3/kv/range", {"key": "eA=="})
     await call_ok(cluster, "/v3/kv/compaction", {"revision": found["header"]["revision"], "physical": True})
@@ -520,7 +510,7 @@ async def test_a_state_store_in_an_etcd_that_fills_up_and_stops_loses_nothing_ac
     assert (last.name, last.data) == (name, b"after")
 
 
-async def test_a_release_in_an_etcd_that_is_full_ends_the_lease_and_is_no_failure(make_cluster: Any, real: Any) -> None:
+async def test_release_succeeds_when_etcd_is_full(make_cluster: Any, real: Any) -> None:
     cluster = make_cluster(extra=["--quota-backend-bytes", str(4 << 20)])
     await cluster.ready()
     one = real(cluster.urls, ttl=LONG)
@@ -534,8 +524,8 @@ async def test_a_release_in_an_etcd_that_is_full_ends_the_lease_and_is_no_failur
 
     with pytest.raises(StoreUnavailable, match="database space exceeded"):
         await fill()
-    # If it were tried again, that would go on for the whole ttl, and then raise.
-    with anyio.fail_after(PATIENCE):
+    # Retrying the transaction would take the whole ttl and then raise.
+    with anyio.fail_after(WAIT_TIMEOUT):
         await one.store.release(grant, ())
     assert await one.store.observe() == Vacant(grant.fence)
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 from cronstable_etcd.gateway import Credentials
-from cronstable_etcd.state import EtcdStateStore, _data
+from cronstable_etcd.state import EtcdStateStore, _strip_nonce
 
 from cronstable.api import SecretSource, StateStore
-from cronstable.testing.state_contract import StateDoor, StateStoreContract
+from cronstable.testing.state_contract import StateHarness, StateStoreContract
 
 NUMBERS: Iterator[int] = itertools.count()
 
@@ -45,7 +45,9 @@ class ModelState:
             node.host.clock.step_wall(seconds)
 
     async def aside(self) -> Sequence[bytes]:
-        return [_data(s.value) for key, s in self.model.keys.items() if key.startswith(b"cronstable/state/aside/")]
+        return [
+            _strip_nonce(s.value) for key, s in self.model.keys.items() if key.startswith(b"cronstable/state/aside/")
+        ]
 
     @asynccontextmanager
     async def outage(self) -> AsyncIterator[None]:
@@ -76,7 +78,7 @@ class RealState:
         return store
 
     def step_clock(self, seconds: float) -> None:
-        """No clock is read."""
+        """Do nothing, because the store reads no clock."""
 
     async def aside(self) -> Sequence[bytes]:
         below = f"{self._prefix}/aside/".encode()
@@ -85,7 +87,7 @@ class RealState:
             found = await self._cluster.as_root("/v3/kv/range", body)
         else:
             found = await self._cluster.call("/v3/kv/range", body, timeout=20)
-        return [_data(base64.b64decode(kv["value"])) for kv in found.get("kvs", [])]
+        return [_strip_nonce(base64.b64decode(kv["value"])) for kv in found.get("kvs", [])]
 
     @asynccontextmanager
     async def outage(self) -> AsyncIterator[None]:
@@ -99,7 +101,7 @@ class RealState:
 
 
 @pytest.fixture(params=["model", *(pytest.param(n, marks=pytest.mark.integration) for n in ("etcd",))])
-async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any) -> StateDoor:
+async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any) -> StateHarness:
     if request.param == "model":
         return ModelState(model(), node)
     if request.param == "etcd":
@@ -112,4 +114,4 @@ async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any)
 
 
 class TestEtcdState(StateStoreContract):
-    """The store; the fixture ``door`` is of this module."""
+    """The state store contract."""
