@@ -1,7 +1,7 @@
-"""A stand-in for a kube-apiserver, as far as Leases go: in memory for tests, or as a process of its own.
+"""A stand-in for the Lease API of a kube-apiserver, in memory or as a process.
 
-It answers as a real one does, the odd answers first of all; the tests that hold it to that also run against a real
-apiserver. As a process: ``python apiserver.py --port 8001 [--token T] [--cert FILE --key FILE]``.
+The tests in servers/test_page.py check it against a real apiserver. Run it with ``python apiserver.py --port 8001
+[--token T] [--cert FILE --key FILE]``.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MOST_ANNOTATIONS = 256 * 1024
 
 
 class Refusal(Exception):
-    """An answer that is a Status of failure."""
+    """A failure, answered as a Kubernetes Status."""
 
     def __init__(self, code: int, reason: str, message: str, details: Mapping[str, Any] | None = None) -> None:
         super().__init__(message)
@@ -48,7 +48,7 @@ class Refusal(Exception):
 
 @dataclass(frozen=True)
 class Reply:
-    """An answer: JSON, or text as it is."""
+    """An answer with a JSON or plain text body."""
 
     status: int
     body: Any
@@ -64,9 +64,10 @@ def about(name: str, kind: str = "leases", group: str = "coordination.k8s.io") -
 
 
 class ApiServer:
-    """Leases in memory. ``now``: wall seconds.
+    """Leases in memory.
 
-    ``tokens``: bearer tokens that are known, empty: all are let in. ``verbs``: what their role allows.
+    ``now`` returns Unix time. ``tokens`` are the valid bearer tokens, and an empty set allows all. ``verbs`` are the
+    verbs that the role allows.
     """
 
     def __init__(self, now: Callable[[], float], namespaces: tuple[str, ...] = ("default",)) -> None:
@@ -81,21 +82,21 @@ class ApiServer:
         self._made = 0
         self._changed = asyncio.Event()
 
-    # -- by hand
+    # -- manual changes
 
     def lease(self, name: str = "cronstable-leader", namespace: str = "default") -> dict[str, Any]:
-        """As ``kubectl get lease -o json``; a copy."""
+        """Return a copy of the Lease, like ``kubectl get lease -o json``."""
         found: dict[str, Any] = json.loads(json.dumps(self.leases[namespace, name]))
         return found
 
     def edit(self, change: Callable[[dict[str, Any]], object], name: str = "cronstable-leader") -> None:
-        """As ``kubectl edit``."""
+        """Change the Lease, like ``kubectl edit``."""
         lease = self.lease(name)
         change(lease)
         self._store("MODIFIED", "default", name, lease)
 
     def delete(self, name: str = "cronstable-leader", namespace: str = "default") -> None:
-        """As ``kubectl delete``."""
+        """Delete the Lease, like ``kubectl delete``."""
         gone = self.leases.pop((namespace, name), None)
         if gone is not None:
             self.version += 1
@@ -103,14 +104,14 @@ class ApiServer:
             self._tell("DELETED", gone)
 
     def compact(self) -> None:
-        """Forget what happened so far: a watch from before is too old."""
+        """Drop the history, so that a watch from an earlier version fails."""
         self.compacted = self.version
         self.history.clear()
 
     # -- requests
 
     def handle(self, method: str, url: str, headers: Mapping[str, str], content: bytes) -> Reply:
-        """One exchange that is not a watch. ``headers`` have lower-case names."""
+        """Answer a request other than a watch. Header names are lower-case."""
         try:
             reply = self._route(method, url, headers, content)
         except Refusal as refusal:
@@ -121,7 +122,7 @@ class ApiServer:
         return parse_qs(urlsplit(url).query).get("watch") in (["true"], ["1"])
 
     def may_watch(self, url: str, headers: Mapping[str, str]) -> Reply | None:
-        """Why a watch does not begin, None when it does."""
+        """Return the error for a rejected watch, or None."""
         try:
             user = self._authenticate(headers)
             namespace, _ = self._split(url)
@@ -131,7 +132,7 @@ class ApiServer:
         return None
 
     async def watch(self, url: str) -> AsyncIterator[bytes]:
-        """The lines of a watch that was let in."""
+        """Yield the lines of an accepted watch."""
         namespace, _ = self._split(url)
         query = {key: values[0] for key, values in parse_qs(urlsplit(url).query).items()}
         name = query.get("fieldSelector", "").removeprefix("metadata.name=")
@@ -294,7 +295,7 @@ def line(kind: str, document: Mapping[str, Any]) -> bytes:
 
 
 def decoded(content: bytes) -> dict[str, Any]:
-    """A Lease as the apiserver reads it: strict about types, before anything is looked at."""
+    """Decode a Lease with the apiserver's strict type checks."""
 
     def bad(text: str) -> Refusal:
         return Refusal(400, "BadRequest", f'Lease in version "v1" cannot be handled as a Lease: {text}')
@@ -331,7 +332,7 @@ def micro_time(value: Any, bad: Callable[[str], Refusal]) -> str:
 
 
 def serve(arguments: list[str]) -> None:
-    """Serve on loopback until killed; say so in a line on stdout once it does."""
+    """Serve on loopback until killed. Print a line when ready."""
     import time
 
     from aiohttp import web

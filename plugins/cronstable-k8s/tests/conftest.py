@@ -13,7 +13,7 @@ from typing import Any
 
 import anyio
 import pytest
-from cronstable_k8s.leases import Leases
+from cronstable_k8s.leases import LeaseClient
 from cronstable_k8s.store import KubernetesLeaseStore
 
 from cronstable.api import Grant, Held, Holder, HttpResponse, HttpStream
@@ -52,11 +52,11 @@ Script = Callable[[str, str, bytes], HttpResponse | None | Coroutine[Any, Any, H
 
 
 @dataclass
-class Line:
-    """One node's way to the stand-in: an ``Http`` with ``HttpStreams``, and a ``Transport``.
+class Connection:
+    """One node's HTTP client and ``Transport`` for the stand-in, with fault injection.
 
-    ``before(method, url, content)`` sees each call and may answer in its place, raise or hang; ``after`` the same once
-    it has been carried out. ``calls``: (method, path) in order. ``cut``: None, "refused" or "silent".
+    The hooks ``before(method, url, content)`` and ``after`` run around each call, and may answer, raise or hang.
+    ``calls`` lists (method, path). ``cut`` is None, "refused" or "silent".
     """
 
     server: Any
@@ -112,7 +112,7 @@ class Line:
         headers: Mapping[str, str] = MappingProxyType({}),
         content: bytes = b"",
         timeout: float,
-        lasts: float = 0.0,
+        duration: float = 0.0,
         tls: Any = None,
     ) -> AsyncIterator[HttpStream]:
         url = url or method_or_path
@@ -143,13 +143,13 @@ async def _settle(value: Any) -> Any:
 
 
 @pytest.fixture
-def line() -> type[Line]:
-    return Line
+def line() -> type[Connection]:
+    return Connection
 
 
 @pytest.fixture
 def status() -> Callable[..., HttpResponse]:
-    """A failure as a script gives it: ``status(429, "too many", {"retry-after": "1"})``; text or a Status."""
+    """Return a factory for canned failures: ``status(429, "too many", {"retry-after": "1"})``."""
 
     def make(code: int, body: Any = "no", headers: Mapping[str, str] = MappingProxyType({})) -> HttpResponse:
         reply = STAND_IN.Reply(code, body, headers)
@@ -159,13 +159,13 @@ def status() -> Callable[..., HttpResponse]:
 
 
 class Node:
-    """One process on a stand-in: its host, its line and its store. Make it inside the loop."""
+    """One process's host, connection and store. Create it inside the event loop."""
 
     def __init__(self, server: Any, name: str, *, pace: float = 0.0, watch: float = 0.0, host: Any = None) -> None:
-        self.line = Line(server)
+        self.line = Connection(server)
         self.host = FakeHost(VirtualClock.of_loop(), name, http=self.line) if host is None else host
         self.me = Holder(name, self.host.ids.token())
-        leases = Leases(self.host, "cronstable-leader", timeout=2.5)
+        leases = LeaseClient(self.host, "cronstable-leader", timeout=2.5)
         leases.connect(self.line, "default")
         self.store = KubernetesLeaseStore(self.host, leases, ttl=15.0, pace=pace, watch=watch)
 
@@ -190,7 +190,7 @@ def node() -> type[Node]:
 
 @pytest.fixture
 def server() -> Callable[[], Any]:
-    """A new stand-in on the running loop's time, once a loop runs."""
+    """Return a factory for stand-ins that use the running loop's time."""
 
     def make() -> Any:
         clock = VirtualClock.of_loop()

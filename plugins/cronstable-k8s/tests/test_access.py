@@ -15,7 +15,7 @@ import pytest
 import trustme
 import yaml
 from cronstable_k8s import kubeconfig, official_client
-from cronstable_k8s.access import Access, Surroundings
+from cronstable_k8s.access import Access, PodEnvironment
 from cronstable_k8s.backend import KubernetesElection, make
 from cronstable_k8s.settings import parse
 from cronstable_k8s.transport import HttpTransport
@@ -29,7 +29,7 @@ CA = trustme.CA()
 CERT = CA.issue_cert("node-a.example")
 
 
-def story(function: Callable[[], Awaitable[None]]) -> None:
+def scenario(function: Callable[[], Awaitable[None]]) -> None:
     run_virtual(function)
 
 
@@ -45,7 +45,7 @@ def account(tmp_path: Path) -> Path:
 
 
 def access(account: Path, host: Any, environ: Any = None, **section: Any) -> Access:
-    return Access(parse(section), host, Surroundings(IN_POD if environ is None else environ, str(account)))
+    return Access(parse(section), host, PodEnvironment(IN_POD if environ is None else environ, str(account)))
 
 
 def host() -> FakeHost:
@@ -55,32 +55,32 @@ def host() -> FakeHost:
 # -- in a pod
 
 
-def test_a_pod_has_everything(account: Path) -> None:
+def test_pod_needs_no_settings(account: Path) -> None:
     async def main() -> None:
         found = access(account, host())
         await found.load()
-        assert (found.server, found.token) == ("https://10.96.0.1:443", "token-1")
-        assert await found.namespace() == "batch"
+        assert (found.target.server, found.token) == ("https://10.96.0.1:443", "token-1")
+        assert await found.find_namespace() == "batch"
         assert found.context is not None
         assert found.context.verify_mode is ssl.CERT_REQUIRED
 
-    story(main)
+    scenario(main)
 
 
-def test_keys_of_the_section_win_over_the_pod(account: Path) -> None:
+def test_settings_override_the_pod(account: Path) -> None:
     async def main() -> None:
         found = access(account, host(), apiServer="https://10.0.0.1:6443/", leaseNamespace="other")
         await found.load()
-        assert (found.server, await found.namespace()) == ("https://10.0.0.1:6443", "other")
+        assert (found.target.server, await found.find_namespace()) == ("https://10.0.0.1:6443", "other")
         six = access(account, host(), {"KUBERNETES_SERVICE_HOST": "fd00::1"})
         await six.load()
-        assert six.server == "https://[fd00::1]:443"
+        assert six.target.server == "https://[fd00::1]:443"
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize(
-    ("spoil", "said"),
+    ("spoil", "message"),
     [
         (lambda d: (d / "token").unlink(), "token cannot be read: No such file"),
         (lambda d: (d / "token").write_text(""), "token holds no token"),
@@ -89,29 +89,31 @@ def test_keys_of_the_section_win_over_the_pod(account: Path) -> None:
         (lambda d: (d / "ca.crt").unlink(), "ca.crt cannot be read"),
     ],
 )
-def test_a_pod_whose_account_is_broken_does_not_start(account: Path, spoil: Callable[[Path], Any], said: str) -> None:
+def test_a_pod_whose_account_is_broken_does_not_start(
+    account: Path, spoil: Callable[[Path], Any], message: str
+) -> None:
     async def main() -> None:
         spoil(account)
-        with pytest.raises(PluginError, match=said):
+        with pytest.raises(PluginError, match=message):
             await access(account, host()).load()
 
-    story(main)
+    scenario(main)
 
 
-def test_what_is_no_pod_says_so(account: Path) -> None:
+def test_running_outside_a_pod_is_reported(account: Path) -> None:
     async def main() -> None:
-        with pytest.raises(PluginError, match=r"this is no pod .* name a kubeconfig"):
+        with pytest.raises(PluginError, match=r"this is not a pod .* name a kubeconfig"):
             await access(account, host(), {}).load()
         (account / "namespace").unlink()
         found = access(account, host())
         await found.load()
         with pytest.raises(PluginError, match="leaseNamespace: it is not set"):
-            await found.namespace()
+            await found.find_namespace()
 
-    story(main)
+    scenario(main)
 
 
-def test_a_rotated_token_counts_and_half_a_rotation_changes_nothing(account: Path) -> None:
+def test_rotated_token_is_used_and_a_partial_one_ignored(account: Path) -> None:
     async def main() -> None:
         node = host()
         found = access(account, node)
@@ -133,26 +135,26 @@ def test_a_rotated_token_counts_and_half_a_rotation_changes_nothing(account: Pat
         assert found.context is not before
         assert "token-" not in "".join(text for _, text in node.log_lines)
 
-    story(main)
+    scenario(main)
 
 
-def test_files_are_looked_at_three_times_a_minute(account: Path) -> None:
+def test_files_are_polled_three_times_a_minute(account: Path) -> None:
     async def main() -> None:
         node = host()
         found = access(account, node)
         await found.load()
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(found.keep)
+            tasks.start_soon(found.poll_files)
             await node.clock.sleep(1)
             (account / "token").write_text("token-2")
             await node.clock.sleep(20)
             assert found.token == "token-2"
             tasks.cancel_scope.cancel()
 
-    story(main)
+    scenario(main)
 
 
-def test_a_disk_that_hangs_keeps_what_was_loaded(account: Path) -> None:
+def test_hung_disk_keeps_the_loaded_credentials(account: Path) -> None:
     async def main() -> None:
         node = host()
         found = access(account, node)
@@ -164,7 +166,7 @@ def test_a_disk_that_hangs_keeps_what_was_loaded(account: Path) -> None:
         with pytest.raises(PluginError, match="no answer from the disk"):
             await access(account, node).load()
 
-    story(main)
+    scenario(main)
 
 
 def test_a_token_that_is_refused_is_read_again_and_the_request_sent_once_more(
@@ -185,13 +187,13 @@ def test_a_token_that_is_refused_is_read_again_and_the_request_sent_once_more(
         (account / "token").write_text("token-2")
         assert (await transport.request("GET", path, timeout=2)).status == 404
         assert way.headers[-1]["authorization"] == "Bearer token-2"
-        # Half a token on the disk: the one before is tried once more.
+        # The file holds a partial token, so the previous token is tried.
         (account / "token").write_text("tok")
         assert (await transport.request("GET", path, timeout=2)).status == 404
         assert way.headers[-1]["authorization"] == "Bearer token-2"
         assert all(context is found.context for context in way.contexts)
 
-    story(main)
+    scenario(main)
 
 
 # -- a kubeconfig
@@ -222,16 +224,20 @@ def test_certificates_may_be_inline(account: Path, tmp_path: Path, monkeypatch: 
         path = configured(tmp_path, {"certificate-authority-data": inline(CA.cert_pem)}, user, namespace="team")
         found = access(account, host(), kubeconfig=path)
         await found.load()
-        assert (found.server, found.token, await found.namespace()) == ("https://10.0.0.1:6443", None, "team")
+        assert (found.target.server, found.token, await found.find_namespace()) == (
+            "https://10.0.0.1:6443",
+            None,
+            "team",
+        )
         assert found.context is not None
         assert len(found.context.get_ca_certs()) == 1
 
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    story(main)
+    scenario(main)
     assert [path.name for path in tmp_path.glob("cronstable-*")] == []
 
 
-def test_files_of_a_kubeconfig_lie_beside_it_and_rotate(account: Path, tmp_path: Path) -> None:
+def test_kubeconfig_paths_are_relative_and_their_files_rotate(account: Path, tmp_path: Path) -> None:
     async def main() -> None:
         CERT.cert_chain_pems[0].write_to_path(str(tmp_path / "tls.pem"))
         CERT.private_key_pem.write_to_path(str(tmp_path / "tls.key"))
@@ -241,7 +247,7 @@ def test_files_of_a_kubeconfig_lie_beside_it_and_rotate(account: Path, tmp_path:
         path = configured(tmp_path, {"certificate-authority": "ca.pem"}, user)
         found = access(account, host(), kubeconfig=path)
         await found.load()
-        assert (found.token, await found.namespace()) == ("token-1", "batch")
+        assert (found.token, await found.find_namespace()) == ("token-1", "batch")
         before = found.context
         other = CA.issue_cert("other.example")
         other.cert_chain_pems[0].write_to_path(str(tmp_path / "tls.pem"))
@@ -251,11 +257,11 @@ def test_files_of_a_kubeconfig_lie_beside_it_and_rotate(account: Path, tmp_path:
         await found.refresh()
         assert found.context is not before
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize(
-    ("cluster", "user", "said"),
+    ("cluster", "user", "message"),
     [
         ({"server": "https://admin:hunter2@10.0.0.1"}, {}, r"'https://\*\*\*@10.0.0.1' is not usable"),
         ({"server": "10.0.0.1"}, {}, "it must begin with https://"),
@@ -267,30 +273,30 @@ def test_files_of_a_kubeconfig_lie_beside_it_and_rotate(account: Path, tmp_path:
     ],
 )
 def test_a_kubeconfig_that_cannot_be_used_is_named_with_its_fault(
-    account: Path, tmp_path: Path, cluster: Any, user: Any, said: str
+    account: Path, tmp_path: Path, cluster: Any, user: Any, message: str
 ) -> None:
     async def main() -> None:
-        with pytest.raises(PluginError, match=said) as caught:
+        with pytest.raises(PluginError, match=message) as caught:
             await access(account, host(), kubeconfig=configured(tmp_path, cluster, user)).load()
         assert "hunter2" not in str(caught.value)
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("a: [", "not YAML, line 1"),
-        ("- x", "it is no mapping"),
+        ("- x", "it is not a mapping"),
         ("a: b", "current-context is not set"),
         ("current-context: x", "contexts has no entry named 'x'"),
         ("[" * 400, "not a kubeconfig|not YAML"),
-        ("a: 2024-13-45", "a date or a number that is none"),
-        ("a: 0x_", "a date or a number that is none"),
+        ("a: 2024-13-45", "an invalid date or number"),
+        ("a: 0x_", "an invalid date or number"),
     ],
 )
-def test_what_is_no_kubeconfig_says_where(text: str, said: str) -> None:
-    with pytest.raises(PluginError, match=said):
+def test_invalid_kubeconfig_error_names_the_location(text: str, message: str) -> None:
+    with pytest.raises(PluginError, match=message):
         kubeconfig.parse(text, "/etc/kubeconfig")
 
 
@@ -303,16 +309,16 @@ def test_the_repr_of_a_target_shows_no_secret(tmp_path: Path) -> None:
 
 
 async def started(settings: Any, account: Path, node: FakeHost) -> None:
-    await starting(settings, account, node, task_status=_Nobody())
+    await starting(settings, account, node, task_status=_NullTaskStatus())
 
 
 async def starting(settings: Any, account: Path, node: FakeHost, *, task_status: Any) -> None:
-    parsed, around = parse(settings), Surroundings({}, str(account))
+    parsed, around = parse(settings), PodEnvironment({}, str(account))
     election = KubernetesElection(node.context("kubernetes", parsed), node, parsed, around)
     await election.run(node, task_status=task_status)
 
 
-class _Nobody:
+class _NullTaskStatus:
     def started(self, value: None = None) -> None:
         raise AssertionError("it must not start")
 
@@ -326,7 +332,9 @@ class _Nobody:
         ({"as": "somebody", "token": "x"}, "users[].user.as"),
     ],
 )
-def test_what_only_the_library_can_do_is_refused_over_http(account: Path, tmp_path: Path, user: Any, what: str) -> None:
+def test_http_transport_refuses_features_that_need_the_official_client(
+    account: Path, tmp_path: Path, user: Any, what: str
+) -> None:
     async def main() -> None:
         settings = {"kubeconfig": configured(tmp_path, {}, user), "clientLibrary": "http"}
         with pytest.raises(PluginError) as caught:
@@ -335,11 +343,11 @@ def test_what_only_the_library_can_do_is_refused_over_http(account: Path, tmp_pa
         assert "pip install 'cronstable[kubernetes]' cronstable-k8s" in str(caught.value)
         assert "hunter2" not in str(caught.value)
 
-    story(main)
+    scenario(main)
 
 
 class Client:
-    """What of Kubernetes' own client is used, with the kubeconfig's text for an address."""
+    """A fake official client that uses the kubeconfig's text as its address."""
 
     def __init__(self, settings: Any) -> None:
         text = Path(settings.kubeconfig).read_text()
@@ -348,25 +356,23 @@ class Client:
         self.host = text
 
 
-def test_the_library_is_given_a_kubeconfig_again_that_has_changed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_official_client_reloads_a_changed_kubeconfig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "config"
     path.write_text("https://one")
     settings = parse({"kubeconfig": str(path)})
 
-    def made(settings: Any) -> Any:
+    def created(settings: Any) -> Any:
         client = Client(settings)
-        return official_client.Loaded(client, client, official_client.signature(settings))  # type: ignore[arg-type]
+        return official_client.LoadedClient(client, client, official_client.stat_kubeconfig(settings))  # type: ignore[arg-type]
 
-    monkeypatch.setattr(official_client, "make", made)
+    monkeypatch.setattr(official_client, "make", created)
     monkeypatch.setattr(official_client, "is_installed", lambda: True)
 
     async def main() -> None:
         node = host()
         transport = await official_client.connect(node, settings)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(transport.keep)
+            tasks.start_soon(transport.poll_files)
             await node.clock.sleep(1)
             for text in ("half one", "half two", "https://two"):
                 assert transport.server == "https://one"
@@ -377,10 +383,10 @@ def test_the_library_is_given_a_kubeconfig_again_that_has_changed(
         assert len(node.logged("half a file; the credentials loaded before stay in use")) == 1
         assert len(node.logged("were loaded again")) == 1
 
-    story(main)
+    scenario(main)
 
 
-def test_a_folder_of_its_name_is_no_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_folder_named_kubernetes_is_not_the_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "no_such_client").mkdir()
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(official_client, "PACKAGE", "no_such_client")
@@ -397,29 +403,29 @@ def test_a_missing_library_fails_the_start(account: Path, tmp_path: Path, monkey
         with pytest.raises(PluginError, match="is not installed: pip install"):
             await started(settings, account, host())
 
-    story(main)
+    scenario(main)
 
 
-def test_a_rehearsal_names_credentials_that_do_not_load(account: Path, tmp_path: Path) -> None:
+def test_preflight_reports_unloadable_credentials(account: Path, tmp_path: Path) -> None:
     async def main() -> None:
         node = host()
-        for user, said in (
+        for user, message in (
             ({"client-certificate-data": "eA==", "client-key-data": "eA=="}, "cannot be used"),
             ({}, ""),
         ):
             settings = {"kubeconfig": configured(tmp_path, {}, user), "clientLibrary": "http"}
-            parsed, around = parse(settings), Surroundings({}, str(account))
+            parsed, around = parse(settings), PodEnvironment({}, str(account))
             election = KubernetesElection(node.context("kubernetes", parsed), node, parsed, around)
-            if said:
-                with pytest.raises(PluginError, match=said):
+            if message:
+                with pytest.raises(PluginError, match=message):
                     await election.rehearse()
             else:
                 await election.rehearse()
 
-    story(main)
+    scenario(main)
 
 
-def test_an_apiserver_that_is_not_verified_is_worth_a_warning(
+def test_unverified_tls_gets_a_warning(
     account: Path, tmp_path: Path, server: Any, line: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
@@ -437,12 +443,12 @@ def test_an_apiserver_that_is_not_verified_is_worth_a_warning(
         context = way.contexts[-1]
         assert (context.check_hostname, context.verify_mode) == (False, ssl.CERT_NONE)
 
-    story(main)
+    scenario(main)
 
 
-def test_settings_of_somebody_else_are_refused() -> None:
+def test_wrong_settings_type_is_rejected() -> None:
     async def main() -> None:
         with pytest.raises(PluginError, match="was not parsed by this plugin"):
             make(host().context("kubernetes", {}), host())
 
-    story(main)
+    scenario(main)

@@ -1,4 +1,4 @@
-"""The backend as the daemon makes it, in virtual time: how long things take, what is shown, what it costs."""
+"""The whole backend in virtual time: takeover times, the cluster view and request rates."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
-from cronstable_k8s.backend import KubernetesElection, timing_of
+from cronstable_k8s.backend import KubernetesElection, compute_timing
 from cronstable_k8s.settings import KubernetesSettings, parse
 
 from cronstable.api import Claims, Won
@@ -20,7 +20,7 @@ DURATION, RETRY = 15.0, 2.0
 
 
 class Member:
-    """One node: host, line, election, and a scope that ends it without a word."""
+    """One node: its host, connection and election, and a cancel scope that kills it."""
 
     def __init__(self, server: Any, line: Any, name: str, settings: KubernetesSettings) -> None:
         self.line = line(server)
@@ -60,15 +60,15 @@ class Fleet:
         return self.members[0].clock.now().boot
 
     async def replaced(self, old: Member, within: float) -> float:
-        """Seconds until another one leads."""
+        """Return the seconds until another node leads."""
         begun = self.now
         await until(lambda: any(m.leads for m in self.others(old)), within=within, what="another leader")
         return self.now - begun
 
 
 @pytest.fixture
-def story(server: Any, line: Any, tmp_path: Path) -> Callable[..., None]:
-    """Run a story with three members, one of which leads. ``watch`` False: the smallest role."""
+def scenario(server: Any, line: Any, tmp_path: Path) -> Callable[..., None]:
+    """Run a scenario with a leader and two followers. ``watch`` sets whether the role allows watches."""
     kubeconfig = tmp_path / "kubeconfig"
     kubeconfig.write_text(
         "current-context: c\n"
@@ -85,17 +85,17 @@ def story(server: Any, line: Any, tmp_path: Path) -> Callable[..., None]:
             members = [Member(api, line, name, settings) for name in ("a", "b", "c")]
             for member in members:
                 await tasks.start(member.run)
-            made = Fleet(api, members)
-            await until(lambda: len(made.leaders) == 1, within=5)
-            # Into the steady state: the others have seen renewals.
-            await made.members[0].clock.sleep(11.3)
-            yield made
+            created = Fleet(api, members)
+            await until(lambda: len(created.leaders) == 1, within=5)
+            # Wait until the followers have seen renewals.
+            await created.members[0].clock.sleep(11.3)
+            yield created
             tasks.cancel_scope.cancel()
 
     def run(function: Callable[[Fleet], Awaitable[None]], *, watch: bool = True) -> None:
         async def main() -> None:
-            async with fleet(watch) as made:
-                await function(made)
+            async with fleet(watch) as created:
+                await function(created)
 
         run_virtual(main)
 
@@ -106,7 +106,7 @@ both = pytest.mark.parametrize("watch", [True, False], ids=["watching", "polling
 
 
 @both
-def test_a_dead_leader_is_replaced_within_the_bound(story: Any, watch: bool) -> None:
+def test_a_dead_leader_is_replaced_within_the_bound(scenario: Any, watch: bool) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         old.line.cut = "silent"
@@ -114,22 +114,22 @@ def test_a_dead_leader_is_replaced_within_the_bound(story: Any, watch: bool) -> 
         assert took > DURATION - RETRY - 1
         assert not old.leads
 
-    story(main, watch=watch)
+    scenario(main, watch=watch)
 
 
 @both
-def test_a_leader_that_stops_is_replaced_at_once_or_within_a_retry_period(story: Any, watch: bool) -> None:
+def test_a_leader_that_stops_is_replaced_at_once_or_within_a_retry_period(scenario: Any, watch: bool) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         old.scope.cancel()
         took = await fleet.replaced(old, RETRY + 0.5)
         assert took < 0.2 or not watch
 
-    story(main, watch=watch)
+    scenario(main, watch=watch)
 
 
-def test_a_leader_that_stops_while_the_apiserver_stands_still_is_replaced_once_it_answers_again(story: Any) -> None:
-    """A renewal that landed late and a release that did not made others wait for a whole duration from then on."""
+def test_release_is_retried_until_a_hung_apiserver_answers(scenario: Any) -> None:
+    """Without the retry, a renewal that arrives late would make followers wait a whole duration."""
 
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
@@ -141,14 +141,12 @@ def test_a_leader_that_stops_while_the_apiserver_stands_still_is_replaced_once_i
         old.line.cut = None
         await fleet.replaced(old, within=RETRY + 1)
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize("cut", ["silent", "refused"])
 @pytest.mark.parametrize("hurries", [False, True])
-def test_a_leader_that_stops_while_the_apiserver_is_away_ends_within_five_seconds_or_one(
-    story: Any, cut: str, hurries: bool
-) -> None:
+def test_stop_is_bounded_while_the_apiserver_is_down(scenario: Any, cut: str, hurries: bool) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         old.line.cut = cut
@@ -156,15 +154,15 @@ def test_a_leader_that_stops_while_the_apiserver_is_away_ends_within_five_second
         if hurries:
             await old.clock.sleep(2)
             old.election.hurry()
-        said = "was not released and runs out by itself"
-        await until(lambda: bool(old.host.logged(said)), within=1.1 if hurries else 5.1)
+        message = "was not released and runs out by itself"
+        await until(lambda: bool(old.host.logged(message)), within=1.1 if hurries else 5.1)
 
-    story(main)
+    scenario(main)
 
 
 @both
-def test_a_lease_that_somebody_deleted_is_left_to_its_holder_for_its_duration(story: Any, watch: bool) -> None:
-    """Reference 13, row 37: whoever recreates it at once would lead beside the old holder."""
+def test_followers_wait_one_duration_after_the_lease_is_deleted(scenario: Any, watch: bool) -> None:
+    """A node that recreated it at once would lead together with the old holder."""
 
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
@@ -177,10 +175,10 @@ def test_a_lease_that_somebody_deleted_is_left_to_its_holder_for_its_duration(st
         assert new.claims.term is not None
         assert new.claims.term.fence > fence
 
-    story(main, watch=watch)
+    scenario(main, watch=watch)
 
 
-def test_a_holder_whose_lease_was_deleted_begins_a_new_term_itself(story: Any) -> None:
+def test_a_holder_whose_lease_was_deleted_begins_a_new_term_itself(scenario: Any) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         term = old.claims.term
@@ -189,10 +187,10 @@ def test_a_holder_whose_lease_was_deleted_begins_a_new_term_itself(story: Any) -
         await always(lambda: len(fleet.leaders) <= 1, during=2 * DURATION)
         assert fleet.leaders == [old]
 
-    story(main)
+    scenario(main)
 
 
-def test_an_outage_shorter_than_the_deadline_changes_nothing(story: Any) -> None:
+def test_an_outage_shorter_than_the_deadline_changes_nothing(scenario: Any) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         for member in fleet.members:
@@ -203,12 +201,12 @@ def test_an_outage_shorter_than_the_deadline_changes_nothing(story: Any) -> None
         await always(lambda: fleet.leaders == [old], during=DURATION)
         assert fleet.leaders == [old]
 
-    story(main)
+    scenario(main)
 
 
 @both
 @pytest.mark.parametrize("cut", ["refused", "silent"])
-def test_an_apiserver_that_fails_is_asked_twice_a_second_at_most(story: Any, watch: bool, cut: str) -> None:
+def test_an_apiserver_that_fails_is_asked_twice_a_second_at_most(scenario: Any, watch: bool, cut: str) -> None:
     async def main(fleet: Fleet) -> None:
         for member in fleet.members:
             member.line.cut = cut
@@ -222,21 +220,21 @@ def test_an_apiserver_that_fails_is_asked_twice_a_second_at_most(story: Any, wat
             assert not view.quorate
             assert view.available
 
-    story(main, watch=watch)
+    scenario(main, watch=watch)
 
 
 @both
-def test_a_waiting_node_asks_about_as_often_as_the_leader_renews(story: Any, watch: bool) -> None:
+def test_a_waiting_node_asks_about_as_often_as_the_leader_renews(scenario: Any, watch: bool) -> None:
     async def main(fleet: Fleet) -> None:
         before = [len(member.line.calls) for member in fleet.members]
         await fleet.members[0].clock.sleep(100)
         for member, count in zip(fleet.members, before, strict=True):
             assert 45 <= len(member.line.calls) - count <= 60
 
-    story(main, watch=watch)
+    scenario(main, watch=watch)
 
 
-def test_the_view_has_the_lease_of_the_reference(story: Any) -> None:
+def test_view_has_the_documented_lease_fields(scenario: Any) -> None:
     async def main(fleet: Fleet) -> None:
         (leader,) = fleet.leaders
         follower = fleet.others(leader)[0]
@@ -248,10 +246,10 @@ def test_the_view_has_the_lease_of_the_reference(story: Any) -> None:
             assert (lease.expiry is not None) == (member is leader)
         assert leader.host.logged("kubernetes election ready at Lease default/cronstable-leader (identity=a#")
 
-    story(main)
+    scenario(main)
 
 
-def test_an_identity_of_its_own_is_what_the_lease_shows(story: Any, server: Any, line: Any, tmp_path: Path) -> None:
+def test_lease_shows_the_configured_identity(scenario: Any, server: Any, line: Any, tmp_path: Path) -> None:
     async def main() -> None:
         api = server()
         settings = parse(
@@ -271,7 +269,7 @@ def test_an_identity_of_its_own_is_what_the_lease_shows(story: Any, server: Any,
     run_virtual(main)
 
 
-def test_an_apiserver_that_forbids_for_a_moment_while_it_starts_costs_no_term(story: Any, status: Any) -> None:
+def test_brief_403_keeps_the_term(scenario: Any, status: Any) -> None:
     async def main(fleet: Fleet) -> None:
         (leader,) = fleet.leaders
         term = leader.claims.term
@@ -283,10 +281,10 @@ def test_an_apiserver_that_forbids_for_a_moment_while_it_starts_costs_no_term(st
         await always(lambda: fleet.leaders == [leader], during=DURATION)
         assert leader.claims.term == term
 
-    story(main)
+    scenario(main)
 
 
-def test_what_was_claimed_and_given_back_reaches_the_next_leader(story: Any) -> None:
+def test_returned_claims_reach_the_next_leader(scenario: Any) -> None:
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
         assert isinstance(await old.claims.append(1, b"claim"), Won)
@@ -298,14 +296,14 @@ def test_what_was_claimed_and_given_back_reaches_the_next_leader(story: Any) -> 
         assert new.claims.term.returned == ("run-1",)
         assert await new.claims.read(1) == (b"claim",)
 
-    story(main)
+    scenario(main)
 
 
 def test_one_request_gets_a_quarter_of_a_renewal_and_never_more_than_the_connect_timeout() -> None:
-    timing, request = timing_of(KubernetesSettings(), 10.0)
+    timing, request = compute_timing(KubernetesSettings(), 10.0)
     assert (timing.ttl, timing.renew_every, timing.round_deadline, request) == (15.0, 2.0, 10.0, 2.5)
-    assert timing_of(KubernetesSettings(), 1.0)[1] == 1.0
-    shortest, request = timing_of(
+    assert compute_timing(KubernetesSettings(), 1.0)[1] == 1.0
+    shortest, request = compute_timing(
         parse({"leaseDurationSeconds": 3, "renewDeadlineSeconds": 1.9, "retryPeriodSeconds": 1}), 10
     )
     assert shortest.renew_every < shortest.ttl - shortest.margin

@@ -13,25 +13,25 @@ from hypothesis import strategies as st
 
 
 @given(first=st.integers(1, 10**9), records=st.lists(st.binary(max_size=300), max_size=20))
-def test_what_is_written_is_read_again(first: int, records: list[bytes]) -> None:
+def test_log_round_trips(first: int, records: list[bytes]) -> None:
     written = Log(first, tuple(records))
     assert claim_log.decode(claim_log.encode(written)) == (written, "")
 
 
-def test_an_absent_annotation_is_a_log_that_never_began() -> None:
+def test_missing_annotation_is_an_empty_log() -> None:
     assert claim_log.decode(None) == (Log(), "")
-    assert (Log().last, Log().read(1), Log().appended(b"x")) == (0, None, Log(1, (b"x",)))
+    assert (Log().last, Log().read(1), Log().add(b"x")) == (0, None, Log(1, (b"x",)))
 
 
 def test_trimmed_numbers_stay_taken() -> None:
-    left = Log(1, (b"a", b"b", b"c")).without(3)
+    left = Log(1, (b"a", b"b", b"c")).trim(3)
     assert (left.first, left.last, left.read(2), left.read(3)) == (3, 3, None, b"c")
-    empty = left.without(99)
-    assert (empty.first, empty.last, empty.appended(b"d").read(4)) == (4, 3, b"d")
+    empty = left.trim(99)
+    assert (empty.first, empty.last, empty.add(b"d").read(4)) == (4, 3, b"d")
 
 
 @pytest.mark.parametrize("text", ["", "1", "1 0 0 x", "2 1 0 x", "1 x 1 eJw=", "one two three four", "1 1 -1 x"])
-def test_what_is_no_log_at_all_is_none(text: str) -> None:
+def test_malformed_annotation_is_reported(text: str) -> None:
     found, damage = claim_log.decode(text)
     assert found == Log()
     assert damage
@@ -60,12 +60,12 @@ def test_a_count_that_does_not_fit_is_damage() -> None:
 
 def test_a_small_text_that_unpacks_to_gigabytes_is_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     text = claim_log.encode(Log(1, (b"x" * 100_000,)))
-    monkeypatch.setattr(claim_log, "LARGEST_LOG", 50_000)
+    monkeypatch.setattr(claim_log, "MAX_LOG_BYTES", 50_000)
     assert claim_log.decode(text)[1] == "the records of the claim log are damaged: it is cut off or too large"
 
 
 def test_a_window_of_a_thousand_jobs_a_minute_fits() -> None:
-    """Claims 8: at most 50 jobs a record, a window of twice 99 s, and what waits for the next trim."""
+    """The log holds 50 jobs per record for twice 99 s, plus the records that await the next trim."""
     records = []
     for minute in range(4):
         for chunk in range(20):

@@ -1,4 +1,4 @@
-"""Claims, entries and @reboot marks inside the Lease: what the contract does not ask."""
+"""Kubernetes-specific behaviour of claims, entries and reboot marks, beyond the contract tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cronstable.api import Fenced, Full, Held, Seen, StoreUnavailable, Taken, Wo
 from cronstable.testing.clock import run_virtual
 
 
-def story(function: Callable[[], Awaitable[None]]) -> None:
+def scenario(function: Callable[[], Awaitable[None]]) -> None:
     run_virtual(function)
 
 
@@ -24,8 +24,8 @@ def noise(size: int, salt: int = 0) -> bytes:
     return b"".join(hashlib.sha256(f"{salt}.{i}".encode()).digest() for i in range(size // 32))
 
 
-def test_a_claim_carries_version_and_uid_so_that_a_stale_term_cannot_land_one(server: Any, node: Any) -> None:
-    """Claims 1: the old leader slept through a takeover, and its request is still on the way."""
+def test_stale_term_cannot_append(server: Any, node: Any) -> None:
+    """The old leader's request arrives after a takeover."""
 
     async def main() -> None:
         api = server()
@@ -37,11 +37,11 @@ def test_a_claim_carries_version_and_uid_so_that_a_stale_term_cannot_land_one(se
         assert await one.store.append(old, 1, b"claim") == Fenced()
         assert await two.store.read(1) is None
 
-    story(main)
+    scenario(main)
 
 
-def test_clones_of_one_machine_tell_their_claims_apart_by_the_record(server: Any, node: Any) -> None:
-    """Claims 4: same token, same term, both append number 1; the second one reads the first one's record."""
+def test_clones_distinguish_their_claims_by_content(server: Any, node: Any) -> None:
+    """Both clones append record 1 in the same term. The second gets the first one's record."""
 
     async def main() -> None:
         api = server()
@@ -52,11 +52,11 @@ def test_clones_of_one_machine_tell_their_claims_apart_by_the_record(server: Any
         assert isinstance(await clone.store.append(grant, 1, b"nonce of the clone"), Won)
         assert await one.store.append(grant, 1, b"nonce of the other") == Taken(b"nonce of the clone")
 
-    story(main)
+    scenario(main)
 
 
 def test_a_full_lease_fails_closed_and_a_trim_makes_room(server: Any, node: Any) -> None:
-    """Claims 8: below 200 KiB, and never a record dropped on the quiet."""
+    """Annotations stay below 200 KiB, and no record is silently dropped."""
 
     async def main() -> None:
         api = server()
@@ -75,10 +75,10 @@ def test_a_full_lease_fails_closed_and_a_trim_makes_room(server: Any, node: Any)
         await one.store.trim(grant, 3)
         assert isinstance(await one.store.append(grant, number, noise(20_000, number)), Won)
 
-    story(main)
+    scenario(main)
 
 
-def test_what_others_keep_in_the_lease_counts_against_the_room(server: Any, node: Any) -> None:
+def test_foreign_annotations_count_against_the_budget(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -92,7 +92,7 @@ def test_what_others_keep_in_the_lease_counts_against_the_room(server: Any, node
             await one.store.mark_reboot(grant, "set", "job" * 100, nonce="m1")
         await one.renewed(grant)
 
-    story(main)
+    scenario(main)
 
 
 def test_a_log_that_vanished_under_a_term_ends_the_term(server: Any, node: Any) -> None:
@@ -106,10 +106,10 @@ def test_a_log_that_vanished_under_a_term_ends_the_term(server: Any, node: Any) 
         assert await one.store.append(grant, 3, b"r") == Fenced()
         assert (await one.store.span()).last == 0
 
-    story(main)
+    scenario(main)
 
 
-def test_damage_to_the_log_is_said_once_and_its_numbers_go_on(server: Any, node: Any) -> None:
+def test_damage_is_logged_once_and_numbering_continues(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -124,7 +124,7 @@ def test_damage_to_the_log_is_said_once_and_its_numbers_go_on(server: Any, node:
         assert await one.store.read(3) == b"s"
         assert len(one.host.logged("damaged")) == 1
 
-    story(main)
+    scenario(main)
 
 
 def test_reading_a_log_costs_one_request(server: Any, node: Any) -> None:
@@ -140,11 +140,11 @@ def test_reading_a_log_costs_one_request(server: Any, node: Any) -> None:
         assert found == [b"record %d" % number for number in range(1, 41)]
         assert len(two.line.calls) == before
 
-    story(main)
+    scenario(main)
 
 
-def test_renewals_claims_and_entries_of_one_process_do_not_lose_each_other(server: Any, node: Any) -> None:
-    """Claims 9: whatever lands first, the others are built anew on it."""
+def test_concurrent_renewals_claims_and_entries_are_all_stored(server: Any, node: Any) -> None:
+    """After a conflict, each write is rebuilt on the updated Lease."""
 
     async def main() -> None:
         api = server()
@@ -158,10 +158,10 @@ def test_renewals_claims_and_entries_of_one_process_do_not_lose_each_other(serve
         assert await one.store.entries() == [b"entry"]
         assert api.lease()["metadata"]["annotations"][record.TERM] != ""
 
-    story(main)
+    scenario(main)
 
 
-def test_an_entry_whose_process_is_long_gone_is_swept_out_by_the_next_that_writes(server: Any, node: Any) -> None:
+def test_stale_entry_is_removed_by_the_next_writer(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         old, new = node(api, "a"), node(api, "b")
@@ -175,13 +175,13 @@ def test_an_entry_whose_process_is_long_gone_is_swept_out_by_the_next_that_write
         await new.store.put_entry(b"newer")
         assert await new.store.entries() == [b"newer"]
 
-    story(main)
+    scenario(main)
 
 
 # -- @reboot marks
 
 
-def test_marks_read_as_the_reference_says(server: Any, node: Any) -> None:
+def test_marks_have_the_documented_format(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -190,27 +190,27 @@ def test_marks_read_as_the_reference_says(server: Any, node: Any) -> None:
         value = json.loads(api.lease()["metadata"]["annotations"]["cronstable.io/reboot-ran"])
         assert (value["jobSetId"], value["jobs"]) == ("id-1", ["warm-up"])
 
-    story(main)
+    scenario(main)
 
 
-def test_marks_without_our_additions_are_understood() -> None:
+def test_marks_without_optional_keys_are_read() -> None:
     text = json.dumps({"jobSetId": "id", "jobs": ["a", 5, "b"]})
-    assert reboot_marks.of(text, "id") == {"a", "b"}
-    assert reboot_marks.of(text, "other") == frozenset()
-    assert reboot_marks.of(reboot_marks.added(text, "id", "c", "m"), "id") == {"a", "b", "c"}
+    assert reboot_marks.list_jobs(text, "id") == {"a", "b"}
+    assert reboot_marks.list_jobs(text, "other") == frozenset()
+    assert reboot_marks.list_jobs(reboot_marks.add(text, "id", "c", "m"), "id") == {"a", "b", "c"}
 
 
 @pytest.mark.parametrize("text", [None, "", "{", "[]", "5", '{"jobSetId": 5}', '{"jobSetId": "id", "jobs": {}}'])
-def test_damaged_marks_are_none(text: str | None) -> None:
-    assert reboot_marks.of(text, "id") == frozenset()
-    assert reboot_marks.of(reboot_marks.added(text, "id", "a", "m"), "id") == {"a"}
+def test_damaged_marks_read_as_empty(text: str | None) -> None:
+    assert reboot_marks.list_jobs(text, "id") == frozenset()
+    assert reboot_marks.list_jobs(reboot_marks.add(text, "id", "a", "m"), "id") == {"a"}
 
 
-def test_the_oldest_marks_of_other_job_sets_go_first_and_those_in_use_never() -> None:
+def test_oldest_marks_of_other_job_sets_are_pruned_first() -> None:
     text: str | None = None
     for number in range(400):
-        text = reboot_marks.added(text, "old", f"old-{number}", "m")
+        text = reboot_marks.add(text, "old", f"old-{number}", "m")
     for number in range(300):
-        text = reboot_marks.added(text, "new", f"new-{number}", "m")
-    assert len(reboot_marks.of(text, "new")) == 300
-    assert reboot_marks.of(text, "old") == {f"old-{number}" for number in range(188, 400)}
+        text = reboot_marks.add(text, "new", f"new-{number}", "m")
+    assert len(reboot_marks.list_jobs(text, "new")) == 300
+    assert reboot_marks.list_jobs(text, "old") == {f"old-{number}" for number in range(188, 400)}

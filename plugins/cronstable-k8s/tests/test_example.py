@@ -1,4 +1,4 @@
-"""What the README and ``example/kubernetes`` show is valid, safe and one cluster."""
+"""Validates the manifests and configurations in the README and in ``example/kubernetes``."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def documents(name: str) -> list[Any]:
     return list(yaml.safe_load_all((EXAMPLE / f"{name}.yaml").read_text()))
 
 
-def the(kind: str, *names: str) -> Any:
-    (found,) = [one for name in names or FILES for one in documents(name) if one["kind"] == kind]
+def find_manifest(kind: str, *names: str) -> Any:
+    (found,) = [manifest for name in names or FILES for manifest in documents(name) if manifest["kind"] == kind]
     return found
 
 
@@ -40,7 +40,7 @@ def loaded(path: Path, environ: Mapping[str, str]) -> Any:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_every_manifest_is_what_kubernetes_takes(name: str) -> None:
+def test_every_manifest_is_valid(name: str) -> None:
     found = documents(name)
     assert found
     for document in found:
@@ -49,24 +49,24 @@ def test_every_manifest_is_what_kubernetes_takes(name: str) -> None:
 
 
 def test_the_role_allows_what_the_plugin_does_and_nothing_else() -> None:
-    named, unnamed = the("Role")["rules"]
+    named, unnamed = find_manifest("Role")["rules"]
     everything = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"]}
     assert named == {**everything, "resourceNames": ["cronstable-leader"], "verbs": ["get", "update", "watch"]}
     assert unnamed == {**everything, "verbs": ["create"]}
-    binding, account = the("RoleBinding"), the("ServiceAccount")["metadata"]["name"]
+    binding, account = find_manifest("RoleBinding"), find_manifest("ServiceAccount")["metadata"]["name"]
     assert binding["subjects"] == [{"kind": "ServiceAccount", "name": account}]
-    assert binding["roleRef"]["name"] == the("Role")["metadata"]["name"]
+    assert binding["roleRef"]["name"] == find_manifest("Role")["metadata"]["name"]
 
 
 @pytest.mark.parametrize("name", ["deployment", "statefulset"])
-def test_three_replicas_run_as_nobody_on_a_read_only_root(name: str) -> None:
-    workload = the("Deployment" if name == "deployment" else "StatefulSet")
+def test_three_replicas_run_unprivileged_on_a_read_only_root(name: str) -> None:
+    workload = find_manifest("Deployment" if name == "deployment" else "StatefulSet")
     spec = workload["spec"]
     pod = spec["template"]["spec"]
     (container,) = pod["containers"]
     assert spec["replicas"] == 3
     assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
-    assert pod["serviceAccountName"] == the("ServiceAccount")["metadata"]["name"]
+    assert pod["serviceAccountName"] == find_manifest("ServiceAccount")["metadata"]["name"]
     assert pod["securityContext"]["runAsNonRoot"]
     assert pod["securityContext"]["runAsUser"] > 0
     assert container["securityContext"] == {
@@ -76,7 +76,7 @@ def test_three_replicas_run_as_nobody_on_a_read_only_root(name: str) -> None:
     }
     volumes = {volume["name"]: volume for volume in pod["volumes"]}
     assert {mount["name"] for mount in container["volumeMounts"]} == set(volumes)
-    assert volumes["config"]["configMap"]["name"] == the("ConfigMap")["metadata"]["name"]
+    assert volumes["config"]["configMap"]["name"] == find_manifest("ConfigMap")["metadata"]["name"]
     assert "emptyDir" in volumes["tmp"]
     probes = {kind: container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")}
     assert [probe["path"] for probe in probes.values()] == ["/healthz", "/healthz", "/readyz"]
@@ -86,23 +86,23 @@ def test_three_replicas_run_as_nobody_on_a_read_only_root(name: str) -> None:
     mount = next(mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "config")
     assert container["args"][1].startswith(f"{mount}/")
     assert int(container["args"][3]) < pod["terminationGracePeriodSeconds"], "--shutdown-grace, or SIGKILL comes first"
-    assert Path(container["args"][1]).name in the("ConfigMap")["data"]
+    assert Path(container["args"][1]).name in find_manifest("ConfigMap")["data"]
 
 
 def test_both_workloads_have_the_same_pods() -> None:
-    one, two = the("Deployment")["spec"]["template"], the("StatefulSet")["spec"]["template"]
-    assert one == two
+    manifest, two = find_manifest("Deployment")["spec"]["template"], find_manifest("StatefulSet")["spec"]["template"]
+    assert manifest == two
 
 
 def test_the_configuration_is_one_cluster_with_one_job_of_each_policy(tmp_path: Path) -> None:
     path = tmp_path / "cronstable.yaml"
-    path.write_text(the("ConfigMap")["data"]["cronstable.yaml"])
+    path.write_text(find_manifest("ConfigMap")["data"]["cronstable.yaml"])
     configs = [loaded(path, {"POD_NAME": f"cronstable-{i}"}) for i in range(3)]
     assert [config.cluster.node_name for config in configs] == ["cronstable-0", "cronstable-1", "cronstable-2"]
     assert {config.cluster.settings for config in configs} == {KubernetesSettings()}
     assert len({config.job_set_id for config in configs}) == 1
     assert len({job.options.cluster_policy for job in configs[0].jobs}) == 3
-    assert configs[0].cluster.settings.name in the("Role")["rules"][0]["resourceNames"]
+    assert configs[0].cluster.settings.name in find_manifest("Role")["rules"][0]["resourceNames"]
 
 
 def test_the_yaml_of_the_readme_is_valid(tmp_path: Path) -> None:
@@ -111,7 +111,7 @@ def test_the_yaml_of_the_readme_is_valid(tmp_path: Path) -> None:
     assert loaded(tmp_path / "cronstable.yaml", {}).cluster.backend.name == "kubernetes"
     document = yaml.safe_load(role)
     kubernetes_validate.validate(document, "1.31", strict=True)
-    assert document["rules"] == the("Role")["rules"]
+    assert document["rules"] == find_manifest("Role")["rules"]
 
 
 def test_the_readme_names_every_key_of_the_schema() -> None:

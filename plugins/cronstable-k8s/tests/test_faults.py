@@ -1,4 +1,4 @@
-"""Every request of every call, struck by every fault of a network: what a store may say then, and what stands after."""
+"""Injects each network fault into each request of each call, and checks the result against the stored state."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ async def mark(node: Any, grant: Grant) -> object:
     return await node.store.mark_reboot(grant, "set", "job", nonce="n2")
 
 
-class Struck:
-    """A transport whose request ``number`` from now on meets the fault."""
+class FaultyTransport:
+    """A transport that injects the fault into request ``number``, counted from now."""
 
     def __init__(self, node: Any, fault: HttpFault, number: int) -> None:
         self.http = FaultyHttp(node.line, self._plan, node.host.clock)
@@ -48,7 +48,7 @@ class Struck:
         return await self.http.request(method, path, content=content, timeout=timeout)
 
 
-async def said(what: Awaitable[object]) -> object:
+async def get_outcome(what: Awaitable[object]) -> object:
     try:
         with anyio.fail_after(60):
             return await what
@@ -58,14 +58,12 @@ async def said(what: Awaitable[object]) -> object:
 
 @pytest.mark.parametrize("number", [1, 2])
 @pytest.mark.parametrize("fault", FAULTS, ids=repr)
-def test_an_acquisition_that_is_struck_is_known_held_or_can_be_found_out(
-    server: Any, node: Any, fault: HttpFault, number: int
-) -> None:
-    async def story() -> None:
+def test_faulted_acquire_is_held_or_recoverable(server: Any, node: Any, fault: HttpFault, number: int) -> None:
+    async def scenario() -> None:
         api = server()
         one = node(api, "a")
-        struck = Struck(one, fault, number)
-        answer = await said(one.store.acquire(one.me, 15.0, nonce="n1"))
+        struck = FaultyTransport(one, fault, number)
+        answer = await get_outcome(one.store.acquire(one.me, 15.0, nonce="n1"))
         assert len(struck.http.requests) >= number
         found = await node(api, "b").store.observe()
         if isinstance(answer, Held):
@@ -76,21 +74,21 @@ def test_an_acquisition_that_is_struck_is_known_held_or_can_be_found_out(
             assert answer.ambiguous, "it holds the lease, and was told that it cannot"
             assert found.record.nonce == "n1"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize("number", [1, 2])
 @pytest.mark.parametrize("fault", FAULTS, ids=repr)
 @pytest.mark.parametrize("call", [renew, append, release, mark])
-def test_a_call_under_a_term_that_is_struck_says_nothing_that_is_not_so(
+def test_faulted_call_never_reports_a_false_result(
     server: Any, node: Any, call: Call, fault: HttpFault, number: int
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         api = server()
         one = node(api, "a")
         grant = await one.win()
-        Struck(one, fault, number)
-        answer = await said(call(one, grant))
+        FaultyTransport(one, fault, number)
+        answer = await get_outcome(call(one, grant))
         other = node(api, "b").store
         found = await other.observe()
         if call is renew:
@@ -118,4 +116,4 @@ def test_a_call_under_a_term_that_is_struck_says_nothing_that_is_not_so(
         elif isinstance(found, Vacant):
             assert found.returned == ("run-1",)
 
-    run_virtual(story)
+    run_virtual(scenario)

@@ -1,4 +1,4 @@
-"""The lease under bad answers: conflicts, lost ones, refusals, hand-made changes, and a watch that ends."""
+"""The lease store with conflicts, lost answers, refusals, manual changes and failing watches."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cronstable.api import Grant, Held, HttpResponse, Seen, StoreUnavailable, Va
 from cronstable.testing.clock import run_virtual
 
 
-def story(function: Callable[[], Awaitable[None]]) -> None:
+def scenario(function: Callable[[], Awaitable[None]]) -> None:
     run_virtual(function)
 
 
@@ -22,7 +22,7 @@ def spec_of(server: Any) -> Any:
     return server.lease()["spec"]
 
 
-def test_a_lease_says_what_kubectl_shows(server: Any, node: Any) -> None:
+def test_lease_has_the_standard_spec_fields(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one, two = node(api, "a"), node(api, "b")
@@ -45,7 +45,7 @@ def test_a_lease_says_what_kubectl_shows(server: Any, node: Any) -> None:
         assert (spec["leaseDurationSeconds"], spec["leaseTransitions"]) == (15, 1)
         assert not spec.keys() & {"holderIdentity", "acquireTime", "renewTime"}
 
-    story(main)
+    scenario(main)
 
 
 def test_a_renewal_is_one_request(server: Any, node: Any) -> None:
@@ -58,11 +58,11 @@ def test_a_renewal_is_one_request(server: Any, node: Any) -> None:
         assert (await one.store.append(grant, 1, b"r")).at is not None
         assert [method for method, _ in one.line.calls[before:]] == ["PUT", "PUT"]
 
-    story(main)
+    scenario(main)
 
 
 def test_a_conflict_that_still_shows_our_nonce_is_no_loss(server: Any, node: Any) -> None:
-    """Claims 9: somebody wrote its own entry in between."""
+    """Another process wrote its entry between two renewals."""
 
     async def main() -> None:
         api = server()
@@ -75,10 +75,10 @@ def test_a_conflict_that_still_shows_our_nonce_is_no_loss(server: Any, node: Any
         assert await one.store.append(grant, 1, b"r") != b""
         assert await two.store.read(1) == b"r"
 
-    story(main)
+    scenario(main)
 
 
-def test_a_lost_answer_of_a_renewal_is_made_good_by_the_nonce(server: Any, node: Any) -> None:
+def test_renewal_with_a_lost_answer_is_recognised_by_its_nonce(server: Any, node: Any) -> None:
     async def main() -> None:
         one = node(server(), "a")
         grant = await one.win()
@@ -97,13 +97,11 @@ def test_a_lost_answer_of_a_renewal_is_made_good_by_the_nonce(server: Any, node:
         assert isinstance(answer, Held)
         assert answer.grant.nonce == "n2"
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize("code", [401, 403, 404, 410, 422, 429, 500, 502, 504])
-def test_no_other_answer_is_taken_for_a_lease_or_for_its_absence(
-    server: Any, node: Any, status: Any, code: int
-) -> None:
+def test_error_answers_are_neither_a_lease_nor_a_vacancy(server: Any, node: Any, status: Any, code: int) -> None:
     async def main() -> None:
         one = node(server(), "a")
         grant = await one.win()
@@ -118,10 +116,10 @@ def test_no_other_answer_is_taken_for_a_lease_or_for_its_absence(
             with pytest.raises(StoreUnavailable, match=str(code)):
                 await call()
 
-    story(main)
+    scenario(main)
 
 
-def test_a_504_may_have_landed(server: Any, node: Any, status: Any) -> None:
+def test_504_is_ambiguous(server: Any, node: Any, status: Any) -> None:
     async def main() -> None:
         one = node(server(), "a")
         grant = await one.win()
@@ -133,10 +131,10 @@ def test_a_504_may_have_landed(server: Any, node: Any, status: Any) -> None:
         assert await one.store.read(1) == b"r"
         assert await one.store.append(grant, 1, b"other") != await one.store.append(grant, 1, b"r")
 
-    story(main)
+    scenario(main)
 
 
-def test_a_200_that_is_no_lease_is_no_answer(server: Any, node: Any, status: Any) -> None:
+def test_200_without_a_lease_raises_store_unavailable(server: Any, node: Any, status: Any) -> None:
     async def main() -> None:
         one = node(server(), "a")
         await one.win()
@@ -145,7 +143,7 @@ def test_a_200_that_is_no_lease_is_no_answer(server: Any, node: Any, status: Any
             with pytest.raises(StoreUnavailable, match="not a Lease"):
                 await one.store.observe()
 
-    story(main)
+    scenario(main)
 
 
 def test_a_retry_after_is_waited_out_before_the_next_request(server: Any, node: Any, status: Any) -> None:
@@ -160,7 +158,7 @@ def test_a_retry_after_is_waited_out_before_the_next_request(server: Any, node: 
         await one.renewed(grant)
         assert one.host.clock.now().boot == pytest.approx(begun + 3)
 
-    story(main)
+    scenario(main)
 
 
 def test_a_release_that_is_refused_once_is_sent_again(server: Any, node: Any, status: Any) -> None:
@@ -173,7 +171,7 @@ def test_a_release_that_is_refused_once_is_sent_again(server: Any, node: Any, st
         await one.store.release(grant, ("r1",))
         assert await node(api, "b").store.observe() == Vacant(grant.fence, ("r1",))
 
-    story(main)
+    scenario(main)
 
 
 def test_a_release_that_an_apiserver_forbids_while_it_starts_is_tried_again(
@@ -188,7 +186,7 @@ def test_a_release_that_an_apiserver_forbids_while_it_starts_is_tried_again(
         await one.store.release(grant, ("r1",))
         assert await node(api, "b").store.observe() == Vacant(grant.fence, ("r1",))
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize("code", [401])
@@ -203,10 +201,10 @@ def test_a_release_that_the_apiserver_denies_is_not_tried_again(server: Any, nod
         assert one.host.clock.now().boot == begun
         assert len(one.line.calls) - asked == 1
 
-    story(main)
+    scenario(main)
 
 
-def test_a_lease_deleted_under_its_holder_is_not_made_again_by_it(server: Any, node: Any) -> None:
+def test_renewal_does_not_recreate_a_deleted_lease(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -219,12 +217,10 @@ def test_a_lease_deleted_under_its_holder_is_not_made_again_by_it(server: Any, n
         assert isinstance(again, Held)
         assert again.grant.fence > grant.fence
 
-    story(main)
+    scenario(main)
 
 
-def test_a_fence_is_never_below_the_unix_time_so_that_deleting_the_lease_does_not_lower_it(
-    server: Any, node: Any
-) -> None:
+def test_deleting_the_lease_does_not_lower_the_fence(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         first = await node(api, "a").win()
@@ -233,7 +229,7 @@ def test_a_fence_is_never_below_the_unix_time_so_that_deleting_the_lease_does_no
         await late.host.clock.sleep(30)
         assert (await late.win()).fence > first.fence >= 1_800_000_000
 
-    story(main)
+    scenario(main)
 
 
 def test_a_holder_that_kubectl_wrote_is_respected_for_the_duration_it_stored(server: Any, node: Any) -> None:
@@ -255,7 +251,7 @@ def test_a_holder_that_kubectl_wrote_is_respected_for_the_duration_it_stored(ser
         assert isinstance(later, Seen)
         assert later.record.mark != answer.record.mark
 
-    story(main)
+    scenario(main)
 
 
 def test_an_entry_of_another_process_does_not_make_a_silent_holder_look_alive(server: Any, node: Any) -> None:
@@ -269,10 +265,10 @@ def test_an_entry_of_another_process_does_not_make_a_silent_holder_look_alive(se
         won = await two.store.acquire(two.me, 15.0, nonce="n1", over=seen)
         assert isinstance(won, Held)
 
-    story(main)
+    scenario(main)
 
 
-def test_what_others_keep_in_the_lease_stays(server: Any, node: Any) -> None:
+def test_updates_preserve_foreign_fields(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -290,10 +286,10 @@ def test_what_others_keep_in_the_lease_stays(server: Any, node: Any) -> None:
         assert lease["metadata"]["labels"] == {"app": "cronstable"}
         assert lease["spec"]["strategy"] == "OldestEmulationVersion"
 
-    story(main)
+    scenario(main)
 
 
-def test_a_lease_that_changes_under_every_write_is_unavailable_in_the_end(server: Any, node: Any) -> None:
+def test_endless_conflicts_raise_store_unavailable(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one = node(api, "a")
@@ -307,7 +303,7 @@ def test_a_lease_that_changes_under_every_write_is_unavailable_in_the_end(server
         with pytest.raises(StoreUnavailable, match="changed 8 times"):
             await one.store.renew(grant, nonce="n1")
 
-    story(main)
+    scenario(main)
 
 
 # -- waiting
@@ -332,10 +328,10 @@ def test_a_watch_shows_a_release_at_once(server: Any, node: Any) -> None:
         assert one.host.clock.now().boot == begun
         assert answers == [Vacant(grant.fence, ("r1",))]
 
-    story(main)
+    scenario(main)
 
 
-def test_while_renewals_are_seen_a_waiting_node_asks_for_nothing_but_the_next(server: Any, node: Any) -> None:
+def test_watching_follower_sends_no_extra_reads(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one, two = node(api, "a"), node(api, "b", watch=5.0)
@@ -353,10 +349,10 @@ def test_while_renewals_are_seen_a_waiting_node_asks_for_nothing_but_the_next(se
         assert len(set(marks)) == 5
         assert (two.line.count("GET"), two.line.count("WATCH")) == (2, 5)
 
-    story(main)
+    scenario(main)
 
 
-def test_an_entry_is_no_reason_to_wake_a_waiting_node(server: Any, node: Any) -> None:
+def test_entry_does_not_wake_a_follower(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one, two = node(api, "a"), node(api, "b", watch=5.0)
@@ -373,10 +369,10 @@ def test_an_entry_is_no_reason_to_wake_a_waiting_node(server: Any, node: Any) ->
             assert isinstance(await two.store.observe(), Seen)
         assert one.host.clock.now().boot >= begun + 5
 
-    story(main)
+    scenario(main)
 
 
-def test_without_the_right_to_watch_a_node_polls_at_its_pace(server: Any, node: Any) -> None:
+def test_node_polls_without_watch_permission(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         api.tokens, api.verbs = set(), {"get", "update", "create"}
@@ -392,13 +388,13 @@ def test_without_the_right_to_watch_a_node_polls_at_its_pace(server: Any, node: 
         assert isinstance(await two.store.observe(), Vacant)
         assert one.host.clock.now().boot - begun <= 2
 
-    story(main)
+    scenario(main)
 
 
 @pytest.mark.parametrize(
     "lines", [[], [b'{"type":"ERROR","object":{"kind":"Status","code":410}}'], [b"<html>"], [b"{}"]]
 )
-def test_a_watch_that_ends_at_once_is_not_asked_for_again_and_again(
+def test_watch_that_ends_at_once_causes_no_busy_loop(
     server: Any, node: Any, lines: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
@@ -417,10 +413,10 @@ def test_a_watch_that_ends_at_once_is_not_asked_for_again_and_again(
         assert two.line.count("WATCH") == 1
         assert one.host.clock.now().boot - begun >= 6
 
-    story(main)
+    scenario(main)
 
 
-def test_a_watch_from_too_long_ago_is_begun_anew_from_a_fresh_look(server: Any, node: Any) -> None:
+def test_expired_watch_restarts_from_a_fresh_read(server: Any, node: Any) -> None:
     async def main() -> None:
         api = server()
         one, two = node(api, "a"), node(api, "b", watch=5.0)
@@ -432,4 +428,4 @@ def test_a_watch_from_too_long_ago_is_begun_anew_from_a_fresh_look(server: Any, 
         assert isinstance(seen, Seen)
         assert seen.record.nonce == grant.nonce
 
-    story(main)
+    scenario(main)

@@ -1,4 +1,4 @@
-"""The section ``cluster.kubernetes``: every rule of the table, each mistake with its key."""
+"""Validation of the ``cluster.kubernetes`` section."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_everything_has_a_default() -> None:
         ("clientLibrary", "grpc"),
     ],
 )
-def test_a_value_that_cannot_be_is_named(key: str, value: Any) -> None:
+def test_invalid_value_is_reported_with_its_key(key: str, value: Any) -> None:
     assert [path for path, _ in problems(**{key: value})] == [key]
 
 
@@ -84,7 +84,7 @@ def test_a_password_in_the_url_is_not_shown() -> None:
     assert "https://***@10.0.0.1:6443" in message
 
 
-def test_every_mistake_is_told_at_once() -> None:
+def test_all_problems_are_reported_together() -> None:
     found = problems(leaseName="A", retryPeriodSeconds=0, apiServer="ftp://x", clientLibrary="x")
     assert {path for path, _ in found} == {"leaseName", "retryPeriodSeconds", "apiServer", "clientLibrary"}
 
@@ -100,7 +100,7 @@ def test_the_schema_stands_alone_and_knows_every_key() -> None:
     assert set(backend.schema["examples"][1]) == set(backend.schema["properties"])
 
 
-def test_a_very_short_retry_period_is_worth_a_word() -> None:
+def test_short_retry_period_gets_an_advisory() -> None:
     section = {"backend": "kubernetes", "kubernetes": {"retryPeriodSeconds": 0.1}}
     (advice,) = cronstable_check_config({"cluster": section})  # type: ignore[dict-item]
     assert (advice.severity, advice.path) == (Severity.ADVISORY, ("cluster", "kubernetes", "retryPeriodSeconds"))

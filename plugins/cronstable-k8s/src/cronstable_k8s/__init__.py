@@ -1,24 +1,23 @@
-"""Election over a Lease of Kubernetes: the hooks. Everything else is imported for ``backend: kubernetes`` only."""
+"""Hooks of the ``kubernetes`` election backend. The backend is imported only when it is configured."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
 from importlib import resources
-from typing import cast
 
-from cronstable.api import Capability, ElectionBackend, Json, JsonSchema, Problem, Section, hookimpl
+from cronstable.api import Capability, ElectionBackend, Json, Problem, Section, hookimpl
 
 CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
 
 
 @hookimpl
 def cronstable_election_backends() -> Iterable[ElectionBackend]:
-    """The backend ``kubernetes``."""
+    """Register the ``kubernetes`` election backend."""
     yield ElectionBackend(
         name="kubernetes",
         factory="cronstable_k8s.backend:make",
-        schema=_schema(),
+        schema=json.loads(resources.files("cronstable_k8s").joinpath("schema.json").read_bytes()),
         capabilities=CAPABILITIES,
         parse=_parse,
     )
@@ -26,14 +25,14 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """What is allowed and yet worth a word."""
+    """Report advisories for valid but risky ``cluster.kubernetes`` settings."""
     cluster = config.get("cluster")
     if not isinstance(cluster, Mapping) or cluster.get("backend") != "kubernetes":
         return
-    from cronstable_k8s.settings import advisories
+    from cronstable_k8s.settings import find_advisories
 
     section = cluster.get("kubernetes")
-    for problem in advisories(section if isinstance(section, Mapping) else {}):
+    for problem in find_advisories(section if isinstance(section, Mapping) else {}):
         yield Problem(("cluster", "kubernetes", *problem.path), problem.message, problem.severity, hint=problem.hint)
 
 
@@ -41,8 +40,3 @@ def _parse(section: Section) -> object:
     from cronstable_k8s.settings import parse
 
     return parse(section)
-
-
-def _schema() -> JsonSchema:
-    text = resources.files("cronstable_k8s").joinpath("schema.json").read_text(encoding="utf-8")
-    return cast("JsonSchema", json.loads(text))

@@ -1,4 +1,4 @@
-"""The backend ``kubernetes``: the host's lease driver over our store, and the credentials that go with it."""
+"""The ``kubernetes`` election backend: runs the host's lease driver on a Lease and reloads rotated credentials."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from cronstable.api import Claims, ClusterView, ElectionContext, Host, PluginErr
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable_k8s import CAPABILITIES
 from cronstable_k8s import official_client as library
-from cronstable_k8s.access import Access, Surroundings
-from cronstable_k8s.leases import Leases
+from cronstable_k8s.access import Access, PodEnvironment
+from cronstable_k8s.leases import LeaseClient
 from cronstable_k8s.settings import ClientLibrary, KubernetesSettings
 from cronstable_k8s.store import KubernetesLeaseStore
 from cronstable_k8s.transport import HttpTransport, Transport
 
 REQUESTS_PER_ROUND = 4
-"""A renewal is one request, three after a conflict; the rest is for one that is not answered (reference 3.5)."""
+"""Requests that must fit in one round: three for a renewal with a conflict, and one that gets no answer."""
 
-LOOK_AGAIN: Seconds = 0.3
-"""After an answer that came at once, where the store itself keeps the pace."""
+POLL_INTERVAL: Seconds = 0.3
+"""Seconds that the driver pauses between reads. It can be short because the store limits its own request rate."""
 
 
 def make(context: ElectionContext, host: Host) -> KubernetesElection:
-    """The factory of the descriptor. Touches neither files nor the network."""
+    """Create the election without accessing files or the network."""
     settings = context.settings
     if not isinstance(settings, KubernetesSettings):
         raise PluginError(
@@ -33,38 +33,31 @@ def make(context: ElectionContext, host: Host) -> KubernetesElection:
     return KubernetesElection(context, host, settings)
 
 
-def timing_of(settings: KubernetesSettings, connect_timeout: Seconds) -> tuple[LeaseTiming, Seconds]:
-    """Cadence and deadlines, and the seconds that one request may take.
-
-    A call may use the whole round, since it is several requests.
-    """
+def compute_timing(settings: KubernetesSettings, connect_timeout: Seconds) -> tuple[LeaseTiming, Seconds]:
+    """Return the lease timing and the timeout of one request. A store call of several requests may take a round."""
     timing = LeaseTiming(
         ttl=float(settings.duration),
         renew_every=settings.retry,
         round_deadline=settings.renew_deadline,
         op_timeout=settings.renew_deadline,
-        poll=min(LOOK_AGAIN, settings.retry),
-        # Two renewals fit in: while the holder lives, each of them ends the wait.
+        poll=min(POLL_INTERVAL, settings.retry),
+        # Long enough for two renewals, each of which ends the wait.
         watch=min(2 * settings.retry + 1, settings.renew_deadline),
     )
     return timing, min(connect_timeout, settings.renew_deadline / REQUESTS_PER_ROUND)
 
 
 class KubernetesElection:
-    """An ``Election``, ``RebootLedger`` and ``Claimant``: ``LeaseBackend`` with credentials that may rotate."""
+    """A ``LeaseBackend`` on a Kubernetes Lease that also reloads its credentials."""
 
     def __init__(
-        self,
-        context: ElectionContext,
-        host: Host,
-        settings: KubernetesSettings,
-        around: Surroundings | None = None,
+        self, context: ElectionContext, host: Host, settings: KubernetesSettings, pod: PodEnvironment | None = None
     ) -> None:
         self._settings = settings
         self._host = host
-        timing, timeout = timing_of(settings, context.connect_timeout)
-        self._access = Access(settings, host, around)
-        self._leases = Leases(host, settings.name, timeout=timeout)
+        timing, timeout = compute_timing(settings, context.connect_timeout)
+        self._access = Access(settings, host, pod)
+        self._leases = LeaseClient(host, settings.name, timeout=timeout)
         self._store = KubernetesLeaseStore(host, self._leases, ttl=timing.ttl, pace=settings.retry, watch=timing.watch)
         self._identity = settings.identity or context.node_name
         self._lease = LeaseBackend(
@@ -78,7 +71,7 @@ class KubernetesElection:
         )
 
     def view(self) -> ClusterView:
-        """See ``Election.view``. The lease block has the entries of reference 3.5."""
+        """Return the cluster view, with the Lease's name and namespace."""
         view = self._lease.view()
         if view.lease is None:
             return view
@@ -101,25 +94,27 @@ class KubernetesElection:
         return await self._lease.mark_reboot_ran(job)
 
     def hurry(self) -> None:
-        """See ``Hasty.hurry``."""
+        """See ``SupportsFastStop.hurry``."""
         self._lease.hurry()
 
     async def rehearse(self) -> None:
-        """See ``Rehearsable.rehearse``: the credentials."""
+        """Check that the credentials load."""
         await self._connect()
 
     @property
     def claims(self) -> Claims | None:
-        """See ``Claimant.claims``."""
+        """See ``HasClaimLog.claims``."""
         return self._lease.claims
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """See ``Election.run``. Raises ``PluginError`` before it starts with credentials that do not load."""
+        """Run the election. Raise ``PluginError`` before starting if the credentials do not load."""
         transport = await self._connect()
-        self._leases.connect(transport, await self._access.namespace())
+        self._leases.connect(transport, await self._access.find_namespace())
         async with anyio.create_task_group() as tasks:
-            keep = transport.keep if isinstance(transport, library.LibraryTransport) else self._access.keep
-            tasks.start_soon(keep)
+            poll_files = (
+                transport.poll_files if isinstance(transport, library.LibraryTransport) else self._access.poll_files
+            )
+            tasks.start_soon(poll_files)
             await self._lease.run(host, task_status=task_status)
             tasks.cancel_scope.cancel()
 
@@ -130,14 +125,14 @@ class KubernetesElection:
             await access.load(credentials=False)
             return await library.connect(self._host, settings)
         await access.load()
-        if access.needs_library is not None:
+        if access.target.needs_library is not None:
             raise PluginError(
-                f"cluster.kubernetes.kubeconfig: {settings.kubeconfig}: {access.needs_library} needs Kubernetes' own "
-                f"client: {library.INSTALL}, and clientLibrary: auto or library"
+                f"cluster.kubernetes.kubeconfig: {settings.kubeconfig}: {access.target.needs_library} needs "
+                f"Kubernetes' own client: {library.INSTALL_COMMAND}, and clientLibrary: auto or library"
             )
-        if access.insecure:
+        if access.target.insecure:
             self._host.log.warning(
-                "cluster: insecure-skip-tls-verify is set in %s: whoever can answer in the apiserver's place can make "
+                "cluster: insecure-skip-tls-verify is set in %s: anyone who can impersonate the apiserver can make "
                 "every node a leader",
                 settings.kubeconfig,
             )

@@ -1,14 +1,14 @@
-"""A kubeconfig as a value: which apiserver, whom to trust, as whom to ask. Pure: text in, value out."""
+"""Parses the text of a kubeconfig into an apiserver address and credentials. It does no I/O."""
 
 from __future__ import annotations
 
 import base64
 import os.path
 from collections.abc import Mapping
-from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 import yaml
+from msgspec import Struct
 
 from cronstable.api import PluginError
 
@@ -16,9 +16,8 @@ UNSUPPORTED_USER = ("username", "password", "as", "as-uid", "as-groups", "as-use
 UNSUPPORTED_CLUSTER = ("proxy-url", "tls-server-name")
 
 
-@dataclass(frozen=True, slots=True)
-class Material:
-    """A certificate, key or CA: in the kubeconfig itself or in a file that may rotate."""
+class Material(Struct, frozen=True):
+    """A certificate, key or token, given inline (``data``) or as a file that may rotate (``path``)."""
 
     data: str | None = None
     path: str | None = None
@@ -27,11 +26,10 @@ class Material:
         return self.data is not None or self.path is not None
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
-    """An apiserver and our credentials for it. ``needs_library``: what only the official client can do with it.
+class Target(Struct, frozen=True):
+    """An apiserver and its credentials. The repr hides all secrets.
 
-    ``token`` is never shown. ``namespace``: of the context, None when it names none.
+    ``needs_library`` names a kubeconfig key in use that only the official client supports.
     """
 
     server: str
@@ -44,11 +42,11 @@ class Target:
     needs_library: str | None = None
 
     def __repr__(self) -> str:
-        return f"Target({redacted(self.server)})"
+        return f"Target({redact(self.server)})"
 
 
-def redacted(url: str) -> str:
-    """``url`` without the user and password that it may hold."""
+def redact(url: str) -> str:
+    """Replace the user and password in ``url`` with asterisks."""
     userinfo, at, rest = url.rpartition("@")
     if not at:
         return url
@@ -57,7 +55,7 @@ def redacted(url: str) -> str:
 
 
 def parse(text: str, path: str) -> Target:
-    """The current context of the kubeconfig at ``path``. Raises ``PluginError`` that names the place, no secret."""
+    """Return the kubeconfig's current context. Errors are ``PluginError``, name ``path`` and quote no secret."""
     try:
         document = yaml.safe_load(text)
     except yaml.YAMLError as error:
@@ -66,49 +64,49 @@ def parse(text: str, path: str) -> Target:
     except RecursionError:
         raise PluginError(f"{path}: not a kubeconfig: it is nested too deeply") from None
     except ValueError:
-        # PyYAML makes dates and numbers of what looks like some, and lets out what it hears when they are none.
-        raise PluginError(f"{path}: not a kubeconfig: it has a date or a number that is none") from None
+        # PyYAML raises ValueError for a scalar that looks like a date or a number but is invalid.
+        raise PluginError(f"{path}: not a kubeconfig: it has an invalid date or number") from None
     if not isinstance(document, Mapping):
-        raise PluginError(f"{path}: not a kubeconfig: it is no mapping")
-    current = _text(document, "current-context")
+        raise PluginError(f"{path}: not a kubeconfig: it is not a mapping")
+    current = _get_text(document, "current-context")
     if current is None:
         raise PluginError(f"{path}: current-context is not set; `kubectl config use-context NAME` sets it")
-    context = _named(document, "contexts", "context", current, path)
-    cluster = _named(document, "clusters", "cluster", _text(context, "cluster") or "", path)
-    user_name = _text(context, "user")
-    user = _named(document, "users", "user", user_name, path) if user_name is not None else {}
-    return _target(cluster, user, _text(context, "namespace"), path)
+    context = _find_entry(document, "contexts", "context", current, path)
+    cluster = _find_entry(document, "clusters", "cluster", _get_text(context, "cluster") or "", path)
+    user_name = _get_text(context, "user")
+    user = _find_entry(document, "users", "user", user_name, path) if user_name is not None else {}
+    return _build_target(cluster, user, _get_text(context, "namespace"), path)
 
 
-def _target(cluster: Mapping[str, object], user: Mapping[str, object], namespace: str | None, path: str) -> Target:
-    server = _text(cluster, "server")
-    wrong = "it is missing" if server is None else wrong_with(server, ("https", "http"))
-    if server is None or wrong is not None:
-        raise PluginError(f"{path}: server {redacted(server or '')!r} is not usable: {wrong}")
-    token = Material(_text(user, "token"), _beside(path, _text(user, "tokenFile")))
-    if token.path is not None:
-        token = Material(path=token.path)
+def _build_target(
+    cluster: Mapping[str, object], user: Mapping[str, object], namespace: str | None, path: str
+) -> Target:
+    server = _get_text(cluster, "server")
+    reason = "it is missing" if server is None else check_url(server, ("https", "http"))
+    if server is None or reason is not None:
+        raise PluginError(f"{path}: server {redact(server or '')!r} is not usable: {reason}")
+    token_file = _resolve_path(path, _get_text(user, "tokenFile"))
     target = Target(
         server=server.rstrip("/"),
-        ca=_material(cluster, "certificate-authority", path),
-        cert=_material(user, "client-certificate", path),
-        key=_material(user, "client-key", path),
-        token=token,
+        ca=_parse_material(cluster, "certificate-authority", path),
+        cert=_parse_material(user, "client-certificate", path),
+        key=_parse_material(user, "client-key", path),
+        token=Material(path=token_file) if token_file else Material(_get_text(user, "token")),
         insecure=cluster.get("insecure-skip-tls-verify") is True,
         namespace=namespace,
-        needs_library=_beyond_us(cluster, user),
+        needs_library=_find_unsupported(cluster, user),
     )
     if bool(target.cert) != bool(target.key):
         raise PluginError(f"{path}: client-certificate and client-key go together: one of them is missing")
     if server.startswith("http://") and (target.token or target.cert):
-        raise PluginError(f"{path}: {server} is not https://, and our credentials would cross the network in the clear")
+        raise PluginError(f"{path}: {server} is not https://, and the credentials would cross the network in the clear")
     return target
 
 
-def _beyond_us(cluster: Mapping[str, object], user: Mapping[str, object]) -> str | None:
-    """What asks for Kubernetes' own client: a program that makes credentials, and rarities."""
+def _find_unsupported(cluster: Mapping[str, object], user: Mapping[str, object]) -> str | None:
+    """Return the first key in use that needs the official client, such as ``exec``."""
     for key in ("exec", "auth-provider"):
-        if user.get(key) and not (_text(user, "token") or _text(user, "tokenFile")):
+        if user.get(key) and not (_get_text(user, "token") or _get_text(user, "tokenFile")):
             return f"users[].user.{key}"
     for key in UNSUPPORTED_USER:
         if user.get(key):
@@ -116,11 +114,11 @@ def _beyond_us(cluster: Mapping[str, object], user: Mapping[str, object]) -> str
     return next((f"clusters[].cluster.{key}" for key in UNSUPPORTED_CLUSTER if cluster.get(key)), None)
 
 
-def wrong_with(url: str, schemes: tuple[str, ...]) -> str | None:
-    """What keeps ``url`` from being an apiserver's address."""
-    # First of all: what else there is to say would quote from it.
+def check_url(url: str, schemes: tuple[str, ...]) -> str | None:
+    """Return an error message unless ``url`` is a valid apiserver address."""
+    # Check this first, so that no other message can quote a password.
     if "@" in url:
-        return "user and password do not belong into the URL"
+        return "user and password do not belong in the URL"
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -137,7 +135,7 @@ def wrong_with(url: str, schemes: tuple[str, ...]) -> str | None:
     return None
 
 
-def _named(document: Mapping[str, object], group: str, key: str, name: str, path: str) -> Mapping[str, object]:
+def _find_entry(document: Mapping[str, object], group: str, key: str, name: str, path: str) -> Mapping[str, object]:
     entries = document.get(group)
     for entry in entries if isinstance(entries, list) else ():
         if isinstance(entry, Mapping) and entry.get("name") == name:
@@ -146,21 +144,21 @@ def _named(document: Mapping[str, object], group: str, key: str, name: str, path
     raise PluginError(f"{path}: {group} has no entry named {name!r}")
 
 
-def _material(section: Mapping[str, object], key: str, path: str) -> Material:
-    data = _text(section, f"{key}-data")
+def _parse_material(section: Mapping[str, object], key: str, path: str) -> Material:
+    data = _get_text(section, f"{key}-data")
     if data is None:
-        return Material(path=_beside(path, _text(section, key)))
+        return Material(path=_resolve_path(path, _get_text(section, key)))
     try:
         return Material(base64.b64decode(data, validate=True).decode("ascii"))
     except ValueError:
         raise PluginError(f"{path}: {key}-data is not PEM in base64") from None
 
 
-def _beside(path: str, other: str | None) -> str | None:
-    """Paths in a kubeconfig are relative to it."""
+def _resolve_path(path: str, other: str | None) -> str | None:
+    """Resolve ``other`` relative to the kubeconfig at ``path``."""
     return None if other is None else os.path.join(os.path.dirname(os.path.abspath(path)), other)
 
 
-def _text(section: Mapping[str, object], key: str) -> str | None:
+def _get_text(section: Mapping[str, object], key: str) -> str | None:
     value = section.get(key)
     return value if isinstance(value, str) and value else None

@@ -1,6 +1,6 @@
-"""The apiserver through Kubernetes' own client for Python, which knows every way to authenticate (``exec`` and so on).
+"""A transport over the official Kubernetes client, which supports every authentication method, such as ``exec``.
 
-Blocking calls in threads of our own. The package is imported here only, by name: it has no types.
+Its calls block, so they run in threads. The package has no type hints and is imported by name, only here.
 """
 
 from __future__ import annotations
@@ -13,24 +13,24 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol, cast
 
 from cronstable.api import Host, HttpResponse, HttpStream, PluginError, Seconds
-from cronstable_k8s.access import READ_TIMEOUT, RECHECK, SILENT_DISK, Signature, signature_of
+from cronstable_k8s.access import DISK_TIMEOUT_MESSAGE, FILE_POLL_INTERVAL, READ_TIMEOUT, Signature, stat_files
 from cronstable_k8s.settings import KubernetesSettings
 
 PACKAGE: Final = "kubernetes"
-INSTALL: Final = "pip install 'cronstable[kubernetes]' cronstable-k8s"
+INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]' cronstable-k8s"
 LANE: Final = "cronstable-k8s-client"
-WATCHES: Final = "cronstable-k8s-watch"
-"""Their own threads: a renewal must not queue behind a watch that waits."""
+WATCH_LANE: Final = "cronstable-k8s-watch"
+"""A separate thread lane for watches, so that a renewal never queues behind one."""
 
 LOAD_TIMEOUT: Seconds = 20.0
-"""The package takes a second or two to import, and a program that makes credentials may take as long."""
+"""Seconds allowed for importing the package and running a credential program."""
 
-GRACE: Seconds = 1.0
-"""A thread gets so much longer than the client's own timeouts."""
+THREAD_GRACE: Seconds = 1.0
+"""Seconds that a thread may take beyond the client's own timeout."""
 
 
-class _Answer(Protocol):
-    """What urllib3 gives."""
+class _Response(Protocol):
+    """The parts of urllib3's response that are used here."""
 
     status: int
     headers: Mapping[str, str]
@@ -42,13 +42,13 @@ class _Answer(Protocol):
 
 
 class _Pool(Protocol):
-    """``urllib3.PoolManager`` as the client has set it up: CA, certificates, proxy."""
+    """The client's ``urllib3.PoolManager``, configured with its certificates and proxy."""
 
-    def request(self, method: str, url: str, **options: object) -> _Answer: ...
+    def request(self, method: str, url: str, **options: object) -> _Response: ...
 
 
 class _Configuration(Protocol):
-    """``kubernetes.client.Configuration``: address, and a token that it renews when it is asked for."""
+    """``kubernetes.client.Configuration``. ``auth_settings`` refreshes the token when needed."""
 
     host: str
 
@@ -56,14 +56,14 @@ class _Configuration(Protocol):
 
 
 def is_installed() -> bool:
-    """Whether the package is there."""
+    """Return True if the official client is installed."""
     found = importlib.util.find_spec(PACKAGE)
-    # Any folder of that name, such as one of examples, is found as a namespace: it comes from no file.
+    # Any folder called "kubernetes" is found as a namespace package, which has no origin.
     return found is not None and found.origin is not None
 
 
-class Loaded(NamedTuple):
-    """A client with its credentials, and what its kubeconfig looked like then."""
+class LoadedClient(NamedTuple):
+    """A configured client, and the signature of the kubeconfig that it was loaded from."""
 
     pool: _Pool
     configuration: _Configuration
@@ -71,9 +71,11 @@ class Loaded(NamedTuple):
 
 
 async def connect(host: Host, settings: KubernetesSettings) -> LibraryTransport:
-    """Load the package and the credentials. Raises ``PluginError`` that says what is missing."""
+    """Load the package and the credentials. Raise ``PluginError`` if either is missing."""
     if not is_installed():
-        raise PluginError(f"cluster.kubernetes.clientLibrary: library, and its package is not installed: {INSTALL}")
+        raise PluginError(
+            f"cluster.kubernetes.clientLibrary: library, and its package is not installed: {INSTALL_COMMAND}"
+        )
     try:
         loaded = await host.threads.run(partial(make, settings), timeout=LOAD_TIMEOUT, lane=LANE)
     except TimeoutError:
@@ -81,10 +83,10 @@ async def connect(host: Host, settings: KubernetesSettings) -> LibraryTransport:
     return LibraryTransport(host, settings, loaded)
 
 
-def make(settings: KubernetesSettings) -> Loaded:
-    """Blocking. Raises ``PluginError``."""
-    # Before the load: a file that changes meanwhile then differs at the next look.
-    seen = signature(settings)
+def make(settings: KubernetesSettings) -> LoadedClient:
+    """Import and configure the client. Blocks, and raises ``PluginError``."""
+    # Take the signature first, so that the next check notices a change during the load.
+    signature = stat_kubeconfig(settings)
     config = importlib.import_module("kubernetes.config")
     api = importlib.import_module("kubernetes.client")
     configuration = api.Configuration()
@@ -94,55 +96,51 @@ def make(settings: KubernetesSettings) -> Loaded:
         else:
             config.load_incluster_config(client_configuration=configuration)
         pool = api.ApiClient(configuration).rest_client.pool_manager
-    except Exception as error:  # noqa: BLE001 - see below
-        # The package raises what it likes; its texts name files, and programs that failed.
-        raise PluginError(f"cluster.kubernetes: the client library found no credentials: {_brief(error)}") from None
-    return Loaded(cast("_Pool", pool), cast("_Configuration", configuration), seen)
+    except Exception as error:  # noqa: BLE001 - the package has no common exception type
+        raise PluginError(f"cluster.kubernetes: the client library found no credentials: {_summarize(error)}") from None
+    return LoadedClient(cast("_Pool", pool), cast("_Configuration", configuration), signature)
 
 
-def signature(settings: KubernetesSettings) -> Signature:
-    """Blocking. What changes when the kubeconfig does."""
-    return () if settings.kubeconfig is None else signature_of([settings.kubeconfig])
+def stat_kubeconfig(settings: KubernetesSettings) -> Signature:
+    """Return a signature that changes when the kubeconfig changes. Blocks."""
+    return () if settings.kubeconfig is None else stat_files([settings.kubeconfig])
 
 
 class LibraryTransport:
-    """``Transport`` over the package.
+    """A ``Transport`` over the official client, which rereads tokens and certificates but not the kubeconfig."""
 
-    It reads files again that a kubeconfig names, and a pod's token, but never the kubeconfig itself: ``keep`` does.
-    """
-
-    def __init__(self, host: Host, settings: KubernetesSettings, loaded: Loaded) -> None:
+    def __init__(self, host: Host, settings: KubernetesSettings, loaded: LoadedClient) -> None:
         self._host = host
         self._settings = settings
         self._loaded = loaded
-        self._complaint = ""
+        self._last_error = ""
 
     @property
     def server(self) -> str:
         """The address of the apiserver."""
-        # Not written into the configuration: each renewal of a token puts its own address back.
+        # The override is not stored in the configuration, because each token refresh resets `host`.
         return self._settings.api_server or self._loaded.configuration.host
 
-    async def keep(self) -> None:
-        """Look at the kubeconfig now and then, until cancelled. One that does not load changes nothing."""
+    async def poll_files(self) -> None:
+        """Reload a changed kubeconfig periodically, until cancelled. Keep the old one if the new one fails to load."""
         while self._settings.kubeconfig is not None:
-            await self._host.clock.sleep(RECHECK)
+            await self._host.clock.sleep(FILE_POLL_INTERVAL)
             await self._refresh()
 
     async def _refresh(self) -> None:
         run, log = self._host.threads.run, self._host.log
         try:
-            now = await run(partial(signature, self._settings), timeout=READ_TIMEOUT, lane=LANE)
-            if now == self._loaded.signature:
+            signature = await run(partial(stat_kubeconfig, self._settings), timeout=READ_TIMEOUT, lane=LANE)
+            if signature == self._loaded.signature:
                 return
             self._loaded = await run(partial(make, self._settings), timeout=LOAD_TIMEOUT, lane=LANE)
         except (TimeoutError, PluginError) as error:
-            complaint = str(error) if isinstance(error, PluginError) else SILENT_DISK
-            if complaint != self._complaint:
-                log.warning("cluster: %s; the credentials loaded before stay in use", complaint)
-            self._complaint = complaint
+            message = str(error) if isinstance(error, PluginError) else DISK_TIMEOUT_MESSAGE
+            if message != self._last_error:
+                log.warning("cluster: %s; the credentials loaded before stay in use", message)
+            self._last_error = message
             return
-        self._complaint = ""
+        self._last_error = ""
         log.info("cluster: the credentials of cluster.kubernetes were loaded again")
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
@@ -152,46 +150,46 @@ class LibraryTransport:
             answer = self._call(method, path, content, (timeout, timeout))
             try:
                 return HttpResponse(answer.status, _lower(answer.headers), answer.data)
-            except Exception as error:  # noqa: BLE001 - urllib3's, or those below it
-                raise ConnectionResetError(f"the client library: {_brief(error)}") from None
+            except Exception as error:  # noqa: BLE001 - urllib3, ssl and socket errors
+                raise ConnectionResetError(f"the client library: {_summarize(error)}") from None
             finally:
                 answer.release_conn()
 
-        return await self._host.threads.run(call, timeout=timeout + GRACE, lane=LANE)
+        return await self._host.threads.run(call, timeout=timeout + THREAD_GRACE, lane=LANE)
 
     @asynccontextmanager
-    async def stream(self, path: str, *, timeout: Seconds, lasts: Seconds) -> AsyncIterator[HttpStream]:
-        """See ``Transport.stream``. What is left behind when the reader goes away ends by itself after ``lasts``."""
-        begun = partial(self._call, "GET", path, b"", (timeout, lasts + timeout))
-        answer = await self._host.threads.run(begun, timeout=timeout + GRACE, lane=WATCHES)
+    async def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AsyncIterator[HttpStream]:
+        """See ``Transport.stream``. The thread of an abandoned stream ends after ``duration`` seconds."""
+        open_stream = partial(self._call, "GET", path, b"", (timeout, duration + timeout))
+        answer = await self._host.threads.run(open_stream, timeout=timeout + THREAD_GRACE, lane=WATCH_LANE)
         try:
-            yield HttpStream(answer.status, _lower(answer.headers), self._lines(answer, lasts + timeout))
+            yield HttpStream(answer.status, _lower(answer.headers), self._read_lines(answer, duration + timeout))
         finally:
             answer.close()
 
-    async def _lines(self, answer: _Answer, longest: Seconds) -> AsyncIterator[bytes]:
-        pieces, rest = iter(answer.stream(65536)), b""
+    async def _read_lines(self, answer: _Response, timeout: Seconds) -> AsyncIterator[bytes]:
+        chunks, rest = iter(answer.stream(65536)), b""
 
-        def following() -> bytes:
+        def read_chunk() -> bytes:
             try:
-                return next(pieces, b"")
-            except Exception as error:  # noqa: BLE001 - urllib3's, or those below it
-                raise OSError(f"the watch broke: {_brief(error)}") from None
+                return next(chunks, b"")
+            except Exception as error:  # noqa: BLE001 - urllib3, ssl and socket errors
+                raise OSError(f"the watch broke: {_summarize(error)}") from None
 
-        while piece := await self._host.threads.run(following, timeout=longest + GRACE, lane=WATCHES):
-            *whole, rest = (rest + piece).split(b"\n")
-            for line in whole:
+        while chunk := await self._host.threads.run(read_chunk, timeout=timeout + THREAD_GRACE, lane=WATCH_LANE):
+            *lines, rest = (rest + chunk).split(b"\n")
+            for line in lines:
                 yield line
 
-    def _call(self, method: str, path: str, content: bytes, timeout: tuple[Seconds, Seconds]) -> _Answer:
-        """In a thread, below the package's own requests: those differ from version to version, and try again."""
+    def _call(self, method: str, path: str, content: bytes, timeout: tuple[Seconds, Seconds]) -> _Response:
+        """Send a blocking request through the pool. The package's own methods retry, and differ between versions."""
         urllib3 = importlib.import_module("urllib3")
         loaded = self._loaded
         headers = {"accept": "application/json", "content-type": "application/json"}
         try:
-            for one in loaded.configuration.auth_settings().values():
-                if one["in"] == "header" and one["value"]:
-                    headers[one["key"]] = one["value"]
+            for auth in loaded.configuration.auth_settings().values():
+                if auth["in"] == "header" and auth["value"]:
+                    headers[auth["key"]] = auth["value"]
             return loaded.pool.request(
                 method,
                 self.server.rstrip("/") + path,
@@ -203,16 +201,16 @@ class LibraryTransport:
                 preload_content=False,
             )
         except urllib3.exceptions.NewConnectionError as error:
-            raise OSError(f"the client library: {_brief(error)}") from None
+            raise OSError(f"the client library: {_summarize(error)}") from None
         except urllib3.exceptions.TimeoutError as error:
-            raise TimeoutError(f"the client library: {_brief(error)}") from None
+            raise TimeoutError(f"the client library: {_summarize(error)}") from None
         except Exception as error:  # noqa: BLE001 - urllib3's, or whatever a credential program raises
-            raise OSError(f"the client library: {_brief(error)}") from None
+            raise OSError(f"the client library: {_summarize(error)}") from None
 
 
 def _lower(headers: Mapping[str, str]) -> dict[str, str]:
     return {name.lower(): value for name, value in headers.items()}
 
 
-def _brief(error: Exception) -> str:
+def _summarize(error: Exception) -> str:
     return f"{type(error).__name__}: {error}".splitlines()[0][:200]

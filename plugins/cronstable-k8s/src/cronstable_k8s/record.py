@@ -1,6 +1,6 @@
-"""What a Lease of the apiserver says, and what we write into one. Pure: JSON in, values and JSON out.
+"""Decodes a Kubernetes Lease and builds the bodies that update it. It does no I/O.
 
-The spec is Kubernetes' own, as ``kubectl`` and client-go know it. What it has no field for is in annotations.
+The spec keeps its standard meaning for ``kubectl`` and client-go. All other data is stored in annotations.
 """
 
 from __future__ import annotations
@@ -8,135 +8,122 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from typing import Final
+from typing import Annotated, Final, Literal, TypeVar
+
+from msgspec import Meta, Struct, ValidationError, convert
 
 from cronstable.api import Grant, Holder, Json, LeaseRecord, Seconds, Seen, Vacant
 
 PREFIX: Final = "cronstable.io/"
 TERM: Final = f"{PREFIX}term"
-"""``{"holder", "fence", "nonce", "returned"}``: who wrote last and as which term."""
+"""The annotation with the term's holder, fence and nonce, or with its fence and returned run ids after a release."""
 CLAIMS: Final = f"{PREFIX}claims"
 MARKS: Final = f"{PREFIX}reboot-ran"
 ENTRY: Final = f"{PREFIX}unfinished-"
-"""And the token of a process: what it still runs of a past term (claims.md 16)."""
+"""Prefix of the annotations that list each process's unfinished runs from an earlier term."""
 
-BUDGET: Final = 192 * 1024
-"""Bytes of all annotations, keys and values, that claims may bring them to; with ``SPARE`` 200 KiB (claims.md 8)."""
+CLAIMS_BUDGET: Final = 192 * 1024
+"""Total annotation size in bytes, keys included, up to which claims are accepted."""
 
-SMALL: Final = 2048
-"""Bytes of a record that claims nothing: it may go 8 KiB further, since it is what makes room."""
-SPARE: Final = 8 * 1024
+SMALL_RECORD_BYTES: Final = 2048
+"""Records up to this many bytes may exceed the budget by ``SPARE_BYTES``, because they let a full log be trimmed."""
+SPARE_BYTES: Final = 8 * 1024
 
-LIMIT: Final = 248 * 1024
-"""And what marks and entries may: they are few and small. The apiserver refuses more than 256 KiB."""
+ANNOTATIONS_LIMIT: Final = 248 * 1024
+"""Total annotation size in bytes up to which marks and entries are accepted. The apiserver's limit is 256 KiB."""
 
-LARGEST_FENCE: Final = 2**62
-"""No term comes near it, and jobs keep fences in columns of 64 bits. Taken for the truth, a larger one would stay."""
+MAX_FENCE: Final = 2**62
+"""Largest valid fence. Jobs store fences in 64-bit columns, and an accepted fence can never be lowered."""
+
+RELEASED_SPEC: Final = {"holderIdentity": None, "acquireTime": None, "renewTime": None}
+"""The spec fields that a release removes. The duration and the transition count are kept."""
+
+T = TypeVar("T")
 
 
-class Malformed(Exception):
-    """This is no Lease."""
+class _Metadata(Struct, frozen=True, rename="camel"):
+    uid: Annotated[str, Meta(min_length=1)]
+    resource_version: Annotated[str, Meta(min_length=1)]
+    annotations: dict[str, object] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Lease:
-    """A Lease as it was answered. ``at``: the server's clock then, wall seconds, None when it did not say."""
+class _Document(Struct, frozen=True):
+    kind: Literal["Lease"]
+    metadata: _Metadata
+
+
+class Lease(Struct, frozen=True):
+    """A Lease from the apiserver. ``at`` is the server's Unix time, if known.
+
+    ``document`` is kept whole, so that an update preserves unknown fields. ``term`` is the parsed term annotation.
+    """
 
     document: Mapping[str, Json]
-    at: float | None = None
+    uid: str
+    version: str
+    spec: Mapping[str, Json]
+    annotations: Mapping[str, str]
+    term: Mapping[str, Json]
+    at: float | None
 
     @classmethod
-    def of(cls, document: Json, at: float | None = None) -> Lease:
-        """From the answer's JSON. Raises ``Malformed``."""
-        if not isinstance(document, Mapping) or document.get("kind") != "Lease":
-            raise Malformed("the answer is not a Lease")
-        lease = cls(document, at)
-        if not lease.uid or not lease.version:
-            raise Malformed("the answer is a Lease without uid or resourceVersion")
-        return lease
-
-    @property
-    def uid(self) -> str:
-        """Which object this is; a deleted one that was made again has another."""
-        return _text(_mapping(self.document.get("metadata")).get("uid"))
-
-    @property
-    def version(self) -> str:
-        """Its ``resourceVersion``."""
-        return _text(_mapping(self.document.get("metadata")).get("resourceVersion"))
-
-    @property
-    def spec(self) -> Mapping[str, Json]:
-        """Its ``spec``."""
-        return _mapping(self.document.get("spec"))
-
-    @property
-    def annotations(self) -> Mapping[str, str]:
-        """Its annotations."""
-        found = _mapping(_mapping(self.document.get("metadata")).get("annotations"))
-        return {key: value for key, value in found.items() if isinstance(value, str)}
+    def of(cls, document: Mapping[str, Json], at: float | None = None) -> Lease:
+        """Decode parsed JSON. Raise ``ValidationError`` unless it is a Lease with a uid and a resourceVersion."""
+        metadata = convert(document, _Document).metadata
+        annotations = {key: text for key, text in (metadata.annotations or {}).items() if isinstance(text, str)}
+        spec, term = _as_mapping(document.get("spec")), parse_object(annotations.get(TERM))
+        return cls(document, metadata.uid, metadata.resource_version, spec, annotations, term, at)
 
     @property
     def holder(self) -> str:
-        """``spec.holderIdentity``, empty when nobody holds it."""
-        return _text(self.spec.get("holderIdentity"))
-
-    @property
-    def term(self) -> Mapping[str, Json]:
-        """What our annotation says, empty when there is none that can be read."""
-        return _object(self.annotations.get(TERM))
+        """``spec.holderIdentity``, which is empty for a vacant Lease."""
+        return coerce(self.spec.get("holderIdentity"), str, "")
 
     @property
     def fence(self) -> int | None:
-        """The last fence, None when it is not known."""
-        fence = self.term.get("fence")
-        if not isinstance(fence, int) or isinstance(fence, bool):
-            return None
-        return fence if 0 <= fence <= LARGEST_FENCE else None
+        """The last fence, or None if it is missing or invalid."""
+        fence = coerce(self.term.get("fence"), int, -1)
+        return fence if 0 <= fence <= MAX_FENCE else None
 
-    def shown(self, ttl: Seconds) -> Seen | Vacant:
-        """What the host is told. ``ttl`` stands in for a duration that a foreign holder did not store."""
+    def to_observation(self, ttl: Seconds) -> Seen | Vacant:
+        """Return the state of the lease. ``ttl`` is assumed for a holder that stored no duration."""
         if not self.holder:
-            returned = self.term.get("returned")
-            runs = returned if isinstance(returned, list) else []
+            runs = coerce(self.term.get("returned"), list[object], [])
             return Vacant(self.fence, tuple(run for run in runs if isinstance(run, str)))
-        duration = self.spec.get("leaseDurationSeconds")
-        stored = float(duration) if isinstance(duration, int) and not isinstance(duration, bool) else ttl
+        duration = float(coerce(self.spec.get("leaseDurationSeconds"), int, ttl))
         nonce = self.term.get("nonce")
         if self.term.get("holder") != self.holder or not isinstance(nonce, str) or self.fence is None:
-            # Written by something that knows nothing of our annotation: kubectl, client-go, an operator's editor.
-            nonce = f"renewed {_text(self.spec.get('renewTime'))}"
-        # No expiry: the holder's wall clock is for the reader of kubectl, a challenger goes by its own (claims.md).
-        return Seen(LeaseRecord(Holder.parse(self.holder), self.fence or 0, nonce, stored, None, self._mark()))
-
-    def _mark(self) -> str:
-        """Stands for what makes up the term. Not the resourceVersion: that moves with every process's entry too."""
-        return hashlib.sha256(
-            json.dumps([self.uid, self.spec, self.annotations.get(TERM)], sort_keys=True).encode()
-        ).hexdigest()
+            # Another program, such as kubectl or client-go, wrote the spec without the term annotation.
+            nonce = f"renewed {coerce(self.spec.get('renewTime'), str, '')}"
+        # The resourceVersion cannot serve as the mark, because any process's entry changes it.
+        content = json.dumps([self.uid, self.spec, self.annotations.get(TERM)], sort_keys=True)
+        mark = hashlib.sha256(content.encode()).hexdigest()
+        # No expiry is reported: a challenger uses its own clock, not the holder's timestamps.
+        return Seen(LeaseRecord(Holder.parse(self.holder), self.fence or 0, nonce, duration, None, mark))
 
     def is_term(self, grant: Grant) -> bool:
-        """Whether the term of ``grant`` lasts; a renewal may have changed the nonce since."""
+        """Return True if the Lease has the holder and fence of ``grant``. A renewal may have changed the nonce."""
         return self.holder == str(grant.holder) == self.term.get("holder") and self.fence == grant.fence
 
-    def replaced(self, spec: Mapping[str, Json], annotations: Mapping[str, str | None]) -> dict[str, Json]:
-        """The body of a PUT over this Lease: entries of ``spec`` and ``annotations`` replaced, None: removed.
+    def build_update(self, spec: Mapping[str, Json], annotations: Mapping[str, str | None]) -> dict[str, Json]:
+        """Return a PUT body that merges in ``spec`` and ``annotations``. A value of None removes its key.
 
-        It carries uid and resourceVersion: without the uid, a PUT to a deleted Lease creates it again.
+        The body includes the uid. Without it, a PUT to a deleted Lease would recreate it.
         """
-        metadata: dict[str, Json] = dict(_mapping(self.document.get("metadata")))
+        metadata: dict[str, Json] = dict(_as_mapping(self.document.get("metadata")))
         metadata.pop("managedFields", None)
-        merged = {**_mapping(metadata.get("annotations")), **annotations}
+        merged = {**_as_mapping(metadata.get("annotations")), **annotations}
         metadata["annotations"] = {key: value for key, value in merged.items() if value is not None}
         kept: dict[str, Json] = {key: value for key, value in {**self.spec, **spec}.items() if value is not None}
         return {**self.document, "metadata": metadata, "spec": kept}
 
 
-def fresh(name: str, namespace: str, spec: Mapping[str, Json], annotations: Mapping[str, str]) -> dict[str, Json]:
-    """The body of a POST. It must carry no resourceVersion."""
+def build_create(
+    name: str, namespace: str, spec: Mapping[str, Json], annotations: Mapping[str, str]
+) -> dict[str, Json]:
+    """Return the POST body that creates a Lease."""
     return {
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
@@ -145,15 +132,16 @@ def fresh(name: str, namespace: str, spec: Mapping[str, Json], annotations: Mapp
     }
 
 
-def size(body: Mapping[str, Json]) -> int:
-    """Bytes of the annotations of a body, as the apiserver counts them."""
-    found = _mapping(_mapping(body.get("metadata")).get("annotations"))
-    return sum(len(key.encode()) + len(_text(value).encode()) for key, value in found.items())
+def measure_annotations(body: Mapping[str, Json]) -> int:
+    """Return the size of a body's annotations in bytes, as the apiserver counts it."""
+    found = _as_mapping(_as_mapping(body.get("metadata")).get("annotations"))
+    return sum(len(key.encode()) + len(coerce(value, str, "").encode()) for key, value in found.items())
 
 
-def held(grant: Grant, wall: float, *, transitions: int | None) -> dict[str, Json]:
-    """The spec of a term. ``transitions``: how many terms there were, when this write begins one."""
-    now = micro_time(wall)
+def build_held_spec(grant: Grant, wall: float, *, transitions: int | None) -> dict[str, Json]:
+    """Return the spec of a held Lease. Pass ``transitions`` only when the write starts a new term."""
+    # The apiserver rejects a MicroTime that does not have exactly six fractional digits.
+    now = datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     spec: dict[str, Json] = {
         "holderIdentity": str(grant.holder),
         "leaseDurationSeconds": max(1, int(grant.ttl)),
@@ -164,47 +152,42 @@ def held(grant: Grant, wall: float, *, transitions: int | None) -> dict[str, Jso
     return spec
 
 
-def released() -> dict[str, Json]:
-    """What a release takes out of the spec; duration and transitions stay."""
-    return {"holderIdentity": None, "acquireTime": None, "renewTime": None}
-
-
-def term_of(grant: Grant, returned: Sequence[str] | None = None) -> str:
-    """The annotation of a term, or of one that was released, when ``returned`` is given."""
+def encode_term(grant: Grant, returned: Sequence[str] | None = None) -> str:
+    """Return the term annotation. Pass ``returned`` for a released term."""
     if returned is not None:
         return json.dumps({"fence": grant.fence, "returned": list(returned)})
     return json.dumps({"holder": str(grant.holder), "fence": grant.fence, "nonce": grant.nonce})
 
 
-def transitions_of(lease: Lease) -> int:
-    """``spec.leaseTransitions``. It has 32 bits: with one that is full no write is taken, so it begins anew."""
-    found = lease.spec.get("leaseTransitions")
-    return found if isinstance(found, int) and not isinstance(found, bool) and 0 <= found < 2**31 - 1 else 0
+def count_transitions(lease: Lease) -> int:
+    """Return ``spec.leaseTransitions``, or 0 if it is invalid or one more would overflow its 32 bits."""
+    count = coerce(lease.spec.get("leaseTransitions"), int, 0)
+    return count if 0 <= count < 2**31 - 1 else 0
 
 
-def micro_time(wall: float) -> str:
-    """Wall seconds as Kubernetes' MicroTime: exactly six digits, or it is a 400."""
-    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-
-
-def http_date(text: str | None) -> float | None:
-    """Wall seconds of a ``Date`` header."""
+def parse_http_date(text: str | None) -> float | None:
+    """Return the Unix time of a ``Date`` header, or None if it is missing or invalid."""
     try:
         return None if text is None else parsedate_to_datetime(text).timestamp()
     except (ValueError, TypeError, OverflowError):
         return None
 
 
-def _object(text: str | None) -> Mapping[str, Json]:
+def coerce(value: object, kind: type[T], default: T) -> T:
+    """Return ``value`` as ``kind``, or ``default`` if it has another type. Use it for fields that may be damaged."""
     try:
-        return _mapping(json.loads(text or "{}"))
+        return convert(value, kind)
+    except ValidationError:
+        return default
+
+
+def parse_object(text: str | bytes | None) -> Mapping[str, Json]:
+    """Parse a JSON object. Return an empty one if ``text`` is missing or invalid."""
+    try:
+        return _as_mapping(json.loads(text or "{}"))
     except (ValueError, RecursionError):
         return {}
 
 
-def _mapping(value: object) -> Mapping[str, Json]:
+def _as_mapping(value: object) -> Mapping[str, Json]:
     return value if isinstance(value, Mapping) else {}
-
-
-def _text(value: object) -> str:
-    return value if isinstance(value, str) else ""

@@ -1,4 +1,4 @@
-"""The section ``cluster.kubernetes`` as a value (reference 3.5, kubernetes table)."""
+"""Parses the ``cluster.kubernetes`` section."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from enum import StrEnum
 from typing import Final
 
 from cronstable.api import InvalidSettings, Json, Problem, Seconds, Section, Severity
-from cronstable_k8s.kubeconfig import redacted, wrong_with
+from cronstable_k8s.kubeconfig import check_url, redact
 
 DEFAULT_NAME: Final = "cronstable-leader"
-DURATION: Final = 15
-RENEW_DEADLINE: Final = 10.0
-RETRY: Final = 2.0
+DEFAULT_DURATION: Final = 15
+DEFAULT_DEADLINE: Final = 10.0
+DEFAULT_RETRY: Final = 2.0
 
-SHORTEST_DURATION: Final = 3
-"""Seconds. A holder acts until its duration - 1 s: less leaves no room for a renewal."""
+MIN_DURATION: Final = 3
+"""Shortest lease duration in seconds. A holder stops acting 1 s early, so less leaves no time for a renewal."""
 
-QUICK_RETRY: Final = 0.5
-"""Seconds. Below it each waiting node asks the apiserver more than twice a second."""
+ADVISED_MIN_RETRY: Final = 0.5
+"""The retry period in seconds below which an advisory warns about load on the apiserver."""
 
 _LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _IS_LABEL: Final = re.compile(_LABEL)
@@ -29,7 +29,7 @@ _IS_SUBDOMAIN: Final = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
 
 
 class ClientLibrary(StrEnum):
-    """Who speaks to the apiserver. AUTO: Kubernetes' own client where it is installed, else HTTP."""
+    """The client used for the apiserver. ``AUTO`` picks the official client if it is installed, else plain HTTP."""
 
     AUTO = "auto"
     HTTP = "http"
@@ -38,13 +38,13 @@ class ClientLibrary(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class KubernetesSettings:
-    """``duration`` (whole), ``renew_deadline`` and ``retry`` in seconds. None: see the key's default."""
+    """The parsed ``cluster.kubernetes`` section. Times are in seconds, and None means that the key is not set."""
 
     name: str = DEFAULT_NAME
     namespace: str | None = None
-    duration: int = DURATION
-    renew_deadline: Seconds = RENEW_DEADLINE
-    retry: Seconds = RETRY
+    duration: int = DEFAULT_DURATION
+    renew_deadline: Seconds = DEFAULT_DEADLINE
+    retry: Seconds = DEFAULT_RETRY
     identity: str | None = None
     kubeconfig: str | None = None
     api_server: str | None = None
@@ -52,49 +52,49 @@ class KubernetesSettings:
 
 
 def parse(section: Section) -> KubernetesSettings:
-    """Check what JSON Schema cannot say. Raises ``InvalidSettings`` with every mistake at once."""
+    """Validate the section beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
     problems: list[Problem] = []
-    name = _name(problems, "leaseName", section.get("leaseName", DEFAULT_NAME), _IS_SUBDOMAIN, 253)
+    name = _parse_name(problems, "leaseName", section.get("leaseName", DEFAULT_NAME), _IS_SUBDOMAIN, 253)
     namespace = section.get("leaseNamespace")
     if namespace is not None:
-        namespace = _name(problems, "leaseNamespace", namespace, _IS_LABEL, 63)
-    duration, renew_deadline, retry = _times(problems, section)
+        namespace = _parse_name(problems, "leaseNamespace", namespace, _IS_LABEL, 63)
+    duration, renew_deadline, retry = _parse_times(problems, section)
     settings = KubernetesSettings(
         name=name or DEFAULT_NAME,
         namespace=namespace,
         duration=duration,
         renew_deadline=renew_deadline,
         retry=retry,
-        identity=_filled(problems, "identity", section.get("identity")),
-        kubeconfig=_filled(problems, "kubeconfig", section.get("kubeconfig")),
-        api_server=_api_server(problems, section.get("apiServer")),
-        client_library=_library(problems, section.get("clientLibrary", "auto")),
+        identity=_parse_text(problems, "identity", section.get("identity")),
+        kubeconfig=_parse_text(problems, "kubeconfig", section.get("kubeconfig")),
+        api_server=_parse_api_server(problems, section.get("apiServer")),
+        client_library=_parse_library(problems, section.get("clientLibrary", "auto")),
     )
     if problems:
         raise InvalidSettings(problems)
     return settings
 
 
-def advisories(section: Section) -> Iterator[Problem]:
-    """What is usable and yet worth a word."""
+def find_advisories(section: Section) -> Iterator[Problem]:
+    """Yield an advisory if the retry period is short enough to burden the apiserver."""
     retry = section.get("retryPeriodSeconds")
-    if isinstance(retry, int | float) and not isinstance(retry, bool) and 0 < retry < QUICK_RETRY:
+    if isinstance(retry, int | float) and not isinstance(retry, bool) and 0 < retry < ADVISED_MIN_RETRY:
         yield Problem(
             ("retryPeriodSeconds",),
             f"retryPeriodSeconds {retry:g} makes each node ask the apiserver {1 / retry:.0f} times a second",
             severity=Severity.ADVISORY,
-            hint="2 is enough: where a watch is allowed, a release is seen at once all the same",
+            hint="2 is enough: if the role allows a watch, a release is still seen at once",
         )
 
 
-def _name(problems: list[Problem], key: str, value: Json, pattern: re.Pattern[str], longest: int) -> str | None:
+def _parse_name(problems: list[Problem], key: str, value: Json, pattern: re.Pattern[str], longest: int) -> str | None:
     if isinstance(value, str) and len(value) <= longest and pattern.fullmatch(value):
         return value
     kind = "subdomain: labels with dots between them" if longest > 63 else "label"
     problems.append(
         Problem(
             (key,),
-            f"{key} {value!r:.80} is not a name of Kubernetes",
+            f"{key} {value!r:.80} is not a valid Kubernetes name",
             allowed=(f"an RFC 1123 {kind}, at most {longest} characters",),
             hint="lower-case letters, digits and '-', beginning and ending with a letter or digit",
         )
@@ -102,18 +102,18 @@ def _name(problems: list[Problem], key: str, value: Json, pattern: re.Pattern[st
     return None
 
 
-def _times(problems: list[Problem], section: Section) -> tuple[int, Seconds, Seconds]:
+def _parse_times(problems: list[Problem], section: Section) -> tuple[int, Seconds, Seconds]:
     before = len(problems)
-    duration = section.get("leaseDurationSeconds", DURATION)
-    if not isinstance(duration, int) or isinstance(duration, bool) or duration < SHORTEST_DURATION:
-        allowed = (f"a whole number of seconds >= {SHORTEST_DURATION}",)
+    duration = section.get("leaseDurationSeconds", DEFAULT_DURATION)
+    if not isinstance(duration, int) or isinstance(duration, bool) or duration < MIN_DURATION:
+        allowed = (f"a whole number of seconds >= {MIN_DURATION}",)
         message = f"leaseDurationSeconds {duration!r:.40} is not usable"
-        problems.append(Problem(("leaseDurationSeconds",), message, allowed=allowed, hint=f"use {DURATION}"))
-        duration = DURATION
-    deadline = _seconds(problems, "renewDeadlineSeconds", section.get("renewDeadlineSeconds", RENEW_DEADLINE))
-    retry = _seconds(problems, "retryPeriodSeconds", section.get("retryPeriodSeconds", RETRY))
+        problems.append(Problem(("leaseDurationSeconds",), message, allowed=allowed, hint=f"use {DEFAULT_DURATION}"))
+        duration = DEFAULT_DURATION
+    deadline = _parse_seconds(problems, "renewDeadlineSeconds", section.get("renewDeadlineSeconds", DEFAULT_DEADLINE))
+    retry = _parse_seconds(problems, "retryPeriodSeconds", section.get("retryPeriodSeconds", DEFAULT_RETRY))
     if len(problems) > before:
-        return DURATION, RENEW_DEADLINE, RETRY
+        return DEFAULT_DURATION, DEFAULT_DEADLINE, DEFAULT_RETRY
     if retry >= deadline:
         message = f"retryPeriodSeconds {retry:g} must be less than renewDeadlineSeconds {deadline:g}"
         problems.append(Problem(("retryPeriodSeconds",), message, hint="a renewal needs more than one try"))
@@ -127,15 +127,14 @@ def _times(problems: list[Problem], section: Section) -> tuple[int, Seconds, Sec
     return duration, deadline, retry
 
 
-def _seconds(problems: list[Problem], key: str, value: Json) -> Seconds:
-    # NaN passes every comparison that asks "is it too small?", and infinity would never end.
+def _parse_seconds(problems: list[Problem], key: str, value: Json) -> Seconds:
     if isinstance(value, int | float) and not isinstance(value, bool) and math.isfinite(value) and value > 0:
         return float(value)
     problems.append(Problem((key,), f"{key} {value!r:.40} is not usable", allowed=("a number of seconds > 0",)))
-    return RENEW_DEADLINE
+    return DEFAULT_DEADLINE
 
 
-def _filled(problems: list[Problem], key: str, value: Json) -> str | None:
+def _parse_text(problems: list[Problem], key: str, value: Json) -> str | None:
     if value is None:
         return None
     if isinstance(value, str) and value.strip() and "\0" not in value:
@@ -144,19 +143,19 @@ def _filled(problems: list[Problem], key: str, value: Json) -> str | None:
     return None
 
 
-def _api_server(problems: list[Problem], value: Json) -> str | None:
+def _parse_api_server(problems: list[Problem], value: Json) -> str | None:
     if value is None:
         return None
     url = value.strip() if isinstance(value, str) else ""
-    wrong = wrong_with(url, ("https",))
-    if wrong is None:
+    reason = check_url(url, ("https",))
+    if reason is None:
         return url.rstrip("/")
-    message = f"apiServer {redacted(url)!r:.200} is not usable: {wrong}"
+    message = f"apiServer {redact(url)!r:.200} is not usable: {reason}"
     problems.append(Problem(("apiServer",), message, hint="write https://HOST:PORT"))
     return None
 
 
-def _library(problems: list[Problem], value: Json) -> ClientLibrary:
+def _parse_library(problems: list[Problem], value: Json) -> ClientLibrary:
     try:
         return ClientLibrary(str(value))
     except ValueError:

@@ -1,4 +1,4 @@
-"""The lease store: lease, claim log, entries and @reboot marks in one Lease, written by compare-and-swap (ADR 0033)."""
+"""Stores the lease, claim log, unfinished runs and reboot marks in one Lease, updated by compare-and-swap."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ import json
 import math
 import zlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, Generic, TypeAlias, TypeVar
 
 import anyio
+from msgspec import Struct
 
 from cronstable.api import (
     Appended,
@@ -21,7 +22,6 @@ from cronstable.api import (
     Holder,
     Host,
     Json,
-    LeaseRecord,
     Observation,
     Seconds,
     Seen,
@@ -33,40 +33,38 @@ from cronstable.api import (
 )
 from cronstable_k8s import claim_log, record
 from cronstable_k8s import reboot_marks as marks
-from cronstable_k8s.leases import Absent, Conflict, Denied, Found, Leases, NotAllowed
+from cronstable_k8s.leases import Absent, Denied, LeaseClient, NotAllowed, ReadResult
 from cronstable_k8s.record import Lease
 
 R = TypeVar("R")
 
-TRIES: Final = 8
-"""Writes in one call: another is due when somebody else's landed in between, which each costs them a round trip."""
+MAX_TRIES: Final = 8
+"""Maximum number of tries per update. A write is repeated only if another writer came first."""
 
-NO_WATCH: Seconds = 300.0
-"""Between two tries at a watch that RBAC does not allow."""
+WATCH_RETRY_INTERVAL: Seconds = 300.0
+"""Seconds before retrying a watch that RBAC forbids."""
 
-AT_ONCE: Seconds = 0.5
-"""A watch that is over before that is none: to ask for another would be to spin."""
+MIN_WATCH_DURATION: Seconds = 0.5
+"""A watch that ends within this many seconds counts as failed, to avoid a busy loop."""
 
-RELEASE_AGAIN: Seconds = 0.5
-"""Between two tries at a release: at most two requests a second to an apiserver that fails (L4)."""
+RELEASE_RETRY_INTERVAL: Seconds = 0.5
+"""Seconds between tries to release the lease while the apiserver is failing."""
 
-STALE_ENTRY: Seconds = 86_400.0
-"""After which the entry of a process that is gone is removed by whoever writes its own."""
+ENTRY_MAX_AGE: Seconds = 86_400.0
+"""Seconds after which the unfinished-runs entry of another process is removed."""
 
-LARGEST_ENTRY: Final = 1 << 20
+MAX_ENTRY_BYTES: Final = 1 << 20
 
 
-@dataclass(frozen=True, slots=True)
-class Write(Generic[R]):
-    """What to write, and what that amounts to once it stands, given the Lease as it is then."""
+class Write(Struct, Generic[R], frozen=True):
+    """A decision to write ``body``. ``then`` computes the call's result from the updated Lease."""
 
     body: Mapping[str, Json]
     then: Callable[[Lease], R]
 
 
-@dataclass(frozen=True, slots=True)
-class Answer(Generic[R]):
-    """Nothing is to be written."""
+class Answer(Struct, Generic[R], frozen=True):
+    """A decision to return ``value`` without writing."""
 
     value: R
 
@@ -75,20 +73,14 @@ Decision: TypeAlias = Write[R] | Answer[R]
 
 
 class KubernetesLeaseStore:
-    """``LeaseStore``, ``RebootMarks`` and ``ClaimLog`` over one Lease. One instance per process and lease.
+    """``LeaseStore``, ``RebootMarks`` and ``ClaimLog`` in one Lease. Use one instance per process and lease.
 
-    ``ttl`` stands in for a duration that a foreign holder did not store. ``pace``: seconds from one look to the next
-    while another node holds the lease. ``watch``: how long ``observe`` may wait for a change, 0: it only polls.
+    ``ttl`` is assumed for a holder that stored no duration. ``observe`` waits up to ``watch`` seconds for a change.
+    Without a watch it polls every ``pace`` seconds.
     """
 
     def __init__(
-        self,
-        host: Host,
-        leases: Leases,
-        *,
-        ttl: Seconds,
-        pace: Seconds = 0.0,
-        watch: Seconds = 0.0,
+        self, host: Host, leases: LeaseClient, *, ttl: Seconds, pace: Seconds = 0.0, watch: Seconds = 0.0
     ) -> None:
         self._host = host
         self._leases = leases
@@ -96,10 +88,10 @@ class KubernetesLeaseStore:
         self._pace = pace
         self._watch = watch
         self._entry = f"{record.ENTRY}{host.ids.token(6)}"
-        self._base: Found | None = None
-        self._highest = 0
-        self._shown: Observation | None = None
-        self._looked = -math.inf
+        self._cached: ReadResult | None = None
+        self._highest_fence = 0
+        self._last_observed: Observation | None = None
+        self._last_read = -math.inf
         self._followed = False
         self._no_watch_before = -math.inf
         self._forbidden = 0
@@ -110,106 +102,110 @@ class KubernetesLeaseStore:
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
         """See ``LeaseStore.acquire``."""
 
-        def decide(found: Found) -> Decision[Observation]:
-            shown = self._show(found)
-            if isinstance(shown, Seen):
-                standing = shown.record
-                if standing.holder == me and standing.nonce == nonce:
-                    return Answer(Held(_grant_of(standing)))
-                if over is None or standing.mark != over.record.mark:
-                    return Answer(shown)
+        def decide(found: ReadResult) -> Decision[Observation]:
+            observed = self._interpret(found)
+            if isinstance(observed, Seen):
+                stored = observed.record
+                if stored.holder == me and stored.nonce == nonce:
+                    return Answer(Held(Grant(me, stored.fence, nonce, stored.ttl, stored.expires_at)))
+                if over is None or stored.mark != over.record.mark:
+                    return Answer(observed)
             elif over is not None:
-                return Answer(shown)
+                return Answer(observed)
             wall = self._host.clock.now().wall
             granted = float(max(1, int(ttl)))
-            grant = Grant(me, max(self._highest + 1, int(wall)), nonce, granted, wall + granted)
-            terms = 0 if isinstance(found, Absent) else record.transitions_of(found) + 1
-            spec = record.held(grant, wall, transitions=terms)
-            body = self._body(found, spec, {record.TERM: record.term_of(grant)})
-            return Write(body, lambda lease: self._now_held(lease, grant))
+            grant = Grant(me, max(self._highest_fence + 1, int(wall)), nonce, granted, wall + granted)
+            terms = 0 if isinstance(found, Absent) else record.count_transitions(found) + 1
+            spec = record.build_held_spec(grant, wall, transitions=terms)
+            body = self._build_body(found, spec, {record.TERM: record.encode_term(grant)})
+            return Write(body, lambda lease: self._confirm_held(lease, grant))
 
         return await self._update(decide, fresh=True)
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        """See ``LeaseStore.renew``. A 409 after which the term still shows our last nonce is no loss (claims.md 9)."""
+        """See ``LeaseStore.renew``. A 409 is retried if the term still has this process's last nonce."""
 
-        def decide(found: Found) -> Decision[Observation]:
-            shown = self._show(found)
-            if not isinstance(shown, Seen):
-                return Answer(shown)
-            standing, mine = shown.record, replace(grant, nonce=nonce, tried=())
-            if mine.owns(standing):
-                return Answer(Held(replace(mine, expires_at=grant.expires_at)))
-            if not grant.owns(standing):
-                return Answer(shown)
+        def decide(found: ReadResult) -> Decision[Observation]:
+            observed = self._interpret(found)
+            if not isinstance(observed, Seen):
+                return Answer(observed)
+            stored, renewed = observed.record, replace(grant, nonce=nonce, tried=())
+            if renewed.owns(stored):
+                return Answer(Held(replace(renewed, expires_at=grant.expires_at)))
+            if not grant.owns(stored):
+                return Answer(observed)
             wall = self._host.clock.now().wall
-            wanted = replace(mine, expires_at=wall + grant.ttl)
-            spec = record.held(wanted, wall, transitions=None)
-            body = self._body(found, spec, {record.TERM: record.term_of(wanted)})
-            return Write(body, lambda lease: self._now_held(lease, wanted))
+            wanted = replace(renewed, expires_at=wall + grant.ttl)
+            spec = record.build_held_spec(wanted, wall, transitions=None)
+            body = self._build_body(found, spec, {record.TERM: record.encode_term(wanted)})
+            return Write(body, lambda lease: self._confirm_held(lease, wanted))
 
         return await self._update(decide)
 
     async def observe(self) -> Observation:
-        """See ``LeaseStore.observe``. Waits for a change where RBAC allows a watch, else keeps ``pace``."""
+        """Read the lease, waiting for a change if RBAC allows a watch, else for the next poll."""
         if not self._may_watch():
-            await self._keep_pace()
+            await self._wait_for_poll()
         if not (self._followed and self._may_watch()):
-            await self._look()
-        shown = self._show(await self._known())
-        if self._may_watch() and _same(shown, self._shown):
+            await self._fetch()
+        observed = self._interpret(self._cached or await self._fetch())
+        if self._may_watch() and _is_same(observed, self._last_observed):
             with anyio.move_on_after(self._watch):
-                self._followed = await self._follow(shown)
+                self._followed = await self._follow(observed)
             if not self._followed:
-                await self._look()
-            shown = self._show(await self._known())
+                await self._fetch()
+            observed = self._interpret(self._cached or await self._fetch())
         else:
             self._followed = False
-        self._shown = shown
-        return shown
+        self._last_observed = observed
+        return observed
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        """See ``LeaseStore.release``. It is tried until it stands or is denied, the host ends it, or the lease is over.
+        """Clear the holder, and store the fence and the ``returned`` run ids.
 
-        Whoever waits for this lease waits for its whole duration otherwise, and longer where a renewal that nobody
-        answered is still on its way: an apiserver that stands still for two seconds is reason enough.
+        Failures are retried until the call is cancelled, the apiserver denies it, or the lease expires. Without a
+        release, the successor waits for at least one lease duration.
         """
 
-        def decide(found: Found) -> Decision[None]:
-            shown = self._show(found)
-            if not isinstance(shown, Seen) or not grant.owns(shown.record):
+        def decide(found: ReadResult) -> Decision[None]:
+            observed = self._interpret(found)
+            if not isinstance(observed, Seen) or not grant.owns(observed.record):
                 return Answer(None)
-            body = self._body(found, record.released(), {record.TERM: record.term_of(grant, returned)})
+            body = self._build_body(found, record.RELEASED_SPEC, {record.TERM: record.encode_term(grant, returned)})
             return Write(body, lambda lease: None)
 
-        until = self._host.clock.now().boot + grant.ttl
+        deadline = self._host.clock.now().boot + grant.ttl
         while True:
             try:
                 return await self._update(decide)
             except StoreUnavailable as error:
-                if isinstance(error, Denied) or self._host.clock.now().boot + RELEASE_AGAIN >= until:
+                if isinstance(error, Denied) or self._host.clock.now().boot + RELEASE_RETRY_INTERVAL >= deadline:
                     raise
                 self._host.log.debug("cluster: the lease is not released yet: %s", error)
-            await self._host.clock.sleep(RELEASE_AGAIN)
+            await self._host.clock.sleep(RELEASE_RETRY_INTERVAL)
 
     # -- RebootMarks
 
     async def reboot_marks(self, job_set_id: str) -> frozenset[str]:
         """See ``RebootMarks.reboot_marks``."""
-        found = await self._look()
-        return frozenset() if isinstance(found, Absent) else marks.of(found.annotations.get(record.MARKS), job_set_id)
+        found = await self._fetch()
+        return (
+            frozenset()
+            if isinstance(found, Absent)
+            else marks.list_jobs(found.annotations.get(record.MARKS), job_set_id)
+        )
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         """See ``RebootMarks.mark_reboot``."""
 
-        def decide(found: Found) -> Decision[bool]:
+        def decide(found: ReadResult) -> Decision[bool]:
             if isinstance(found, Absent) or not found.is_term(grant):
                 return Answer(False)
             text = found.annotations.get(record.MARKS)
-            if job in marks.of(text, job_set_id):
-                return Answer(marks.nonce_of(text, job_set_id, job) == nonce)
-            body = self._body(found, {}, {record.MARKS: marks.added(text, job_set_id, job, nonce)})
-            if record.size(body) > record.LIMIT:
+            if job in marks.list_jobs(text, job_set_id):
+                return Answer(marks.find_nonce(text, job_set_id, job) == nonce)
+            body = self._build_body(found, {}, {record.MARKS: marks.add(text, job_set_id, job, nonce)})
+            if record.measure_annotations(body) > record.ANNOTATIONS_LIMIT:
                 raise StoreUnavailable("the annotations of the Lease have no room for a mark of an @reboot job")
             return Write(body, lambda lease: True)
 
@@ -220,66 +216,66 @@ class KubernetesLeaseStore:
     async def append(self, grant: Grant, number: int, record_: bytes) -> Appended:
         """See ``ClaimLog.append``."""
 
-        def decide(found: Found) -> Decision[Appended]:
+        def decide(found: ReadResult) -> Decision[Appended]:
             if isinstance(found, Absent) or not found.is_term(grant):
                 return Answer(Fenced())
-            standing = self._log_of(found)
-            if number <= standing.last:
-                there = standing.read(number)
-                return Answer(Won(found.at) if there == record_ else Taken(there or b""))
-            if number != standing.last + 1:
-                # The log that this term has read is not there any more: the term is to be opened anew.
+            stored = self._decode_log(found)
+            if number <= stored.last:
+                existing = stored.read(number)
+                return Answer(Won(found.at) if existing == record_ else Taken(existing or b""))
+            if number != stored.last + 1:
+                # The log that this term read has disappeared. End the term, so that the next one reopens the log.
                 return Answer(Fenced())
-            body = self._body(found, {}, {record.CLAIMS: claim_log.encode(standing.appended(record_))})
-            spare = record.SPARE if len(record_) <= record.SMALL else 0
-            if record.size(body) > record.BUDGET + spare:
+            body = self._build_body(found, {}, {record.CLAIMS: claim_log.encode(stored.add(record_))})
+            spare = record.SPARE_BYTES if len(record_) <= record.SMALL_RECORD_BYTES else 0
+            if record.measure_annotations(body) > record.CLAIMS_BUDGET + spare:
                 return Answer(Full(found.at))
             return Write(body, lambda lease: Won(lease.at))
 
         return await self._update(decide)
 
     async def read(self, number: int) -> bytes | None:
-        """See ``ClaimLog.read``. Records never change, so that one which is known is not asked for again."""
-        if isinstance(self._base, Lease):
-            known = self._log_of(self._base).read(number)
+        """See ``ClaimLog.read``. Records are immutable, so a cached one needs no request."""
+        if isinstance(self._cached, Lease):
+            known = self._decode_log(self._cached).read(number)
             if known is not None:
                 return known
-        found = await self._look()
-        return None if isinstance(found, Absent) else self._log_of(found).read(number)
+        found = await self._fetch()
+        return None if isinstance(found, Absent) else self._decode_log(found).read(number)
 
     async def span(self) -> Span:
-        """See ``ClaimLog.span``. Never behind: it comes with the Lease."""
-        found = await self._look()
-        standing = claim_log.Log() if isinstance(found, Absent) else self._log_of(found)
-        return Span(standing.first, standing.last, found.at)
+        """See ``ClaimLog.span``. The result is never stale."""
+        found = await self._fetch()
+        stored = claim_log.Log() if isinstance(found, Absent) else self._decode_log(found)
+        return Span(stored.first, stored.last, found.at)
 
     async def trim(self, grant: Grant, first: int) -> None:
         """See ``ClaimLog.trim``."""
 
-        def decide(found: Found) -> Decision[None]:
+        def decide(found: ReadResult) -> Decision[None]:
             if isinstance(found, Absent) or not found.is_term(grant):
                 return Answer(None)
-            standing = self._log_of(found)
-            left = standing.without(first)
-            if left == standing:
+            stored = self._decode_log(found)
+            left = stored.trim(first)
+            if left == stored:
                 return Answer(None)
-            return Write(self._body(found, {}, {record.CLAIMS: claim_log.encode(left)}), lambda lease: None)
+            return Write(self._build_body(found, {}, {record.CLAIMS: claim_log.encode(left)}), lambda lease: None)
 
         await self._update(decide)
 
     async def put_entry(self, entry: bytes) -> None:
-        """See ``ClaimLog.put_entry``. Under a key of its own, over whatever stands in the Lease at that moment."""
+        """See ``ClaimLog.put_entry``. Each process has its own annotation and need not hold the Lease to write it."""
         wall = self._host.clock.now().wall
 
-        def decide(found: Found) -> Decision[None]:
-            there = {} if isinstance(found, Absent) else found.annotations
-            entries = {key: _written(text) for key, text in there.items() if key.startswith(record.ENTRY)}
-            stale = {key: None for key, written in entries.items() if written < wall - STALE_ENTRY}
+        def decide(found: ReadResult) -> Decision[None]:
+            existing = {} if isinstance(found, Absent) else found.annotations
+            entries = {key: _decode_time(text) for key, text in existing.items() if key.startswith(record.ENTRY)}
+            stale = {key: None for key, written in entries.items() if written < wall - ENTRY_MAX_AGE}
             changed: dict[str, str | None] = {**stale, self._entry: _pack(entry, wall) if entry else None}
-            if not entry and not stale and self._entry not in there:
+            if not entry and not stale and self._entry not in existing:
                 return Answer(None)
-            body = self._body(found, {}, changed)
-            if record.size(body) > record.LIMIT:
+            body = self._build_body(found, {}, changed)
+            if record.measure_annotations(body) > record.ANNOTATIONS_LIMIT:
                 raise StoreUnavailable("the annotations of the Lease have no room for unfinished runs")
             return Write(body, lambda lease: None)
 
@@ -287,29 +283,26 @@ class KubernetesLeaseStore:
 
     async def entries(self) -> Sequence[bytes]:
         """See ``ClaimLog.entries``."""
-        found = await self._look()
-        there = {} if isinstance(found, Absent) else found.annotations
-        packed = [there[key] for key in sorted(there) if key.startswith(record.ENTRY)]
+        found = await self._fetch()
+        existing = {} if isinstance(found, Absent) else found.annotations
+        packed = [existing[key] for key in sorted(existing) if key.startswith(record.ENTRY)]
         return [entry for text in packed if (entry := _unpack(text)) is not None]
 
     # -- reading
 
-    async def _look(self) -> Found:
+    async def _fetch(self) -> ReadResult:
         self._followed = False
-        self._base = found = await self._leases.get()
-        self._looked = self._host.clock.now().boot
+        self._cached = found = await self._leases.get()
+        self._last_read = self._host.clock.now().boot
         return found
 
-    async def _known(self) -> Found:
-        return await self._look() if self._base is None else self._base
+    def _interpret(self, found: ReadResult) -> Seen | Vacant:
+        observed = Vacant(None) if isinstance(found, Absent) else found.to_observation(self._ttl)
+        fence = observed.record.fence if isinstance(observed, Seen) else observed.fence
+        self._highest_fence = max(self._highest_fence, fence or 0)
+        return observed
 
-    def _show(self, found: Found) -> Seen | Vacant:
-        shown = Vacant(None) if isinstance(found, Absent) else found.shown(self._ttl)
-        fence = shown.record.fence if isinstance(shown, Seen) else shown.fence
-        self._highest = max(self._highest, fence or 0)
-        return shown
-
-    def _log_of(self, lease: Lease) -> claim_log.Log:
+    def _decode_log(self, lease: Lease) -> claim_log.Log:
         text = lease.annotations.get(record.CLAIMS)
         if text != self._unpacked[0]:
             unpacked, damage = claim_log.decode(text)
@@ -320,102 +313,96 @@ class KubernetesLeaseStore:
 
     # -- writing
 
-    async def _update(self, decide: Callable[[Found], Decision[R]], *, fresh: bool = False) -> R:
-        """Read, decide, write if the Lease is still what was read; again from the start if it is not.
+    async def _update(self, decide: Callable[[ReadResult], Decision[R]], *, fresh: bool = False) -> R:
+        """Apply ``decide`` to the Lease with compare-and-swap, retrying on conflict.
 
-        What was read may be our own last write's answer: an older one is refused with a 409, so that only decisions
-        not to write need a fresh look.
+        A write may start from the cached Lease, because the apiserver rejects a stale one with 409. A decision not to
+        write is always confirmed with a fresh read.
         """
-        base, is_fresh = self._base, False
-        for _ in range(TRIES):
+        base, is_fresh = self._cached, False
+        for _ in range(MAX_TRIES):
             if base is None or isinstance(base, Absent) or fresh:
-                base, is_fresh, fresh = await self._look(), True, False
+                base, is_fresh, fresh = await self._fetch(), True, False
             decision = decide(base)
             if isinstance(decision, Answer):
                 if is_fresh:
                     return decision.value
                 fresh = True
                 continue
-            answer = await self._write(base, decision.body)
+            write = self._leases.create if isinstance(base, Absent) else self._leases.replace
+            answer = await write(decision.body)
             if isinstance(answer, Lease):
-                self._base = answer
+                self._cached = answer
                 return decision.then(answer)
             fresh = True
-        raise StoreUnavailable(f"the Lease changed {TRIES} times under our hands")
+        raise StoreUnavailable(f"the Lease changed {MAX_TRIES} times during one update")
 
-    async def _write(self, base: Found, body: Mapping[str, Json]) -> Lease | Conflict:
-        if isinstance(base, Absent):
-            return await self._leases.create(body)
-        return await self._leases.replace(body)
-
-    def _body(
-        self, found: Found, spec: Mapping[str, Json], annotations: Mapping[str, str | None]
+    def _build_body(
+        self, found: ReadResult, spec: Mapping[str, Json], annotations: Mapping[str, str | None]
     ) -> Mapping[str, Json]:
         if isinstance(found, Lease):
-            return found.replaced(spec, annotations)
+            return found.build_update(spec, annotations)
         present = {key: value for key, value in annotations.items() if value is not None}
-        return record.fresh(self._leases.name, self._leases.namespace, spec, present)
+        return record.build_create(self._leases.name, self._leases.namespace, spec, present)
 
-    def _now_held(self, lease: Lease, grant: Grant) -> Observation:
-        self._highest = max(self._highest, grant.fence)
-        return Held(grant) if lease.is_term(grant) else self._show(lease)
+    def _confirm_held(self, lease: Lease, grant: Grant) -> Observation:
+        self._highest_fence = max(self._highest_fence, grant.fence)
+        return Held(grant) if lease.is_term(grant) else self._interpret(lease)
 
     # -- waiting
 
     def _may_watch(self) -> bool:
         return self._watch > 0 and self._host.clock.now().boot >= self._no_watch_before
 
-    async def _keep_pace(self) -> None:
-        pause = self._looked + self._pace - self._host.clock.now().boot
+    async def _wait_for_poll(self) -> None:
+        pause = self._last_read + self._pace - self._host.clock.now().boot
         if pause > 0:
             await self._host.clock.sleep(pause)
 
-    async def _follow(self, shown: Observation) -> bool:
-        """Wait for a Lease that shows something else; True when one came. A watch that fails is made up for."""
-        base = self._base
+    async def _follow(self, observed: Observation) -> bool:
+        """Watch until the lease differs from ``observed``, and return True if it did. On failure, switch to polling."""
+        base = self._cached
         if not isinstance(base, Lease):
             await self._host.clock.sleep(self._pace or self._watch)
             return False
-        begun = self._host.clock.now().boot
+        started = self._host.clock.now().boot
         try:
             async with self._leases.watch(base.version, self._watch) as changes:
                 self._forbidden = 0
                 async for found in changes:
-                    self._base = found
-                    self._looked = self._host.clock.now().boot
-                    if not _same(self._show(found), shown):
+                    self._cached = found
+                    self._last_read = self._host.clock.now().boot
+                    if not _is_same(self._interpret(found), observed):
                         return True
-            if self._host.clock.now().boot < begun + AT_ONCE:
+            if self._host.clock.now().boot < started + MIN_WATCH_DURATION:
                 raise StoreUnavailable("the watch ended at once")
         except NotAllowed:
-            # An apiserver that has just started forbids everything for a moment.
+            # An apiserver answers 403 briefly after it starts, so the first 403 is retried sooner.
             self._forbidden += 1
-            self._give_up_watching(self._ttl if self._forbidden == 1 else NO_WATCH, "the role allows no watch")
+            self._give_up_watching(
+                self._ttl if self._forbidden == 1 else WATCH_RETRY_INTERVAL, "the role allows no watch"
+            )
         except StoreUnavailable as error:
             self._give_up_watching(self._ttl, str(error))
         return False
 
-    def _give_up_watching(self, seconds: Seconds, why: str) -> None:
+    def _give_up_watching(self, seconds: Seconds, reason: str) -> None:
         self._no_watch_before = self._host.clock.now().boot + seconds
-        self._host.log.debug("cluster: no watch for %g s, polling: %s", seconds, why)
+        self._host.log.debug("cluster: no watch for %g s, polling: %s", seconds, reason)
 
 
-def _same(one: Observation | None, other: Observation | None) -> bool:
-    if isinstance(one, Seen) and isinstance(other, Seen):
-        return one.record.mark == other.record.mark
-    return one is not None and one == other
-
-
-def _grant_of(found: LeaseRecord) -> Grant:
-    return Grant(found.holder, found.fence, found.nonce, found.ttl, found.expires_at)
+def _is_same(left: Observation | None, right: Observation | None) -> bool:
+    if isinstance(left, Seen) and isinstance(right, Seen):
+        return left.record.mark == right.record.mark
+    return left is not None and left == right
 
 
 def _pack(entry: bytes, wall: float) -> str:
     return json.dumps([int(wall), base64.b64encode(zlib.compress(entry)).decode("ascii")])
 
 
-def _written(text: str) -> float:
-    """When an entry was written, wall seconds; what is none counts as old."""
+def _decode_time(text: str) -> float:
+    """Return the Unix time at which an entry was written, or 0 if it is damaged."""
     try:
         return float(json.loads(text)[0])
     except (ValueError, TypeError, LookupError, RecursionError):
@@ -424,6 +411,6 @@ def _written(text: str) -> float:
 
 def _unpack(text: str) -> bytes | None:
     try:
-        return zlib.decompressobj().decompress(base64.b64decode(json.loads(text)[1]), LARGEST_ENTRY)
+        return zlib.decompressobj().decompress(base64.b64decode(json.loads(text)[1]), MAX_ENTRY_BYTES)
     except (ValueError, TypeError, LookupError, RecursionError, zlib.error):
         return None

@@ -1,4 +1,4 @@
-"""How requests reach the apiserver: over the host's HTTP client, or over Kubernetes' own client for Python."""
+"""The transport interface for apiserver requests, and its implementation over the host's HTTP client."""
 
 from __future__ import annotations
 
@@ -13,52 +13,46 @@ UNAUTHORIZED: Final = 401
 
 
 class Transport(Protocol):
-    """One apiserver. ``path`` begins with ``/apis``; both raise ``OSError`` as ``cronstable.api.Http`` does."""
+    """A connection to one apiserver. Paths start with ``/apis``, and failures raise ``OSError``."""
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
-        """One exchange, with whatever credentials are configured."""
+        """Send one request with the configured credentials."""
         ...
 
-    def stream(self, path: str, *, timeout: Seconds, lasts: Seconds) -> AbstractAsyncContextManager[HttpStream]:
-        """A GET whose answer goes on for up to ``lasts`` seconds; it must begin within ``timeout``."""
+    def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AbstractAsyncContextManager[HttpStream]:
+        """Stream a GET response for up to ``duration`` seconds. It must start within ``timeout``."""
         ...
 
 
 class HttpTransport:
-    """Over ``host.http``, with credentials that may rotate."""
+    """A ``Transport`` over ``host.http``, with credentials that may rotate."""
 
     def __init__(self, host: Host, access: Access) -> None:
         self._host = host
         self._access = access
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
-        """See ``Transport.request``. A token that is refused is read again, and the request sent once more."""
+        """Send one request. After a 401, retry once if another token is available."""
         answer = await self._send(method, path, content, timeout)
-        if answer.status == UNAUTHORIZED and await self._access.other_token():
+        if answer.status == UNAUTHORIZED and await self._access.switch_token():
             answer = await self._send(method, path, content, timeout)
         return answer
 
     async def _send(self, method: str, path: str, content: bytes, timeout: Seconds) -> HttpResponse:
-        return await self._host.http.request(
-            method,
-            self._access.server + path,
-            headers=self._headers(),
-            content=content,
-            timeout=timeout,
-            tls=self._access.context,
-        )
+        url, headers, tls = self._access.target.server + path, self._build_headers(), self._access.context
+        return await self._host.http.request(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
 
     @asynccontextmanager
-    async def stream(self, path: str, *, timeout: Seconds, lasts: Seconds) -> AsyncIterator[HttpStream]:
+    async def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AsyncIterator[HttpStream]:
         """See ``Transport.stream``."""
         http = self._host.http
         if not isinstance(http, HttpStreams):
             raise OSError("this host's HTTP client has no streams")
-        headers, tls = self._headers(), self._access.context
-        async with http.stream("GET", self._access.server + path, headers=headers, timeout=timeout, tls=tls) as stream:
+        url, headers, tls = self._access.target.server + path, self._build_headers(), self._access.context
+        async with http.stream("GET", url, headers=headers, timeout=timeout, tls=tls) as stream:
             yield stream
 
-    def _headers(self) -> dict[str, str]:
+    def _build_headers(self) -> dict[str, str]:
         headers = {"accept": "application/json", "content-type": "application/json"}
         token = self._access.token
         return headers if token is None else {**headers, "authorization": f"Bearer {token}"}

@@ -1,4 +1,4 @@
-"""A kube-apiserver of our own on loopback, with an etcd below it."""
+"""Starts a kube-apiserver and its etcd on loopback."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ETCD = shutil.which("etcd") or "/usr/bin/etcd"
 
 
 class Cluster:
-    """A kube-apiserver and its etcd on loopback; they end with their recorded processes only."""
+    """The processes of a kube-apiserver and its etcd."""
 
     def __init__(self, directory: Path, binary: str, ports: Sequence[int]) -> None:
         self.binary = binary
@@ -69,7 +69,7 @@ class Cluster:
         os.kill(self.processes[name].pid, number)
 
     def wait_ready(self, within: float = 90.0) -> None:
-        """It answers, and has made the namespace that our Leases live in."""
+        """Check that the apiserver answers and that the tests' namespace exists."""
         context = ssl.create_default_context(cafile=str(self.directory / "ca.pem"))
         pause, end = threading.Event(), time.monotonic() + within
         while not self._answers(context):

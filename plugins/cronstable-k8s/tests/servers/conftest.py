@@ -1,6 +1,6 @@
-"""Real apiservers, and stores over them: one of our own on loopback, or whatever a kubeconfig names.
+"""Fixtures for a real apiserver, started on loopback or named by a kubeconfig.
 
-``make test-kubernetes`` says where they are; without, the tests with the marker ``kubernetes`` are not selected.
+``make test-kubernetes`` provides one. Without it, tests marked ``kubernetes`` are deselected.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 from cronstable_k8s.access import Access
-from cronstable_k8s.leases import Leases
+from cronstable_k8s.leases import LeaseClient
 from cronstable_k8s.settings import parse
 from cronstable_k8s.store import KubernetesLeaseStore
 from cronstable_k8s.transport import HttpTransport
@@ -31,7 +31,7 @@ LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what needs a real apiserver when nobody said where one is."""
+    """Deselect the tests that need a real apiserver if none is configured."""
     if BINARY or KUBECONFIG:
         return
     left_out = [item for item in items if item.get_closest_marker("kubernetes")]
@@ -52,7 +52,7 @@ def _load() -> Any:
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Any]:
-    """One apiserver of our own for all tests; those that stop it start it again."""
+    """Start one apiserver for all tests. A test that stops it must restart it."""
     cluster = _load().Cluster(tmp_path_factory.mktemp("kubernetes"), BINARY, free_ports(3))
     try:
         cluster.start_etcd()
@@ -63,8 +63,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int]
         cluster.stop()
 
 
-class Real:
-    """A store over a real apiserver and everything it was made of."""
+class RealNode:
+    """A store on a real apiserver, with its components."""
 
     def __init__(self, kubeconfig: Path) -> None:
         self.client = HttpxClient()
@@ -75,18 +75,18 @@ class Real:
         self.transport = HttpTransport(self.host, self.access)
         self.namespace = "default"
 
-    async def load(self) -> Real:
+    async def load(self) -> RealNode:
         await self.access.load()
-        self.namespace = await self.access.namespace()
+        self.namespace = await self.access.find_namespace()
         return self
 
     def store(self, name: str, *, timeout: float = 20.0, transport: Any = None, **kw: Any) -> KubernetesLeaseStore:
-        leases = Leases(self.host, name, timeout=timeout)
+        leases = LeaseClient(self.host, name, timeout=timeout)
         leases.connect(transport or self.transport, self.namespace)
         return KubernetesLeaseStore(self.host, leases, ttl=60.0, **kw)
 
     async def call(self, method: str, name: str, body: Mapping[str, Any] | bytes = b"", **kw: Any) -> HttpResponse:
-        """By other means than the code under test."""
+        """Send a request that bypasses the store."""
         path = kw.pop("path", LEASES.format(self.namespace) + (f"/{name}" if name else ""))
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         return await self.transport.request(method, path, content, timeout=20)
@@ -95,21 +95,21 @@ class Real:
 @pytest.fixture
 async def real(request: pytest.FixtureRequest) -> AsyncIterator[Callable[..., Any]]:
     """Make clients of the real apiserver: ``await real()``; their connections are closed at the end."""
-    made: list[Real] = []
+    created: list[RealNode] = []
 
-    async def make(token: str = "admin-token") -> Real:
+    async def make(token: str = "admin-token") -> RealNode:
         path = Path(KUBECONFIG) if KUBECONFIG else request.getfixturevalue("cluster").kubeconfig(token)
-        made.append(await Real(path).load())
-        return made[-1]
+        created.append(await RealNode(path).load())
+        return created[-1]
 
     yield make
-    for one in made:
+    for one in created:
         await one.client.close()
 
 
 @pytest.fixture
 def foreign() -> bool:
-    """The apiserver is not of our own."""
+    """Return True if the apiserver is external, not started by the tests."""
     return bool(KUBECONFIG)
 
 

@@ -21,7 +21,7 @@ from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.election_contract import ElectionContract
 from cronstable.testing.fault_contract import ClaimFaultContract, LeaseFaultContract
 from cronstable.testing.host import FakeHost
-from cronstable.testing.lease_contract import LeaseDoor, LeaseStoreContract
+from cronstable.testing.lease_contract import LeaseHarness, LeaseStoreContract
 from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
 
@@ -29,7 +29,7 @@ NUMBERS: Iterator[int] = itertools.count()
 
 
 def record_of(lease: Any) -> LeaseRecord | None:
-    """What stands there, read by other means than the store's."""
+    """Decode the stored lease independently of the store."""
     spec = lease["spec"]
     if not spec.get("holderIdentity"):
         return None
@@ -38,8 +38,8 @@ def record_of(lease: Any) -> LeaseRecord | None:
     return LeaseRecord(holder, term["fence"], term["nonce"], float(spec["leaseDurationSeconds"]))
 
 
-class StandInDoor:
-    """Front and back door of the stand-in."""
+class StandInHarness:
+    """The contract harness for the stand-in."""
 
     def __init__(self, server: Any, node: Any) -> None:
         self.server, self._node = server, node
@@ -78,15 +78,15 @@ class StandInDoor:
 
     @asynccontextmanager
     async def rollback(self) -> AsyncIterator[None]:
-        """As after a restore of the etcd below: versions are counted a second time."""
+        """Simulate a restore of the apiserver's etcd, after which versions repeat."""
         server = self.server
         before = copy.deepcopy((server.leases, server.version, server.history))
         yield
         server.leases, server.version, server.history = before
 
 
-class RealDoor:
-    """Front and back door of one Lease of a real apiserver."""
+class RealHarness:
+    """The contract harness for one Lease of a real apiserver."""
 
     def __init__(self, real: Any) -> None:
         self._real = real
@@ -118,7 +118,7 @@ class RealDoor:
 
     @asynccontextmanager
     async def rollback(self) -> AsyncIterator[None]:
-        """As ``kubectl replace`` of a copy does: the same object with what it said then, in a new version."""
+        """Restore the old content under a new version, like ``kubectl replace``."""
         before = json.loads((await self._real.call("GET", self._name)).content)
         yield
         now = json.loads((await self._real.call("GET", self._name)).content)
@@ -127,7 +127,7 @@ class RealDoor:
 
 
 class _Cut:
-    """A transport that can be taken away."""
+    """A transport that can be disconnected."""
 
     def __init__(self, transport: Any) -> None:
         self._transport, self.down = transport, False
@@ -142,35 +142,35 @@ class _Cut:
 
 
 @pytest.fixture(params=["stand-in", pytest.param("real", marks=[pytest.mark.integration, pytest.mark.kubernetes])])
-async def door(request: pytest.FixtureRequest, server: Any, node: Any, real: Any) -> AsyncIterator[LeaseDoor]:
+async def door(request: pytest.FixtureRequest, server: Any, node: Any, real: Any) -> AsyncIterator[LeaseHarness]:
     if request.param == "stand-in":
-        yield StandInDoor(server(), node)
+        yield StandInHarness(server(), node)
     else:
-        made = RealDoor(await real())
-        yield made
-        await made.delete()
+        created = RealHarness(await real())
+        yield created
+        await created.delete()
 
 
 class TestKubernetesLease(LeaseStoreContract):
-    """The lease; the fixture ``door`` is of this module."""
+    """The lease contract."""
 
 
 class TestKubernetesMarks(RebootMarksContract):
-    """The marks."""
+    """The reboot marks contract."""
 
 
 class TestKubernetesClaims(ClaimLogContract):
-    """The claim log, which is inside the Lease."""
+    """The claim log contract."""
 
     lies_in_the_lease = True
 
 
 class TestKubernetesLeaseFaults(LeaseFaultContract):
-    """The lease while things go wrong."""
+    """The lease contract under faults."""
 
 
 class TestKubernetesClaimFaults(ClaimFaultContract):
-    """The claim log while things go wrong."""
+    """The claim log contract under faults."""
 
 
 def test_the_backend_is_certified_for_all_that_it_declares() -> None:
@@ -178,7 +178,7 @@ def test_the_backend_is_certified_for_all_that_it_declares() -> None:
 
 
 class KubernetesWorld:
-    """The backend as the daemon makes it. ``watching`` False: the role allows none, so that it polls."""
+    """The backend as the daemon builds it. It polls if ``watching`` is False."""
 
     def __init__(self, apiserver: Any, line: Any, path: str, *, watching: bool) -> None:
         self.server, self._line, self._watching = apiserver, line, watching
@@ -189,7 +189,7 @@ class KubernetesWorld:
 
     @property
     def bound(self) -> float:
-        """leaseDuration + 1.2 x retry (DESIGN 6, L1), and what a request may take."""
+        """The documented takeover bound of leaseDuration + 1.2 x retry, plus one request."""
         return 15 + 1.2 + 2.5
 
     def election(self, host: FakeHost) -> Election:

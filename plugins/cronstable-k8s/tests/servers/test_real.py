@@ -35,7 +35,7 @@ async def win(store: Any, me: Holder = A, nonce: str = "n0") -> Grant:
 
 
 async def eventually(call: Callable[[], Awaitable[Any]]) -> Any:
-    """What ``call`` gives once the store is available again."""
+    """Retry ``call`` until the store is available, and return its result."""
     with anyio.fail_after(PATIENCE):
         while True:
             try:
@@ -46,7 +46,7 @@ async def eventually(call: Callable[[], Awaitable[Any]]) -> Any:
 
 @pytest.fixture
 def own(request: pytest.FixtureRequest) -> Any:
-    """The apiserver of our own; whatever a kubeconfig names is not to be stopped or given roles."""
+    """Return the local apiserver. An external one must not be stopped or given roles."""
     if request.getfixturevalue("foreign"):
         pytest.skip("needs an apiserver of its own, and KUBECONFIG names another")
     return request.getfixturevalue("cluster")
@@ -54,7 +54,7 @@ def own(request: pytest.FixtureRequest) -> Any:
 
 @pytest.fixture
 def down(own: Any) -> Iterator[Any]:
-    """What is stopped in a test runs after it."""
+    """Restart the servers that a test has stopped."""
     yield own
     own.stop()
     own.start_etcd()
@@ -75,7 +75,7 @@ async def grant_role(real: Any, name: str, verbs: list[str]) -> None:
 
 
 async def allowed(store: Any) -> Any:
-    """The first observation under a role that was just made."""
+    """Wait until a new role takes effect, and return the first observation."""
     return await eventually(store.observe)
 
 
@@ -116,7 +116,7 @@ async def test_the_role_of_the_example_allows_the_watch_of_that_one_lease(own: A
     assert answers == [Vacant(grant.fence, ("r1",))]
 
 
-async def test_without_a_role_or_with_a_bad_token_nothing_is_vacant(own: Any, real: Any) -> None:
+async def test_missing_role_or_bad_token_is_not_a_vacancy(own: Any, real: Any) -> None:
     for token, code in (("plain-token", "403"), ("no-such-token", "401")):
         store = (await real(token)).store("test-forbidden")
         for call in (store.observe, lambda store=store: store.acquire(A, 60.0, nonce="n1")):
@@ -124,7 +124,7 @@ async def test_without_a_role_or_with_a_bad_token_nothing_is_vacant(own: Any, re
                 await call()
 
 
-async def test_a_missing_namespace_is_no_vacancy_that_can_be_filled(real: Any) -> None:
+async def test_missing_namespace_is_an_error(real: Any) -> None:
     client = await real()
     client.namespace = "test-nowhere"
     with pytest.raises(StoreUnavailable, match="is there a namespace test-nowhere"):
@@ -144,11 +144,11 @@ async def test_a_term_outlives_a_restart_of_the_apiserver(down: Any, real: Any) 
     assert answer.grant.fence == grant.fence
 
 
-async def test_an_etcd_that_hangs_costs_a_request_its_own_deadline_and_no_term(down: Any, real: Any) -> None:
+async def test_hung_etcd_times_out_a_request_but_keeps_the_term(down: Any, real: Any) -> None:
     client = await real()
     grant = await win(client.store("test-hang"))
     store = client.store("test-hang", timeout=1.0)
-    # So that the next request is the write: a new handle reads first.
+    # A new store reads first. Read now, so that the next request is the write.
     assert isinstance(await eventually(store.observe), Seen)
     down.send("etcd", signal.SIGSTOP)
     with anyio.fail_after(PATIENCE), pytest.raises(StoreUnavailable) as caught:
@@ -180,7 +180,7 @@ async def test_a_window_of_claims_fits_into_a_real_lease(real: Any) -> None:
 # -- Kubernetes' own client
 
 
-async def test_the_library_speaks_the_same(real: Any, kubeconfig: Any) -> None:
+async def test_official_client_behaves_like_the_http_transport(real: Any, kubeconfig: Any) -> None:
     client = await real()
     settings = parse({"kubeconfig": str(kubeconfig()), "clientLibrary": "library"})
     transport = await official_client.connect(client.host, settings)
@@ -208,7 +208,7 @@ async def test_the_library_speaks_the_same(real: Any, kubeconfig: Any) -> None:
     assert await one.observe() == Vacant(None)
 
 
-async def test_the_library_raises_nothing_but_what_a_transport_may(own: Any, real: Any, kubeconfig: Any) -> None:
+async def test_official_client_raises_only_transport_errors(own: Any, real: Any, kubeconfig: Any) -> None:
     client = await real()
     settings = parse({"kubeconfig": str(kubeconfig("no-such-token")), "clientLibrary": "library"})
     transport = await official_client.connect(client.host, settings)
