@@ -206,9 +206,9 @@ def test_an_acquisition_whose_answer_is_lost_leaves_nothing_or_is_adopted(model:
             await a.store.acquire(a.me, TTL, nonce="n1")
         assert failure.value.ambiguous
         a.line.cut, a.line.after = None, lambda url, path, body: None
-        stands = await a.store.observe()
-        assert isinstance(stands, Seen)
-        record = stands.record
+        current = await a.store.observe()
+        assert isinstance(current, Seen)
+        record = current.record
         assert (record.holder, record.nonce) == (a.me, "n1")
         adopted = Grant(record.holder, record.fence, record.nonce, record.ttl)
         assert (await a.renewed(adopted)).fence == record.fence

@@ -371,7 +371,7 @@ class Storm:
             first_end_after[win["fence"]] = earliest
             earliest = min(earliest, win["got"])
         for held in helds:
-            assert winner[held["fence"]] == held["who"], "a term was renewed by somebody else"
+            assert winner[held["fence"]] == held["who"], "a term was renewed by another node"
             assert held["sent"] < first_end_after[held["fence"]], "an older term was held after a newer one was won"
 
 

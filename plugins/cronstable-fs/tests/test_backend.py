@@ -250,7 +250,7 @@ def test_ineffective_locks_are_refused_with_the_documented_message(tmp_path: Pat
     run_in_virtual_time(scenario)
 
 
-def test_a_mount_that_hangs_at_start_elects_nobody_and_recovers_by_itself(tmp_path: Path) -> None:
+def test_a_mount_that_hangs_at_start_elects_no_leader_and_recovers_by_itself(tmp_path: Path) -> None:
     async def scenario() -> None:
         node = RunningElection(tmp_path, "a")
         node.host.threads.hang.add("cronstable-fs")

@@ -115,8 +115,8 @@ def test_error_at_any_call_raises_unavailable_and_keeps_acknowledged_data(
         bench.open()
         found = bench.read()
         assert found in (acknowledged, ["0", "1"])
-        stands = run(bench.store.get("d"))
-        assert stands.data in {written, b"1"}
+        current = run(bench.store.get("d"))
+        assert current.data in {written, b"1"}
         assert bench.inspect() == []
     pytest.fail("the work never came to its end")
 

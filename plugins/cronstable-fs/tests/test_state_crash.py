@@ -133,18 +133,18 @@ class Successor:
         assert self.run(self.store.read(stream, limit=1))[0].data == b"next"
 
     def holds_documents(self, model: Model, under_way: dict[str, Any]) -> None:
-        stands = self.run(self.store.get("D"))
-        found = stands.data.decode() if stands is not None else None
+        current = self.run(self.store.get("D"))
+        found = current.data.decode() if current is not None else None
         allowed = {model.documents.get("D")}
         if under_way["kind"] == "put":
             allowed.add(under_way["args"][1])
         if under_way["kind"] == "delete":
             allowed.add(None)
         assert found in allowed
-        assert self.run(self.store.put("D", b"next", stands.version if stands is not None else None)) is not None
+        assert self.run(self.store.put("D", b"next", current.version if current is not None else None)) is not None
 
-    async def take(self, stands: Any) -> int:
-        over = stands if hasattr(stands, "record") else None
+    async def take(self, current: Any) -> int:
+        over = current if hasattr(current, "record") else None
         held = await self.store.lease("slots/a").acquire(Holder("after", "a"), 30.0, nonce="after", over=over)
         assert isinstance(held, Held)
         return held.grant.fence
@@ -223,9 +223,9 @@ async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_reco
     after = Successor(scratch, run)
     run(after.store.open())
     assert after.damage() == []
-    stands = {record.name: record.data.decode() for record in run(after.store.read("s"))}
+    current = {record.name: record.data.decode() for record in run(after.store.read("s"))}
     aside = {path.stem for path in (scratch / "default" / "quarantine" / "records" / "s").glob("*.json")}
-    lowest = min(stands, default="9" * 20)
-    assert [name for name in names if name > lowest and name not in stands and name not in aside] == []
+    lowest = min(current, default="9" * 20)
+    assert [name for name in names if name > lowest and name not in current and name not in aside] == []
     reported = dict(acks)
-    assert all(reported.get(name, data) == data for name, data in stands.items())
+    assert all(reported.get(name, data) == data for name, data in current.items())

@@ -67,7 +67,7 @@ class Worker:
             case Vacant():
                 return await self.store.acquire(self.me, 15.0, nonce=nonce)
             case _:
-                raise AssertionError(f"nobody garbled the lease, yet: {standing}")
+                raise AssertionError(f"the lease is unexpectedly unreadable: {standing}")
 
 
 async def main(path: str, name: str, operations: int, seed: int) -> None:

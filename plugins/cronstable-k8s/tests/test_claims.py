@@ -214,3 +214,9 @@ def test_oldest_marks_of_other_job_sets_are_pruned_first() -> None:
         text = reboot_marks.add(text, "new", f"new-{number}", "m")
     assert len(reboot_marks.list_jobs(text, "new")) == 300
     assert reboot_marks.list_jobs(text, "old") == {f"old-{number}" for number in range(188, 400)}
+
+
+@pytest.mark.parametrize("key", ["nonces", "others"])
+@pytest.mark.parametrize("value", [None, 7, "\udc80", [7], {"a": 7}])
+def test_damaged_optional_key_does_not_hide_marks(key, value):
+    assert reboot_marks.list_jobs(json.dumps({"jobSetId": "id", "jobs": ["a"], key: value}), "id") == {"a"}

@@ -94,16 +94,16 @@ def test_faulted_call_never_reports_a_false_result(
         if call is renew:
             assert isinstance(found, Seen), "a renewal ended the term"
             assert found.record.fence == grant.fence
-            assert not isinstance(answer, Seen | Vacant), "the term stands, and its holder was told that it is over"
+            assert not isinstance(answer, Seen | Vacant), "a live term was reported as ended"
             if isinstance(answer, Held):
                 assert found.record.nonce == "n2"
         elif call is append:
-            stands = await other.read(1)
-            assert stands in (None, RECORD)
+            current = await other.read(1)
+            assert current in (None, RECORD)
             assert answer != Fenced()
             if isinstance(answer, Won | Taken):
-                assert stands == RECORD
-            elif stands is not None:
+                assert current == RECORD
+            elif current is not None:
                 assert isinstance(answer, StoreUnavailable)
                 assert answer.ambiguous
         elif call is mark:

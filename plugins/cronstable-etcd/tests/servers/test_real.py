@@ -354,10 +354,10 @@ async def test_mutual_tls_is_verified(make_cluster: Any, real: Any, authority: A
     await stranger.tls.load()
     with pytest.raises(StoreUnavailable, match="CERTIFICATE_VERIFY_FAILED"):
         await stranger.store.observe()
-    nobody = real(cluster.urls, files=TlsFiles(ca=authority.files.ca))
-    await nobody.tls.load()
+    anonymous = real(cluster.urls, files=TlsFiles(ca=authority.files.ca))
+    await anonymous.tls.load()
     with pytest.raises(StoreUnavailable):
-        await nobody.store.observe()
+        await anonymous.store.observe()
 
 
 async def test_certificate_rotation_keeps_the_term(make_cluster: Any, real: Any, authority: Authority) -> None:

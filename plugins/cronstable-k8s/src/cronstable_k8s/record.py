@@ -46,7 +46,7 @@ T = TypeVar("T")
 class _Metadata(Struct, frozen=True, rename="camel"):
     uid: Annotated[str, Meta(min_length=1)]
     resource_version: Annotated[str, Meta(min_length=1)]
-    annotations: dict[str, object] | None = None
+    annotations: object = None
 
 
 class _Document(Struct, frozen=True):
@@ -72,7 +72,7 @@ class Lease(Struct, frozen=True):
     def of(cls, document: Mapping[str, Json], at: float | None = None) -> Lease:
         """Decode parsed JSON. Raise ``ValidationError`` unless it is a Lease with a uid and a resourceVersion."""
         metadata = convert(document, _Document).metadata
-        annotations = {key: text for key, text in (metadata.annotations or {}).items() if isinstance(text, str)}
+        annotations = {key: text for key, text in _as_mapping(metadata.annotations).items() if isinstance(text, str)}
         spec, term = _as_mapping(document.get("spec")), parse_object(annotations.get(TERM))
         return cls(document, metadata.uid, metadata.resource_version, spec, annotations, term, at)
 
@@ -177,7 +177,7 @@ def coerce(value: object, kind: type[T], default: T) -> T:
     """Return ``value`` as ``kind``, or ``default`` if it has another type. Use it for fields that may be damaged."""
     try:
         return convert(value, kind)
-    except ValidationError:
+    except (ValidationError, UnicodeEncodeError):  # msgspec raises the latter for a lone surrogate
         return default
 
 
