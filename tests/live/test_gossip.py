@@ -1,4 +1,4 @@
-"""Three real daemons that have only each other: kill, stop and freeze them, cut their links, change their papers."""
+"""Gossip clusters of real daemons under kills, freezes, partitions and certificate changes."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ pytestmark = pytest.mark.integration
 
 INTERVAL, TIMEOUT = 1.0, 2.0
 BOUND = 2 * INTERVAL + TIMEOUT
-"""L1 for gossip, in seconds."""
+"""The documented failover time, in seconds."""
 SLACK = 15.0
-"""For a busy two-core machine; what is measured belongs in benchmarks, these tests only must not hang."""
+"""Extra seconds for a busy machine. These tests do not measure speed."""
 
 Fleet = Any
 Wait = Callable[[Callable[[], object], float, str], None]
@@ -41,7 +41,7 @@ MINUTELY = (
 
 
 class Link:
-    """A TCP proxy in a thread of its own: what connects to ``port`` reaches ``target`` while the link is up."""
+    """A TCP proxy in its own thread that forwards ``port`` to ``target`` while the link is up."""
 
     def __init__(self, target: int) -> None:
         self.target = target
@@ -63,7 +63,7 @@ class Link:
         try:
             far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.target)
         except OSError:
-            # As the target itself would answer: nobody listens.
+            # The target is not listening.
             writer.transport.abort()
             return
         self._pipes |= {writer, far_writer}
@@ -80,14 +80,14 @@ class Link:
         writer.close()
 
     async def _end(self) -> None:
-        """Those who carry bytes end when both their ends do; some may only now be on their way to the target."""
+        """Abort connections until all forwarding tasks have ended, including those that are still connecting."""
         while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
             for pipe in self._pipes:
                 pipe.transport.abort()
             await asyncio.wait(tasks, timeout=0.1)
         if self._server is not None:
             self._server.close()
-        # A transport that was told to end closes its socket in the next turn of the loop.
+        # An aborted transport closes its socket in the next iteration of the loop.
         await asyncio.sleep(0)
 
     def stop(self) -> None:
@@ -97,7 +97,7 @@ class Link:
         self._loop.close()
 
 
-class Papers:
+class Certificates:
     """Certificates of one CA, in files."""
 
     def __init__(self, directory: Path) -> None:
@@ -117,15 +117,15 @@ class Mesh:
     """Ports, certificates and one link for each ordered pair of nodes."""
 
     def __init__(self, directory: Path, ports: list[int], *, links: bool) -> None:
-        self.papers = Papers(directory)
+        self.certificates = Certificates(directory)
         self.ports = ports
         self.names = [f"node-{chr(97 + i)}" for i in range(len(ports))]
         pairs = [(i, j) for i in range(len(ports)) for j in range(len(ports)) if i != j] if links else []
         self.links = {pair: Link(ports[pair[1]]) for pair in pairs}
 
     def cluster_of(self, i: int, members: Collection[int] | None = None) -> str:
-        """The keys of node ``i`` in a cluster of ``members``, of all nodes without them."""
-        files = self.papers.issue(self.names[i])
+        """Return the cluster keys for node ``i``. ``members`` defaults to all nodes."""
+        files = self.certificates.issue(self.names[i])
         tls = ", ".join(f"{key}: {path}" for key, path in files.items())
         others = [j for j in (range(len(self.ports)) if members is None else members) if j != i]
         hosts = "".join(f"    - host: 127.0.0.1:{self._port(i, j)}\n" for j in others)
@@ -139,7 +139,7 @@ class Mesh:
         return link.port if link is not None else self.ports[j]
 
     def cut(self, i: int, *, up: bool = False) -> None:
-        """Node ``i`` and the others hear nothing of each other any more."""
+        """Cut all links of node ``i``, or restore them."""
         for (x, y), link in self.links.items():
             if i in (x, y):
                 link.up = up
@@ -151,19 +151,19 @@ class Mesh:
 
 @pytest.fixture
 def make_mesh(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[Callable[..., Mesh]]:
-    made: list[Mesh] = []
+    meshes: list[Mesh] = []
 
     def make(count: int = 3, *, links: bool = False) -> Mesh:
-        made.append(Mesh(tmp_path, free_ports(count), links=links))
-        return made[-1]
+        meshes.append(Mesh(tmp_path, free_ports(count), links=links))
+        return meshes[-1]
 
     yield make
-    for mesh in made:
+    for mesh in meshes:
         mesh.close()
 
 
 def settle(fleet: Fleet, waiting: Wait) -> None:
-    """Until the lowest name leads and everybody knows; a node that was up earlier may lead before."""
+    """Wait until all nodes agree that the lowest name leads."""
     fleet.wait_until_whole()
     waiting(lambda: fleet.leaders() == [fleet.nodes[0]], BOUND + SLACK, "the lowest name to lead")
     fleet.wait_until_whole()
@@ -193,7 +193,7 @@ def test_three_that_start_at_once_elect_the_lowest_name_and_run_each_occurrence_
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_leader_that_ends_is_replaced_and_takes_over_again_without_two(
+def test_a_stopped_leader_is_replaced_and_returns_without_overlap(
     fleet: Fleet, waiting: Wait, rounds: int, number: int
 ) -> None:
     for _ in range(rounds):
@@ -223,7 +223,7 @@ def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(
     assert duplicates(fleet) == []
 
 
-def test_many_short_stalls_double_nothing(fleet: Fleet, waiting: Wait, rounds: int) -> None:
+def test_short_stalls_cause_no_duplicate_runs(fleet: Fleet, waiting: Wait, rounds: int) -> None:
     pause = threading.Event()
     for turn in range(4 * rounds):
         old = fleet.wait_for_leader(30)
@@ -256,17 +256,17 @@ def test_a_cut_off_leader_steps_down_and_the_majority_goes_on(
 
 
 def test_the_fleet_shows_what_every_node_runs_in_the_documented_form(fleet: Fleet, waiting: Wait, repo: Path) -> None:
-    def told() -> dict[str, Any]:
+    def query() -> dict[str, Any]:
         with urllib.request.urlopen(f"http://127.0.0.1:{fleet.nodes[2].port}/fleet", timeout=10) as answer:
             found: dict[str, Any] = json.loads(answer.read())
         return found
 
     def ran() -> bool:
-        of = {node["node_name"]: node["jobs"] for node in told()["nodes"]}
+        of = {node["node_name"]: node["jobs"] for node in query()["nodes"]}
         return bool(of.get("node-a") and of["node-a"]["tick"]["last"])
 
     waiting(ran, BOUND + SLACK, "the runs of the leader to be known")
-    document = told()
+    document = query()
     page = (repo / "docs" / "http-api.md").read_text(encoding="utf-8")
     example = json.loads(page.partition("### GET /fleet")[2].partition("```json\n")[2].partition("```")[0])
     assert document.keys() == example.keys()
@@ -281,7 +281,7 @@ def test_the_fleet_shows_what_every_node_runs_in_the_documented_form(fleet: Flee
     assert summary["last"]["outcome"] == "success"
 
 
-def test_a_second_node_of_one_name_closes_the_gate_until_it_goes(fleet: Fleet, tmp_path: Path, waiting: Wait) -> None:
+def test_a_duplicate_name_stops_leader_jobs_until_it_leaves(fleet: Fleet, tmp_path: Path, waiting: Wait) -> None:
     twin = fleet.nodes[2]
     twin.send(signal.SIGKILL)
     twin.wait(10)
@@ -301,7 +301,7 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
 ) -> None:
     mesh = make_mesh()
     fleet = make_fleet(backend_of=mesh.cluster_of)
-    mesh.papers.issue("node-a", ca=trustme.CA())
+    mesh.certificates.issue("node-a", ca=trustme.CA())
     fleet.start()
     waiting(lambda: fleet.leaders() == [fleet.nodes[1]], 30, "the others to elect")
 
@@ -327,14 +327,14 @@ def test_a_job_due_while_the_leader_was_stopped_runs_once(
     due = datetime.fromtimestamp(boundary, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
     def ran() -> list[str]:
-        """Who started this one; the boundary before it may have passed while the fleet settled."""
+        """Return the nodes that started this occurrence, ignoring earlier ones."""
         return [node for node, scheduled, _ in fleet.occurrences() if scheduled == due]
 
     waiting(ran, BOUND + SLACK, "the job")
     assert ran() == [old.name], "late, but nobody else had led"
 
 
-def test_the_check_of_a_configuration_names_what_gossip_needs(tmp_path: Path) -> None:
+def test_validation_names_missing_gossip_keys(tmp_path: Path) -> None:
     config = tmp_path / "bare.yaml"
     config.write_text("jobs: []\ncluster: {electLeader: true}\n")
     command = [sys.executable, "-m", "cronstable", "-c", str(config), "--validate-config"]
@@ -362,11 +362,11 @@ def test_a_mesh_beside_a_lease_shows_the_fleet_and_its_edit_keeps_the_leader(
         with urllib.request.urlopen(f"http://127.0.0.1:{node.port}/fleet", timeout=5) as answer:
             return list(json.load(answer)["nodes"])
 
-    def told() -> bool:
+    def query() -> bool:
         found = [nodes(node) for node in fleet.nodes]
         return all(len(both) == 2 and all(n["jobs"] is not None and n["node_stats"] for n in both) for both in found)
 
-    waiting(told, 60, "both nodes to show both")
+    waiting(query, 60, "both nodes to show both")
     assert [node["node_name"] for node in nodes(fleet.nodes[1])] == ["node-b", "node-a"]
     leader = fleet.wait_for_leader(30)
     fence = leader.cluster()["lease"]["fence"]
@@ -381,7 +381,7 @@ def test_a_mesh_beside_a_lease_shows_the_fleet_and_its_edit_keeps_the_leader(
     assert "leadership lost" not in leader.log.read_text()
 
 
-def test_an_edit_that_meets_a_half_written_certificate_ends_no_election_and_counts_when_it_is_whole(
+def test_an_edit_with_a_half_written_certificate_applies_once_it_is_complete(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     mesh = make_mesh()
@@ -389,7 +389,7 @@ def test_an_edit_that_meets_a_half_written_certificate_ends_no_election_and_coun
     fleet.start()
     settle(fleet, waiting)
     leader = fleet.nodes[0]
-    certificate = mesh.papers.directory / f"{leader.name}-cert.pem"
+    certificate = mesh.certificates.directory / f"{leader.name}-cert.pem"
 
     def reload() -> Any:
         with urllib.request.urlopen(f"http://127.0.0.1:{leader.port}/summary", timeout=30) as answer:
@@ -410,7 +410,7 @@ def test_an_edit_that_meets_a_half_written_certificate_ends_no_election_and_coun
     settle(fleet, waiting)
 
 
-def asked_for_all(node: Any) -> dict[str, Any]:
+def fetch_fleet_decisions(node: Any) -> dict[str, Any]:
     with urllib.request.urlopen(
         f"http://127.0.0.1:{node.port}/jobs/tick/decisions?fleet=true&limit=50", timeout=5
     ) as answer:
@@ -418,18 +418,18 @@ def asked_for_all(node: Any) -> dict[str, Any]:
         return found
 
 
-def one_tells_for_all(fleet: Any, channel: str, waiting: Wait) -> None:
-    """Whoever is asked says what each node decided about one time; one that is killed is named, and costs no more."""
+def check_fleet_decisions(fleet: Any, channel: str, waiting: Wait) -> None:
+    """Check that a node returns all nodes' decisions on one occurrence, and names a killed node."""
     waiting(lambda: len(fleet.occurrences()) >= 3, 60, "three occurrences")
     name, due, _ = fleet.occurrences()[-1]
     wanted = {node.name: "run" if node.name == name else "skip" for node in fleet.nodes}
 
-    def told(node: Any) -> dict[str, str]:
-        rows = asked_for_all(node)["decisions"]
+    def query(node: Any) -> dict[str, str]:
+        rows = fetch_fleet_decisions(node)["decisions"]
         at = datetime.fromisoformat(due)
         return {row["node"]: row["verdict"] for row in rows if datetime.fromisoformat(row["scheduled_at"]) == at}
 
-    waiting(lambda: [told(node) for node in fleet.nodes] == [wanted] * len(fleet.nodes), 30, "each to tell for all")
+    waiting(lambda: [query(node) for node in fleet.nodes] == [wanted] * len(fleet.nodes), 30, "each to tell for all")
     first, *_, last = [node for node in fleet.nodes if node.name != name]
     command = [sys.executable, "-m", "cronstable", "why", "tick", due, "--url", f"http://127.0.0.1:{first.port}"]
     said = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
@@ -439,7 +439,7 @@ def one_tells_for_all(fleet: Any, channel: str, waiting: Wait) -> None:
     assert {f"  skipped on {node}: another node leads (not-leader)" for node in wanted if node != name} <= set(lines)
     last.send(signal.SIGKILL)
     last.wait(10)
-    found = asked_for_all(first)
+    found = fetch_fleet_decisions(first)
     assert found["channel"] == channel
     assert {node["node"]: node["answered"] for node in found["nodes"]} == {
         node.name: node is not last for node in fleet.nodes
@@ -451,16 +451,16 @@ def one_tells_for_all(fleet: Any, channel: str, waiting: Wait) -> None:
     assert [line for line in said.stdout.splitlines() if line.startswith(f"no answer from {last.name}: ")]
 
 
-def test_one_gossip_node_tells_why_for_all_and_names_who_was_killed(
+def test_one_gossip_node_returns_the_decisions_of_all(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     fleet = make_fleet(3, backend_of=make_mesh(3).cluster_of)
     fleet.start()
     settle(fleet, waiting)
-    one_tells_for_all(fleet, "gossip", waiting)
+    check_fleet_decisions(fleet, "gossip", waiting)
 
 
-def test_beside_a_lease_one_node_of_the_mesh_tells_why_for_all_and_without_it_for_itself(
+def test_a_lease_node_returns_fleet_decisions_only_with_a_mesh(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, tmp_path: Path
 ) -> None:
     mesh = make_mesh(3)
@@ -473,13 +473,13 @@ def test_beside_a_lease_one_node_of_the_mesh_tells_why_for_all_and_without_it_fo
     fleet = make_fleet(3, backend_of=backend_of)
     fleet.start()
     fleet.wait_until_whole()
-    one_tells_for_all(fleet, "observability", waiting)
+    check_fleet_decisions(fleet, "observability", waiting)
     alone = next(node for node in fleet.nodes if node.alive)
     config = alone.config.read_text()
     alone.config.write_text(config[: config.index("  observability:")] + config[config.index("jobs:") :])
     alone.send(signal.SIGHUP)
-    waiting(lambda: asked_for_all(alone)["channel"] == "none", 60, "the mesh to be gone")
-    found = asked_for_all(alone)
+    waiting(lambda: fetch_fleet_decisions(alone)["channel"] == "none", 60, "the mesh to be gone")
+    found = fetch_fleet_decisions(alone)
     assert [node["node"] for node in found["nodes"]] == [alone.name] == [*{row["node"] for row in found["decisions"]}]
 
 
@@ -499,7 +499,7 @@ class Migration:
         self.names = {node.name: i for i, node in enumerate(fleet.nodes)}
 
     def edit(self, node: Any, *, cluster: bool = True, elects: bool = False) -> None:
-        """Right after an occurrence, so that there is time until the next one."""
+        """Edit the configuration just after an occurrence, to leave time before the next."""
         count = len(self.fleet.occurrences())
         text = node.config.read_text()
         head, tail = text[: text.index("cluster:")] if "cluster:" in text else text.split("jobs:")[0], text
@@ -512,7 +512,7 @@ class Migration:
             node.send(signal.SIGHUP)
 
     def runs(self, more: int = 2) -> None:
-        """So many more occurrences."""
+        """Wait for ``more`` further occurrences."""
         count = len({at for _, at, _ in self.fleet.occurrences()})
         self.waiting(lambda: len({at for _, at, _ in self.fleet.occurrences()}) >= count + more, 60, "occurrences")
 
@@ -541,7 +541,7 @@ def test_one_node_becomes_a_cluster_and_one_node_again_and_no_occurrence_is_lost
     first.start()
     waiting(lambda: fleet.occurrences(), 60, "the single node to run")
     for node in (first, *others):
-        # Attestation first: every replica still runs everything, and they are seen to agree.
+        # First without an election: the replicas agree, and each still runs every job.
         way.edit(node)
         if node is not first:
             node.start()
@@ -581,7 +581,7 @@ def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_
     for what, (pairs, leader) in broken.items():
         for pair in pairs:
             mesh.links[pair].up = False
-        # Whoever leads now is of a majority that agrees in both directions.
+        # The leader must belong to a majority with links in both directions.
         waiting(lambda: noticed(fleet), 60, f"{what}: the break to be noticed")
         waiting(lambda leader=leader: fleet.leaders() == [leader], 60, f"{what}: {leader.name} to lead")  # type: ignore[misc]
         for pair in pairs:
@@ -596,7 +596,7 @@ def noticed(fleet: Fleet) -> bool:
     return any(peer["status"] != "agreed" for view in views if view for peer in view["peers"])
 
 
-def test_certificates_renewed_while_it_runs_cost_no_leader(
+def test_certificate_rotation_keeps_the_leader(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     mesh = make_mesh()
@@ -604,7 +604,7 @@ def test_certificates_renewed_while_it_runs_cost_no_leader(
     fleet.start()
     settle(fleet, waiting)
     for name in mesh.names:
-        mesh.papers.issue(name)
+        mesh.certificates.issue(name)
     changed = "the certificates changed and are in use"
     waiting(lambda: all(changed in node.log.read_text() for node in fleet.nodes), 150, "the rotation")
     fleet.wait_until_whole()
@@ -635,7 +635,7 @@ class Members:
         return [peer["status"] for peer in self.shown(i, "peers") or []]
 
 
-def test_three_grow_to_five_and_double_nothing_and_the_fifth_is_shut_out_when_its_certificate_ends(
+def test_three_grow_to_five_without_duplicates_and_an_expired_node_is_excluded(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     mesh = make_mesh(5)
@@ -660,7 +660,7 @@ def test_three_grow_to_five_and_double_nothing_and_the_fifth_is_shut_out_when_it
     last = fleet.nodes[4]
     last.send(signal.SIGKILL)
     last.wait(10)
-    mesh.papers.issue(last.name, not_after=datetime(2020, 1, 1, tzinfo=UTC))
+    mesh.certificates.issue(last.name, not_after=datetime(2020, 1, 1, tzinfo=UTC))
     last.start()
     waiting(lambda: of.statuses(0) == ["agreed", "agreed", "agreed", "untrusted"], 60, "it to be untrusted")
     assert "expired" in of.shown(0, "peers")[3]["last_error"]
@@ -670,12 +670,12 @@ def test_three_grow_to_five_and_double_nothing_and_the_fifth_is_shut_out_when_it
 
 
 SLOW = 5.0
-"""Seconds: an interval beside which it does not count how long a process takes to start."""
+"""A poll interval, in seconds, that is long compared with a process start."""
 SHARED = "  - name: NAME\n    command: 'true'\n    schedule: \"* * * * * * *\"\n    clusterPolicy: Leader\n"
 
 
-class Ticker:
-    """A thread that does nothing but look at the clock: what it misses, everybody on this machine missed."""
+class StallDetector:
+    """A thread that watches the clock to detect stalls of the whole machine."""
 
     STEP = 0.05
     LATE = 0.25
@@ -685,7 +685,7 @@ class Ticker:
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
-    def __enter__(self) -> Ticker:
+    def __enter__(self) -> StallDetector:
         self._thread.start()
         return self
 
@@ -701,23 +701,20 @@ class Ticker:
                 self.standstills.append((before + self.STEP, now))
             before = now
 
-    def stood_still(self, begin: float, end: float) -> float:
-        """Seconds of that time."""
+    def measure_stall(self, begin: float, end: float) -> float:
+        """Return the seconds for which the machine stalled between ``begin`` and ``end``."""
         return sum(max(0.0, min(end, b) - max(begin, a)) for a, b in self.standstills)
 
 
 class Owners:
-    """Which occurrences of which shared job had an owner, as the nodes themselves decided at their own clocks.
-
-    What was late to start had one all the same, so this is no measure of how busy the machine is.
-    """
+    """The occurrences of each job that had an owner. It uses the nodes' decisions, so late starts do not matter."""
 
     def __init__(self, fleet: Fleet, jobs: Collection[str]) -> None:
         self._fleet = fleet
         self._owned: dict[str, set[float]] = {job: set() for job in jobs}
 
     def note(self) -> None:
-        """Ask every node that runs what it decided: the next one to be stopped takes what it knows with it."""
+        """Collect the decisions of all running nodes, because a restart clears them."""
         for node in (node for node in self._fleet.nodes if node.alive):
             for job, times in self._owned.items():
                 url = f"http://127.0.0.1:{node.port}/jobs/{job}/decisions?limit=1000"
@@ -730,19 +727,19 @@ class Owners:
                 }
 
     def seen(self) -> bool:
-        """Each job has had an owner."""
+        """Return whether each job has had an owner."""
         self.note()
         return all(self._owned.values())
 
     def spans(self) -> dict[str, list[tuple[float, float]]]:
-        """From each owned occurrence to the next: nobody owned the job for less than that long."""
+        """Return the intervals between each job's consecutive owned occurrences."""
         return {job: list(pairwise(sorted(times))) for job, times in self._owned.items()}
 
 
 def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_intervals(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, rounds: int
 ) -> None:
-    """Ten restarts; with ``CRONSTABLE_ENDURANCE_ROUNDS=10`` a hundred, in eight minutes. Who runs is connected."""
+    """Restart ten times, or a hundred times (eight minutes) with ``CRONSTABLE_ENDURANCE_ROUNDS=10``."""
     mesh = make_mesh()
 
     def spread(i: int) -> str:
@@ -763,7 +760,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     owners = Owners(fleet, jobs)
     waiting(owners.seen, 30, "each job to have an owner")
     order = random.Random(5)
-    with Ticker() as ticker:
+    with StallDetector() as ticker:
         for _ in range(10 if rounds <= 2 else 10 * rounds):
             node = order.choice(fleet.nodes)
             for again in (True, False):
@@ -773,12 +770,12 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
                 node.start()
                 if not again or order.random() < 0.7:
                     break
-                # One that is stopped again before the others have taken it in.
+                # Stop the node again before its peers have acknowledged it.
                 waiting(node.cluster, 60, "it to answer")
             waiting(connected, 60, "all to agree again")
         owners.note()
     longest = {
-        job: max((after - before - ticker.stood_still(before, after), after - before) for before, after in spans)
+        job: max((after - before - ticker.measure_stall(before, after), after - before) for before, after in spans)
         for job, spans in owners.spans().items()
     }
     print(f"the longest seconds between two owned occurrences, without standstills and with them: {longest}")
@@ -786,7 +783,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     assert {job: gap for job, gap in longest.items() if gap[0] > 2 * SLOW} == {}
 
 
-def test_a_stranger_with_papers_at_a_members_address_is_a_new_member_and_leads_only_alone(
+def test_a_replacement_node_at_a_members_address_never_leads_beside_another(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     mesh = make_mesh()
@@ -798,7 +795,7 @@ def test_a_stranger_with_papers_at_a_members_address_is_a_new_member_and_leads_o
     for text, leader in ((before.replace("nodeName: node-c", "nodeName: node-0"), place), (before, fleet.nodes[0])):
         place.send(signal.SIGKILL)
         place.wait(10)
-        mesh.papers.issue("node-c")
+        mesh.certificates.issue("node-c")
         place.config.write_text(text)
         place.start()
         waiting(lambda leader=leader: fleet.leaders() == [leader], 60, "the first name to lead")  # type: ignore[misc]
@@ -810,10 +807,10 @@ def test_a_stranger_with_papers_at_a_members_address_is_a_new_member_and_leads_o
 
 
 THIN = "a b: ad ae bc bd"
-"""One line of the list: who leads, and between whom there still is a link."""
+"""An entry of thin-bridges.txt: the leaders, then the working links."""
 
 
-def test_two_of_five_lead_on_a_thin_bridge_as_the_list_says_and_one_once_it_is_whole(
+def test_a_thin_bridge_gives_two_leaders_until_the_network_heals(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, repo: Path
 ) -> None:
     assert THIN in (repo / "plugins" / "cronstable-gossip" / "thin-bridges.txt").read_text().splitlines()
@@ -836,7 +833,7 @@ def test_two_of_five_lead_on_a_thin_bridge_as_the_list_says_and_one_once_it_is_w
     waiting(lambda: fleet.leaders() == [fleet.nodes[0]], 60, "one to lead again")
 
 
-def test_two_lists_that_differ_in_one_member_are_said_and_the_work_goes_on_with_one_leader(
+def test_one_differing_member_is_logged_and_jobs_continue(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
     mesh = make_mesh(4)

@@ -1,4 +1,4 @@
-"""A cluster of pure nodes on a graph of who can reach whom, and the same over real elections in virtual time."""
+"""Test clusters: pure nodes on a reachability graph, and real elections on an in-memory network in virtual time."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import pytest
 from anyio.abc import TaskGroup, TaskStatus
 from cronstable_gossip import payload
 from cronstable_gossip.backend import GossipElection
-from cronstable_gossip.cluster_state import Derived, derive, members
-from cronstable_gossip.model import Failed, Me, Peer, Report, Seen, observe
+from cronstable_gossip.cluster_state import ClusterState, derive, list_members
+from cronstable_gossip.model import LocalNode, Peer, PollFailure, PollSuccess, Report, observe
 from cronstable_gossip.settings import Address, Settings, TlsFiles
 from cronstable_gossip.wire import Caller, Reply, Responder, Untrusted
 from hypothesis import HealthCheck, settings
@@ -29,10 +29,10 @@ settings.register_profile(
 settings.load_profile("cronstable")
 
 Edges = frozenset[tuple[str, str]]
-"""(who asks, who is asked)."""
+"""Directed links, as (client, server)."""
 
 
-def me_of(name: str, **changes: object) -> Me:
+def build_local_node(name: str, **changes: object) -> LocalNode:
     facts: dict[str, object] = {
         "name": name,
         "instance_id": f"i-{name}",
@@ -41,18 +41,18 @@ def me_of(name: str, **changes: object) -> Me:
         "distribution": "single-leader",
         "elect_leader": True,
     }
-    return Me(**{**facts, **changes})  # type: ignore[arg-type]
+    return LocalNode(**{**facts, **changes})  # type: ignore[arg-type]
 
 
 class Graph:
-    """Nodes that ask each other in rounds, all at once, until nothing changes: the converged views of a graph."""
+    """Nodes that poll each other in synchronous rounds until their views converge."""
 
     def __init__(self, names: Iterable[str], edges: Edges, *, distribution: str = "single-leader") -> None:
         self.names = tuple(names)
         self.edges = edges
-        self.me = {name: me_of(name, distribution=distribution) for name in self.names}
+        self.me = {name: build_local_node(name, distribution=distribution) for name in self.names}
         self.peers = {name: tuple(Peer(other) for other in self.names if other != name) for name in self.names}
-        self.views: dict[str, Derived] = {}
+        self.views: dict[str, ClusterState] = {}
 
     def report(self, name: str) -> Report:
         view = self.views[name]
@@ -65,7 +65,7 @@ class Graph:
             view.size,
             me.distribution,
             me.elect_leader,
-            members(peers, me),
+            list_members(peers, me),
             view.live - {name},
             frozenset(view.vouched),
         )
@@ -78,7 +78,9 @@ class Graph:
             self.peers[name] = tuple(
                 observe(
                     peer,
-                    Seen(reports[peer.host], 0.0, 0.0) if (name, peer.host) in self.edges else Failed("no route", 0.0),
+                    PollSuccess(reports[peer.host], 0.0, 0.0)
+                    if (name, peer.host) in self.edges
+                    else PollFailure("no route", 0.0),
                     self.me[name],
                 )
                 for peer in before[name]
@@ -89,7 +91,7 @@ class Graph:
             for new, old in zip(self.peers[name], before[name], strict=True)
         )
 
-    def converge(self) -> Mapping[str, Derived]:
+    def converge(self) -> Mapping[str, ClusterState]:
         for _ in range(4 * len(self.names)):
             if not self.round():
                 return self.views
@@ -102,11 +104,10 @@ LATENCY = 0.004
 
 
 class Network:
-    """Who answers, and what is broken between whom: ``errors``, ``silent`` and ``untrusted`` hold (asker, asked).
+    """An in-memory network. ``errors``, ``silent`` and ``untrusted`` hold broken links as (client, server).
 
-    ``questions``: for decisions, as they were asked; ``forged``: what nodes answer to these, or how they fail.
-    ``lines``: open connections, and who is told when they end. ``hangs_up``: that they are; not so where something
-    between the nodes keeps the near half of a connection.
+    ``questions`` records decision queries, and ``forged`` overrides their responses. ``connections`` maps open
+    connections to their hang-up callbacks. Clear ``hangs_up`` to imitate a proxy that hides closed connections.
     """
 
     def __init__(self) -> None:
@@ -115,7 +116,7 @@ class Network:
         self.silent: set[tuple[str, str]] = set()
         self.untrusted: set[tuple[str, str]] = set()
         self.asked: list[tuple[str, str, int]] = []
-        self.lines: dict[tuple[str, str], Callable[[], None]] = {}
+        self.connections: dict[tuple[str, str], Callable[[], None]] = {}
         self.hangs_up = True
         self.questions: list[tuple[str, str, str, int]] = []
         self.forged: dict[str, bytes | Exception] = {}
@@ -130,7 +131,7 @@ class Network:
         self.untrusted.clear()
 
 
-class Wire:
+class MemoryTransport:
     """One node's transport on a ``Network``."""
 
     def __init__(self, network: Network, host: FakeHost, peers: tuple[str, ...], instance_id: str) -> None:
@@ -150,9 +151,9 @@ class Wire:
     async def close(self) -> None:
         me, network = self._host.name, self._network
         network.open.pop(me, None)
-        for line in [line for line in network.lines if me in line]:
-            hung_up = network.lines.pop(line)
-            if line[1] == me and network.hangs_up and line not in network.errors | network.silent:
+        for link in [link for link in network.connections if me in link]:
+            hung_up = network.connections.pop(link)
+            if link[1] == me and network.hangs_up and link not in network.errors | network.silent:
                 asyncio.get_running_loop().call_later(LATENCY, hung_up)
 
     async def rotate(self) -> None:
@@ -172,25 +173,27 @@ class Wire:
             raise ConnectionRefusedError("refused")
         return self._network.open[link[1]]
 
-    async def ask(self, index: int, etag: str | None, timeout: float) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: float) -> Reply:
         responder = await self._reach(index, timeout)
-        reply = responder.peer(Caller(etag, self._instance_id))
+        reply = responder.handle_poll(Caller(etag, self._instance_id))
         self._network.asked.append((self._host.name, self._peers[index], reply.status))
         if self._responder is not None:
-            self._network.lines[self._host.name, self._peers[index]] = partial(self._responder.hung_up, index)
+            self._network.connections[self._host.name, self._peers[index]] = partial(
+                self._responder.handle_hangup, index
+            )
         await anyio.sleep(LATENCY)
         return reply
 
-    async def decisions(self, index: int, job: str, limit: int, timeout: float) -> bytes:
+    async def fetch_decisions(self, index: int, job: str, limit: int, timeout: float) -> bytes:
         self._network.questions.append((self._host.name, self._peers[index], job, limit))
         responder = await self._reach(index, timeout)
         forged = self._network.forged.get(self._peers[index])
         if isinstance(forged, Exception):
             raise forged
-        return forged if forged is not None else responder.decisions(job, limit)()
+        return forged if forged is not None else responder.prepare_decisions(job, limit)()
 
     async def push(self, index: int, body: bytes, timeout: float) -> None:
-        assert (await self._reach(index, timeout)).take(body)
+        assert (await self._reach(index, timeout)).handle_push(body)
 
 
 class Member:
@@ -223,7 +226,10 @@ class Member:
             interval=interval,
         )
         self.election = GossipElection(
-            context, self.host, section, lambda instance_id: Wire(network, self.host, self.peers, instance_id)
+            context,
+            self.host,
+            section,
+            lambda instance_id: MemoryTransport(network, self.host, self.peers, instance_id),
         )
         self.scope = anyio.CancelScope()
         self.ended = anyio.Event()
@@ -249,7 +255,7 @@ class _Ready:
 
 
 class Cluster:
-    """Members on one network. ``seen``: moments at which two of them led."""
+    """The members of one network. ``double`` records the moments at which two of them led."""
 
     def __init__(self, tasks: TaskGroup, **options: object) -> None:
         self.network = Network()
@@ -282,7 +288,7 @@ class Cluster:
         return [name for name, member in self.members.items() if member.leads]
 
     async def watch(self) -> None:
-        """Look a hundred times a second whether two lead."""
+        """Check for two leaders a hundred times per second."""
         while True:
             found = self.leaders()
             if len(found) > 1:
@@ -319,8 +325,8 @@ def graph() -> type[Graph]:
 
 
 @pytest.fixture(scope="session")
-def make_me() -> Callable[..., Me]:
-    return me_of
+def make_me() -> Callable[..., LocalNode]:
+    return build_local_node
 
 
 @pytest.fixture(scope="session")

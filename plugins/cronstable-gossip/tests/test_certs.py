@@ -1,4 +1,4 @@
-"""``cronstable certs``: what it makes is what the backend loads."""
+"""``cronstable certs`` creates certificates that the backend can use."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 from cronstable_gossip import certs as module
-from cronstable_gossip.certificates import expiries, load
+from cronstable_gossip.certificates import load, read_expiries
 from cronstable_gossip.settings import TlsFiles
 
 
@@ -21,22 +21,22 @@ def files(directory: Path, name: str) -> TlsFiles:
     return TlsFiles(str(directory / "ca.pem"), str(directory / f"{name}.pem"), str(directory / f"{name}.key"))
 
 
-def test_the_certificates_load_and_hold_under_their_names(tmp_path: Path) -> None:
+def test_certificates_load_and_verify_for_their_host_names(tmp_path: Path) -> None:
     done = run(tmp_path, "cron-a=cron-a.internal,::1", "cron-b")
     assert done.exit_code == 0, done.output
     assert "for trying out only" in done.output
     server, client = load(files(tmp_path, "cron-a")).server, load(files(tmp_path, "cron-b")).client
     for name in ("cron-a", "cron-a.internal", "localhost", "127.0.0.1", "::1"):
-        shake(server, client, name)
+        perform_handshake(server, client, name)
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake(server, client, "cron-b")
+        perform_handshake(server, client, "cron-b")
     assert {path.name for path in tmp_path.iterdir()} == {
         *("ca.pem", "ca.key", "ca.srl", "cron-a.pem", "cron-a.key", "cron-b.pem", "cron-b.key")
     }
 
 
-def shake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> None:
-    """A whole handshake in memory."""
+def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> None:
+    """Perform a TLS handshake in memory."""
     a, b = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
         client.wrap_bio(a, b, server_hostname=name),
@@ -50,7 +50,7 @@ def shake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> None:
                 continue
 
 
-def test_keys_are_for_the_owner_alone(tmp_path: Path) -> None:
+def test_keys_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     assert run(tmp_path, "a").exit_code == 0
     for key in ("ca.key", "a.key"):
         assert stat.S_IMODE((tmp_path / key).stat().st_mode) == 0o600
@@ -61,7 +61,7 @@ def test_a_second_call_uses_the_ca_and_overwrites_nothing(tmp_path: Path) -> Non
     authority = (tmp_path / "ca.pem").read_bytes()
     assert run(tmp_path, "b", "--days", "3").exit_code == 0
     assert (tmp_path / "ca.pem").read_bytes() == authority
-    (first,), (second,) = (list(expiries((tmp_path / f"{n}.pem").read_bytes())) for n in "ab")
+    (first,), (second,) = (list(read_expiries((tmp_path / f"{n}.pem").read_bytes())) for n in "ab")
     assert 26 * 86_400 < first - second < 28 * 86_400
     again = run(tmp_path, "a")
     assert again.exit_code == 1
@@ -75,14 +75,14 @@ def test_a_bad_name_is_refused_before_anything_is_made(tmp_path: Path, node: str
     assert not (tmp_path / "new").exists()
 
 
-def test_without_openssl_it_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_openssl_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     done = run(tmp_path, "a")
     assert done.exit_code == 1
     assert "openssl is not installed" in done.output
 
 
-def test_a_directory_that_cannot_be_made_or_written_to_is_named_with_the_remedy(tmp_path: Path) -> None:
+def test_an_unwritable_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     (tmp_path / "taken" / "ca.cnf").mkdir(parents=True)
     (tmp_path / "started" / "a.ext").mkdir(parents=True)

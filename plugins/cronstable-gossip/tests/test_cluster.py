@@ -1,4 +1,4 @@
-"""Whole clusters in virtual time: the shipped election over a network in memory, with every fault it can have."""
+"""Whole clusters in virtual time, on an in-memory network with injected faults."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from cronstable.testing.clock import always, until
 
 Play = Callable[..., Any]
 MARK_DEADLINE, START_DEADLINE = 30.0, 60.0
-"""Seconds that the host gives the mark of an @reboot run, and the start of an election."""
+"""The host's timeout, in seconds, for marking an @reboot run and for starting an election."""
 
 
 def one_leader(cluster: Any, name: str | None = None) -> Callable[[], bool]:
@@ -32,7 +32,7 @@ async def leader(cluster: Any, name: str | None = None, *, within: float | None 
 
 
 @pytest.mark.parametrize("names", ["a", "abc", "abcde", "abcdefghi"])
-def test_a_cluster_that_starts_at_once_elects_its_lowest_name_and_never_two(cluster: Play, names: str) -> None:
+def test_a_simultaneous_start_elects_only_the_lowest_name(cluster: Play, names: str) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await always(one_leader(c, "a"), during=20)
@@ -46,7 +46,7 @@ def test_a_cluster_that_starts_at_once_elects_its_lowest_name_and_never_two(clus
     assert cluster(story, names).double == []
 
 
-def test_a_leader_that_stops_is_replaced_within_an_interval_and_comes_back_without_two(cluster: Play) -> None:
+def test_a_stopped_leader_is_replaced_and_returns_without_overlap(cluster: Play) -> None:
     async def story(c: Any) -> None:
         for _ in range(6):
             await leader(c, "a")
@@ -60,7 +60,7 @@ def test_a_leader_that_stops_is_replaced_within_an_interval_and_comes_back_witho
 
 
 @pytest.mark.parametrize("silent", [True, False])
-def test_a_leader_that_is_cut_off_is_replaced_in_time_and_never_are_there_two(cluster: Play, silent: bool) -> None:
+def test_a_partitioned_leader_is_replaced_without_overlap(cluster: Play, silent: bool) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         for _ in range(5):
@@ -74,10 +74,8 @@ def test_a_leader_that_is_cut_off_is_replaced_in_time_and_never_are_there_two(cl
 
 
 @pytest.mark.parametrize("late", [0.0, 0.4])
-def test_a_leader_that_two_peers_stop_answering_leads_on_although_a_job_is_due_each_second(
-    cluster: Play, late: float
-) -> None:
-    """What is due on a view in doubt has everybody asked again; the question that finds who is silent must end."""
+def test_frequent_refreshes_do_not_prevent_detection_of_silent_peers(cluster: Play, late: float) -> None:
+    """Each job that is due on a stale view restarts the polls. A poll of a silent peer must still time out."""
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -107,9 +105,7 @@ def test_a_leader_that_two_peers_stop_answering_leads_on_although_a_job_is_due_e
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_no_sequence_of_links_that_break_in_one_direction_has_two_leaders_among_four_or_fewer(
-    cluster: Play, seed: int
-) -> None:
+def test_one_way_link_failures_never_give_two_leaders_among_four_nodes(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
     names = "abcd"[: draw.choice([3, 4])]
     ways = [(x, y) for x in names for y in names if x != y]
@@ -129,12 +125,12 @@ def test_no_sequence_of_links_that_break_in_one_direction_has_two_leaders_among_
 
 
 HOW = ["errors", "silent", "untrusted"]
-"""It does not answer: there is no way to it, its answers do not come, or it has the certificate of another address."""
+"""The ways in which a peer can be unreachable: no route, lost responses or a wrong certificate."""
 
 
 @pytest.mark.parametrize("how", HOW)
 @pytest.mark.parametrize("names", ["abc", "abcde"])
-def test_a_leader_that_can_ask_and_cannot_be_asked_is_replaced_in_time_and_lets_go_before(
+def test_a_leader_with_only_outgoing_links_steps_down_before_it_is_replaced(
     cluster: Play, names: str, how: str
 ) -> None:
     async def story(c: Any) -> None:
@@ -155,8 +151,7 @@ def test_a_leader_that_can_ask_and_cannot_be_asked_is_replaced_in_time_and_lets_
 
 
 @pytest.mark.parametrize("how", HOW)
-def test_a_leader_that_only_one_of_five_still_hears_is_replaced_in_time(cluster: Play, how: str) -> None:
-    """What that one says of it does not make a majority."""
+def test_a_leader_that_one_of_five_nodes_reaches_is_replaced(cluster: Play, how: str) -> None:
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -170,8 +165,8 @@ def test_a_leader_that_only_one_of_five_still_hears_is_replaced_in_time(cluster:
     assert cluster(story, "abcde").double == []
 
 
-def test_a_leader_that_may_have_a_majority_without_us_is_waited_for_as_long_as_it_asks(cluster: Play) -> None:
-    """One member reaches both, which is too little for the other to be seen through it; but one of the two asks."""
+def test_a_leader_that_may_have_quorum_is_waited_for_while_it_polls(cluster: Play) -> None:
+    """Only one member reaches both sides, which is too few to vouch for the leader."""
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -187,9 +182,7 @@ def test_a_leader_that_may_have_a_majority_without_us_is_waited_for_as_long_as_i
 
 
 @pytest.mark.parametrize("how", HOW)
-def test_an_owner_that_can_ask_and_cannot_be_asked_owns_nothing_soon_and_the_others_everything(
-    cluster: Play, how: str
-) -> None:
+def test_an_owner_with_only_outgoing_links_loses_its_jobs(cluster: Play, how: str) -> None:
     async def story(c: Any) -> None:
         def owned(names: str) -> Callable[[], bool]:
             views = {n: m.election.view() for n, m in c.members.items()}
@@ -234,7 +227,7 @@ def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_no_sequence_of_faults_that_chance_draws_has_two_leaders(cluster: Play, seed: int) -> None:
+def test_random_faults_never_give_two_leaders(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
     names = "abcdefg"[: draw.choice([3, 5, 7])]
 
@@ -279,7 +272,7 @@ def test_a_minority_skips_and_the_majority_goes_on(cluster: Play) -> None:
     assert cluster(story, "abcde").double == []
 
 
-def test_a_suspended_leader_claims_nothing_until_it_has_asked_again(cluster: Play) -> None:
+def test_a_suspended_leader_polls_again_before_it_leads(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         member = c.members["a"]
@@ -296,7 +289,7 @@ def test_a_suspended_leader_claims_nothing_until_it_has_asked_again(cluster: Pla
         assert not member.election.view().stale
         await leader(c, "a")
         assert member.election.view().since == since, "nobody else led meanwhile"
-        assert member.host.logged("stood still")
+        assert member.host.logged("this node stalled")
 
     assert cluster(story).double == []
 
@@ -331,7 +324,7 @@ def test_a_refresh_ends_in_time_although_a_peer_hangs(cluster: Play) -> None:
     assert cluster(story).double == []
 
 
-def test_stepping_wall_clocks_moves_nothing(cluster: Play) -> None:
+def test_wall_clock_steps_do_not_change_the_leader(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         for step in (3600.0, -7200.0, 1e6):
@@ -361,7 +354,7 @@ def test_another_job_set_is_syncing_then_drifted_and_back_at_once(cluster: Play)
     cluster(story)
 
 
-def test_a_reload_here_ends_the_agreement_at_once(cluster: Play) -> None:
+def test_a_local_reload_ends_agreement_at_once(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         c.members["a"].job_set_id = "v1:1"
@@ -371,7 +364,7 @@ def test_a_reload_here_ends_the_agreement_at_once(cluster: Play) -> None:
     cluster(story)
 
 
-def test_without_election_everybody_attests_and_nobody_leads(cluster: Play) -> None:
+def test_without_election_nodes_agree_but_none_leads(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await c.pause(10)
         for member in c.members.values():
@@ -405,7 +398,7 @@ def test_spread_gives_each_job_one_owner_and_moves_only_those_of_a_lost_node(clu
     cluster(story, distribution="spread")
 
 
-def test_two_nodes_of_one_name_close_the_leader_gate_until_one_goes(cluster: Play) -> None:
+def test_duplicate_names_stop_leader_jobs_until_one_node_leaves(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
@@ -419,7 +412,7 @@ def test_two_nodes_of_one_name_close_the_leader_gate_until_one_goes(cluster: Pla
     cluster(story)
 
 
-def test_a_cluster_of_another_size_closes_the_gate(cluster: Play) -> None:
+def test_a_size_conflict_stops_leader_jobs(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
@@ -430,7 +423,7 @@ def test_a_cluster_of_another_size_closes_the_gate(cluster: Play) -> None:
     cluster(story)
 
 
-def test_another_policy_closes_the_gate(cluster: Play) -> None:
+def test_a_policy_conflict_stops_leader_jobs(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
@@ -444,7 +437,7 @@ def test_another_policy_closes_the_gate(cluster: Play) -> None:
     cluster(story)
 
 
-def test_a_peer_that_cannot_prove_itself_is_untrusted(cluster: Play) -> None:
+def test_a_tls_failure_makes_a_peer_untrusted(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         c.network.untrusted = {("a", "c")}
@@ -456,9 +449,7 @@ def test_a_peer_that_cannot_prove_itself_is_untrusted(cluster: Play) -> None:
 
 
 @pytest.mark.parametrize(("elects", "names", "said"), [(True, "ab", 1), (False, "ab", 0), (True, "abc", 0)])
-def test_two_nodes_that_list_themselves_to_be_three_are_warned_of_once(
-    cluster: Play, elects: bool, names: str, said: int
-) -> None:
+def test_a_two_node_cluster_that_lists_itself_warns_once(cluster: Play, elects: bool, names: str, said: int) -> None:
     async def story(c: Any) -> None:
         await c.stop("a")
         await c.start("a", [*names, "a-itself"])
@@ -493,8 +484,8 @@ def test_a_reboot_job_runs_once_in_the_cluster_and_again_under_another_job_set(c
 
 
 @pytest.mark.parametrize("error", [OSError("reset"), BadReport("too long")], ids=["no answer", "odd answer"])
-def test_a_reboot_run_that_cannot_be_told_happens_all_the_same(cluster: Play, error: Exception) -> None:
-    """It is remembered here: to fail now would make it a run that never was."""
+def test_a_reboot_job_runs_even_if_its_announcement_fails(cluster: Play, error: Exception) -> None:
+    """The run is already recorded, so failing would lose it."""
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -509,7 +500,7 @@ def test_a_reboot_run_that_cannot_be_told_happens_all_the_same(cluster: Play, er
     cluster(story)
 
 
-def test_a_reboot_run_waits_for_no_peer_longer_than_its_mark_may_take(cluster: Play) -> None:
+def test_a_reboot_announcement_ends_within_the_host_timeout(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await until(lambda: all(m.election.view().settled for m in c.members.values()), within=3)
@@ -522,7 +513,7 @@ def test_a_reboot_run_waits_for_no_peer_longer_than_its_mark_may_take(cluster: P
 
 
 @pytest.mark.parametrize("timeout", [2.0, 60.0, 600.0])
-def test_a_node_starts_in_time_beside_a_peer_that_says_nothing(cluster: Play, timeout: float) -> None:
+def test_a_silent_peer_does_not_fail_the_start(cluster: Play, timeout: float) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
@@ -579,7 +570,7 @@ def test_an_election_that_has_ended_claims_nothing(cluster: Play) -> None:
     cluster(story)
 
 
-def test_every_node_tells_what_it_knows_of_all_and_nothing_once_it_has_ended(cluster: Play) -> None:
+def test_the_fleet_report_covers_all_nodes_and_is_withdrawn_on_stop(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.pause(6)
@@ -602,7 +593,7 @@ def test_every_node_tells_what_it_knows_of_all_and_nothing_once_it_has_ended(clu
     cluster(story)
 
 
-def test_what_is_shown_of_others_is_an_interval_and_five_seconds_old_at_most_and_costs_no_more_for_it(
+def test_the_fleet_report_is_at_most_an_interval_and_five_seconds_old(
     cluster: Play,
 ) -> None:
     async def story(c: Any) -> None:
@@ -622,7 +613,7 @@ def test_what_is_shown_of_others_is_an_interval_and_five_seconds_old_at_most_and
     cluster(story, interval=30.0, timeout=10.0)
 
 
-def test_a_node_alone_shows_itself_as_often_as_one_with_peers(cluster: Play) -> None:
+def test_a_single_node_publishes_its_fleet_report_regularly(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.pause(600)
@@ -635,7 +626,7 @@ def test_a_node_alone_shows_itself_as_often_as_one_with_peers(cluster: Play) -> 
 def test_three_grow_to_five_on_a_connected_network_and_shrink_again_without_two_leaders(
     cluster: Play, way: str
 ) -> None:
-    """The Leader gate is closed from the first node that counts five until the last one does; then it opens again."""
+    """Leader jobs pause from the first node's reload until the last node's."""
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -654,22 +645,21 @@ def test_three_grow_to_five_on_a_connected_network_and_shrink_again_without_two_
             assert closed or way == "all at once", "the gate was closed on the way"
             bound = c.members["a"].bound
             await until(one_leader(c, "a"), within=2 * bound, what=f"one leader of {len(names)}")
-            await until(whole(c, names), within=2 * bound, what="nobody in conflict")
+            await until(is_converged(c, names), within=2 * bound, what="nobody in conflict")
             assert {c.members[n].election.view().quorum for n in names} == {len(names) // 2 + 1}
 
     assert cluster(story).double == []
 
 
-def whole(c: Any, names: str) -> Callable[[], bool]:
-    def look() -> bool:
+def is_converged(c: Any, names: str) -> Callable[[], bool]:
+    def check() -> bool:
         views = [c.members[name].election.view() for name in names]
         return all(view.quorate and not view.conflict and view.leader == "a" for view in views)
 
-    return look
+    return check
 
 
-def test_a_node_that_lists_a_swapped_member_is_said_and_goes_on(cluster: Play) -> None:
-    """It counts as many as the others, and one of them is somebody else: worth saying, closes no gate (DESIGN 4)."""
+def test_one_differing_member_is_logged_but_is_not_a_conflict(cluster: Play) -> None:
 
     async def story(c: Any) -> None:
         await leader(c, "a")
@@ -685,7 +675,7 @@ def test_a_node_that_lists_a_swapped_member_is_said_and_goes_on(cluster: Play) -
     assert cluster(story).double == []
 
 
-def test_twenty_five_nodes_agree_soon_and_ask_no_more_than_one_question_each_way_and_interval(cluster: Play) -> None:
+def test_twenty_five_nodes_converge_and_poll_once_per_interval(cluster: Play) -> None:
     names = "abcdefghijklmnopqrstuvwxy"
 
     async def story(c: Any) -> None:
@@ -705,9 +695,7 @@ def test_twenty_five_nodes_agree_soon_and_ask_no_more_than_one_question_each_way
 
 
 class Ownership:
-    """Who owns the shared jobs of a spread cluster, as each running node decides. ``longest``: seconds without anybody;
-    ``shared``: the part of all looks at which a job had two.
-    """
+    """A monitor of job ownership under ``spread``. ``longest`` is the longest time without an owner."""
 
     def __init__(self, cluster: Any) -> None:
         self._cluster = cluster
@@ -736,8 +724,8 @@ class Ownership:
         return self._double / self._looks
 
 
-async def one_after_another(c: Any, draw: random.Random) -> None:
-    """A node stays away for less than an interval or for several."""
+async def restart_singly(c: Any, draw: random.Random) -> None:
+    """Restart nodes one at a time, with random downtimes."""
     for _ in range(100):
         name = draw.choice("abcde")
         await c.stop(name)
@@ -746,8 +734,8 @@ async def one_after_another(c: Any, draw: random.Random) -> None:
         await c.pause(draw.random() * draw.choice((0.1, 1, 3)))
 
 
-async def two_at_a_time(c: Any, draw: random.Random) -> None:
-    """Three of five always run, not always the same three."""
+async def restart_in_pairs(c: Any, draw: random.Random) -> None:
+    """Restart two of five nodes at a time."""
 
     async def restart(name: str) -> None:
         await c.pause(draw.random())
@@ -763,26 +751,26 @@ async def two_at_a_time(c: Any, draw: random.Random) -> None:
 
 
 @pytest.mark.parametrize(("hangs_up", "bound"), [(True, 0.3), (False, 1.5)], ids=["hanging up", "silently"])
-@pytest.mark.parametrize("restarts", [one_after_another, two_at_a_time])
+@pytest.mark.parametrize("restarts", [restart_singly, restart_in_pairs])
 def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_for_two_intervals(
     cluster: Play, restarts: Callable[[Any, random.Random], Any], hangs_up: bool, bound: float
 ) -> None:
-    """The interval is a second. Silently: something between the nodes hides that a connection has ended."""
+    """The interval is one second. In the silent case, the network hides closed connections."""
     found: list[Ownership] = []
 
     async def story(c: Any) -> None:
         c.network.hangs_up = hangs_up
         found.append(Ownership(c))
 
-        def whole() -> bool:
+        def is_converged() -> bool:
             return all(len(m.election.view().owners) == 5 for m in c.members.values())
 
-        await until(whole, within=5)
+        await until(is_converged, within=5)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(found[0].watch)
             await restarts(c, random.Random(100))
             tasks.cancel_scope.cancel()
-        await until(whole, within=5)
+        await until(is_converged, within=5)
 
     cluster(story, "abcde", distribution="spread")
     assert 0 < found[0].longest <= bound
@@ -790,10 +778,8 @@ def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_fo
 
 
 @pytest.mark.parametrize("silent", [True, False])
-def test_a_broken_link_in_a_spread_cluster_costs_each_other_link_a_few_more_questions(
-    cluster: Play, silent: bool
-) -> None:
-    """Everybody else goes on to name whom one node has lost, for good: asking them again settles nothing."""
+def test_a_broken_link_under_spread_causes_few_extra_polls(cluster: Play, silent: bool) -> None:
+    """The other nodes keep listing the lost peer, so fast polling must end by itself."""
 
     async def story(c: Any) -> None:
         await until(lambda: all(len(m.election.view().owners) == 5 for m in c.members.values()), within=5)
@@ -808,7 +794,7 @@ def test_a_broken_link_in_a_spread_cluster_costs_each_other_link_a_few_more_ques
     assert max(counts.values()) <= 10 * 1.1 + 7
 
 
-def test_a_loss_in_a_spread_cluster_whose_links_are_not_whole_is_settled_as_soon_as_in_one_with_all(
+def test_a_broken_link_does_not_slow_reassignment_under_spread(
     cluster: Play,
 ) -> None:
     found: list[Ownership] = []
@@ -828,7 +814,7 @@ def test_a_loss_in_a_spread_cluster_whose_links_are_not_whole_is_settled_as_soon
     assert 0 < found[0].longest <= 0.3
 
 
-def test_a_node_that_ends_is_replaced_within_two_questions(cluster: Play) -> None:
+def test_a_stopped_node_is_replaced_within_two_polls(cluster: Play) -> None:
     async def story(c: Any) -> None:
         for turn in range(10):
             await leader(c, "a")
@@ -840,13 +826,13 @@ def test_a_node_that_ends_is_replaced_within_two_questions(cluster: Play) -> Non
     assert cluster(story).double == []
 
 
-def test_a_peer_that_hangs_up_after_each_answer_is_asked_twice_an_interval_at_most(cluster: Play) -> None:
+def test_hangups_trigger_at_most_two_polls_per_interval(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await leader(c, "a")
         await c.pause(3)
         c.network.asked.clear()
         for _ in range(1000):
-            c.members["a"].election.hung_up(0)
+            c.members["a"].election.handle_hangup(0)
             await c.pause(0.01)
         assert 18 <= sum(link[:2] == ("a", "b") for link in c.network.asked) <= 22
         await leader(c, "a", within=0.01)

@@ -1,4 +1,4 @@
-"""Asking the peers why a job ran or did not, in virtual time: who answers, who does not and why, and what it costs."""
+"""Decision queries to peers in virtual time: results, failures and rate limits."""
 
 from __future__ import annotations
 
@@ -7,9 +7,15 @@ from typing import Any
 
 import anyio
 import pytest
-from cronstable_gossip.decision_queries import BURST, BUSY, DEADLINE, RATE, ROUNDS
-from cronstable_gossip.decisions import MOST_DECISIONS, build
-from cronstable_gossip.wire import NotTold
+from cronstable_gossip.decision_queries import (
+    BURST_SECONDS,
+    MAX_ROUNDS,
+    QUERY_TIMEOUT,
+    RATE_LIMIT_MESSAGE,
+    REQUESTS_PER_SECOND,
+)
+from cronstable_gossip.decisions import MAX_DECISIONS, build
+from cronstable_gossip.wire import Unsupported
 
 from cronstable.api import Decision, DecisionRecord, NodeDecisions, PeerStatus, Reason, Verdict
 from cronstable.testing.clock import until
@@ -28,23 +34,23 @@ async def ask(c: Any, name: str = "a", job: str = "backup", limit: int = 100) ->
     return found
 
 
-def short(found: Sequence[NodeDecisions]) -> list[tuple[str | None, list[Any], str | None]]:
+def summarize(found: Sequence[NodeDecisions]) -> list[tuple[str | None, list[Any], str | None]]:
     return [(one.node, [str(row["scheduled_at"])[14:19] for row in one.decisions], one.problem) for one in found]
 
 
-def test_each_peer_tells_its_own_newest_decisions_on_the_job(cluster: Play) -> None:
+def test_each_peer_returns_its_latest_decisions(cluster: Play) -> None:
     async def story(c: Any) -> None:
         remember(c, "a", 60)
         remember(c, "b", 60, 120, 180)
         remember(c, "c", 60)
         remember(c, "c", 600, job="other")
         found = await ask(c, limit=2)
-        assert short(found) == [("b", ["03:00", "02:00"], None), ("c", ["01:00"], None)]
+        assert summarize(found) == [("b", ["03:00", "02:00"], None), ("c", ["01:00"], None)]
         assert [one.host for one in found] == ["b:1", "c:1"]
-        assert short(await ask(c, job="nothing")) == [("b", [], None), ("c", [], None)]
-        assert short(await ask(c, job="x" * 513))[0][2] == "not asked: the name of the job is longer than 512 bytes"
+        assert summarize(await ask(c, job="nothing")) == [("b", [], None), ("c", [], None)]
+        assert summarize(await ask(c, job="x" * 513))[0][2] == "not asked: the name of the job is longer than 512 bytes"
         await ask(c, limit=10_000)
-        assert c.network.questions[-1] == ("a", "c", "backup", MOST_DECISIONS)
+        assert c.network.questions[-1] == ("a", "c", "backup", MAX_DECISIONS)
 
     cluster(story)
 
@@ -52,33 +58,31 @@ def test_each_peer_tells_its_own_newest_decisions_on_the_job(cluster: Play) -> N
 @pytest.mark.parametrize(
     ("forged", "why"),
     [
-        (NotTold(), "does not tell: it is of an older version"),
+        (Unsupported(), "not supported: the node runs an older version"),
         (build("c", []), "it answers as c, and is known as b"),
         (build("a", []), "it answers as a, and is known as b"),
-        (b"nonsense", "the answer is no JSON"),
+        (b"nonsense", "the answer is not JSON"),
         (OSError("answered 500"), "answered 500"),
         (OSError(), "OSError"),
     ],
     ids=repr,
 )
-def test_an_answer_that_is_none_is_a_line_that_says_why_and_the_others_count(
-    cluster: Play, forged: bytes | Exception, why: str
-) -> None:
+def test_an_invalid_response_affects_only_its_peer(cluster: Play, forged: bytes | Exception, why: str) -> None:
     async def story(c: Any) -> None:
         remember(c, "c", 60)
         c.network.forged["b"] = forged
-        assert short(await ask(c)) == [("b", [], why), ("c", ["01:00"], None)]
+        assert summarize(await ask(c)) == [("b", [], why), ("c", ["01:00"], None)]
 
     cluster(story)
 
 
-def test_a_silent_peer_costs_the_deadline_and_a_dead_one_nothing(cluster: Play) -> None:
+def test_a_silent_peer_times_out_and_an_unreachable_one_is_skipped(cluster: Play) -> None:
     async def story(c: Any) -> None:
         remember(c, "c", 60)
         c.network.silent.add(("a", "b"))
         began = anyio.current_time()
-        assert short(await ask(c)) == [("b", [], "no answer in time"), ("c", ["01:00"], None)]
-        assert DEADLINE <= anyio.current_time() - began < DEADLINE + 0.1
+        assert summarize(await ask(c)) == [("b", [], "no answer in time"), ("c", ["01:00"], None)]
+        assert QUERY_TIMEOUT <= anyio.current_time() - began < QUERY_TIMEOUT + 0.1
         c.network.heal()
 
         def status() -> PeerStatus:
@@ -89,16 +93,16 @@ def test_a_silent_peer_costs_the_deadline_and_a_dead_one_nothing(cluster: Play) 
         c.network.hangs_up = False
         await c.stop("b")
         assert status() is PeerStatus.AGREED, "nobody has noticed yet"
-        assert short(await ask(c))[0][2] == "refused"
+        assert summarize(await ask(c))[0][2] == "refused"
         await until(lambda: status() is PeerStatus.UNREACHABLE, within=5)
         asked = len(c.network.questions)
-        assert short(await ask(c)) == [("b", [], "not in contact: refused"), ("c", ["01:00"], None)]
+        assert summarize(await ask(c)) == [("b", [], "not in contact: refused"), ("c", ["01:00"], None)]
         assert len(c.network.questions) == asked + 1, "who is out of contact is not asked"
 
     cluster(story)
 
 
-def test_nobody_may_speak_under_a_name_that_two_nodes_have(cluster: Play) -> None:
+def test_nodes_with_duplicate_names_are_not_queried(cluster: Play) -> None:
     async def story(c: Any) -> None:
         await c.start("d", "abcd", node_name="b")
         names = [one.node for one in await ask(c, "d")]
@@ -110,7 +114,7 @@ def test_nobody_may_speak_under_a_name_that_two_nodes_have(cluster: Play) -> Non
     cluster(story, "abc")
 
 
-def test_who_asks_the_same_at_the_same_time_gets_the_same_answer(cluster: Play) -> None:
+def test_identical_concurrent_queries_share_a_result(cluster: Play) -> None:
     async def story(c: Any) -> None:
         remember(c, "b", 60)
         answers: list[Any] = []
@@ -128,7 +132,7 @@ def test_who_asks_the_same_at_the_same_time_gets_the_same_answer(cluster: Play) 
     cluster(story)
 
 
-def test_whoever_gives_up_leaves_the_question_to_those_who_wait_for_it(cluster: Play) -> None:
+def test_a_waiting_query_takes_over_from_a_cancelled_one(cluster: Play) -> None:
     async def story(c: Any) -> None:
         remember(c, "c", 60)
         c.network.silent.add(("a", "b"))
@@ -149,12 +153,12 @@ def test_whoever_gives_up_leaves_the_question_to_those_who_wait_for_it(cluster: 
             tasks.start_soon(second)
             await c.pause(0.5)
             gone.cancel()
-        assert [short(found)[1] for found in answers] == [("c", ["01:00"], None)]
+        assert [summarize(found)[1] for found in answers] == [("c", ["01:00"], None)]
 
     cluster(story)
 
 
-def test_a_flood_of_questions_here_is_none_between_the_nodes(cluster: Play) -> None:
+def test_queries_are_rate_limited(cluster: Play) -> None:
     async def story(c: Any) -> None:
         ended: list[str | None] = []
 
@@ -167,8 +171,8 @@ def test_a_flood_of_questions_here_is_none_between_the_nodes(cluster: Play) -> N
                     many.start_soon(one, start + number)
 
         await at_once(1000, 0)
-        assert len(c.network.questions) == 2 * ROUNDS
-        assert ended.count(BUSY) == 2 * (1000 - ROUNDS)
+        assert len(c.network.questions) == 2 * MAX_ROUNDS
+        assert ended.count(RATE_LIMIT_MESSAGE) == 2 * (1000 - MAX_ROUNDS)
         began = anyio.current_time()
         for number in range(1000):
             await one(number)
@@ -176,6 +180,6 @@ def test_a_flood_of_questions_here_is_none_between_the_nodes(cluster: Play) -> N
                 break
             await c.pause(0.001)
         spent = anyio.current_time() - began
-        assert len(c.network.questions) <= 2 * ROUNDS + (spent + BURST) * RATE + 2
+        assert len(c.network.questions) <= 2 * MAX_ROUNDS + (spent + BURST_SECONDS) * REQUESTS_PER_SECOND + 2
 
     cluster(story)

@@ -1,4 +1,4 @@
-"""What the compose files of ``example`` start is valid, and is one cluster."""
+"""The compose files in ``example`` describe valid clusters."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def nodes(name: str) -> dict[str, Any]:
 
 
 def files(name: str) -> list[Path]:
-    """The configuration that a compose file starts, or those between which a variable chooses."""
+    """Return the configuration files that a compose file can start."""
     return sorted(path for path in (EXAMPLES / name).glob("*.yaml") if path.name != "jobs.yaml")
 
 
@@ -50,7 +50,7 @@ def test_every_node_of_a_compose_file_has_a_valid_configuration_and_one_job_set(
 
 
 @pytest.mark.parametrize("name", CLUSTERS)
-def test_the_nodes_of_a_compose_file_are_the_members_each_drops_itself_from(name: str) -> None:
+def test_each_compose_node_has_the_other_nodes_as_peers(name: str) -> None:
     section = yaml.safe_load(files(name)[0].read_text())["cluster"]
     listed = [parse_address(peer["host"]) for peer in section["peers"]]
     assert [address.host for address in listed] == list(nodes(name))

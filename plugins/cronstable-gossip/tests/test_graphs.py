@@ -1,4 +1,4 @@
-"""Every graph of who reaches whom: whom do converged views elect, and when are it two?"""
+"""Election results on all small reachability graphs and on random larger ones."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cronstable_gossip.cluster_state import Derived, derive, owners
-from cronstable_gossip.model import Seen, observe
+from cronstable_gossip.cluster_state import ClusterState, derive, find_owners
+from cronstable_gossip.model import PollSuccess, observe
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,16 +29,16 @@ def both_ways(links: frozenset[tuple[str, str]]) -> frozenset[tuple[str, str]]:
     return links | {(y, x) for x, y in links}
 
 
-def leaders(views: dict[str, Derived]) -> list[str]:
+def leaders(views: dict[str, ClusterState]) -> list[str]:
     return [name for name, view in views.items() if view.elected == name]
 
 
-def job_owners(net: Any, views: dict[str, Derived], job: str) -> list[str]:
-    return [name for name, view in views.items() if hrw_owner(job, owners(view, net.me[name])) == name]
+def job_owners(net: Any, views: dict[str, ClusterState], job: str) -> list[str]:
+    return [name for name, view in views.items() if hrw_owner(job, find_owners(view, net.me[name])) == name]
 
 
-def thin(views: dict[str, Derived], links: frozenset[tuple[str, str]], one: str, other: str) -> bool:
-    """Fewer than quorum - 1 members have both at their side."""
+def is_thin_bridge(views: dict[str, ClusterState], links: frozenset[tuple[str, str]], one: str, other: str) -> bool:
+    """Return whether fewer than quorum - 1 members are linked to both nodes."""
     mates = [{x for pair in links for x in pair if name in pair} - {name} for name in (one, other)]
     return (one, other) not in links and len(mates[0] & mates[1]) < views[one].quorum - 1
 
@@ -67,7 +67,7 @@ def test_two_leaders_among_five_need_a_thin_bridge_and_all_such_graphs_are_liste
         views = net.converge()
         found = leaders(views)
         assert bool(found) == any(view.quorate for view in views.values())
-        assert all(thin(views, links, x, y) for x, y in combinations(found, 2))
+        assert all(is_thin_bridge(views, links, x, y) for x, y in combinations(found, 2))
         if len(found) > 1:
             lines.append(f"{' '.join(found)}: {' '.join(sorted(x + y for x, y in links))}\n")
         for job in JOBS:
@@ -89,7 +89,7 @@ def networks(draw: st.DrawFn) -> tuple[str, frozenset[tuple[str, str]]]:
 
 
 @given(networks())
-def test_a_node_elects_only_whom_it_knows_to_be_quorate_and_never_without_a_quorum(
+def test_a_node_elects_only_with_quorum_and_only_a_quorate_node(
     graph: Any, network: tuple[str, frozenset[tuple[str, str]]]
 ) -> None:
     names, edges = network
@@ -106,14 +106,14 @@ def test_two_leaders_never_reach_each_other(graph: Any, network: tuple[str, froz
     names, edges = network
     views = graph(names, edges).converge()
     links = frozenset((x, y) for x, y in edges if (y, x) in edges)
-    assert all(thin(views, links, x, y) for x, y in combinations(leaders(views), 2))
+    assert all(is_thin_bridge(views, links, x, y) for x, y in combinations(leaders(views), 2))
 
 
 @given(networks())
 def test_no_job_has_two_owners_in_any_network_thin_bridges_or_not(
     graph: Any, network: tuple[str, frozenset[tuple[str, str]]]
 ) -> None:
-    """Whoever is vouched for is deferred to: where two would lead, a job may have no owner, and never two."""
+    """Nodes defer to unconfirmed candidates, so a job may have no owner but never has two."""
     names, edges = network
     net = graph(names, edges, distribution="spread")
     views = net.converge()
@@ -152,10 +152,10 @@ def test_a_node_that_leaves_moves_only_its_own_jobs() -> None:
 
 
 @pytest.mark.parametrize("lie", ["", "0", "\x00"])
-def test_a_majority_defers_to_no_name_that_nobody_vouches_for(graph: Any, lie: str) -> None:
+def test_a_majority_defers_only_to_vouched_candidates(graph: Any, lie: str) -> None:
     net = graph("abc", frozenset(permutations("abc", 2)))
     net.converge()
     report = net.report("b")
     lying = type(report)(**{f: getattr(report, f) for f in report.__slots__} | {"quorate_vouched": frozenset({lie})})
-    peers = tuple(observe(p, Seen(lying, 0.0, 0.0), net.me["a"]) if p.host == "b" else p for p in net.peers["a"])
+    peers = tuple(observe(p, PollSuccess(lying, 0.0, 0.0), net.me["a"]) if p.host == "b" else p for p in net.peers["a"])
     assert derive(peers, net.me["a"]).elected == "a"

@@ -1,10 +1,10 @@
-"""``cluster.observability``: what nodes tell each other beside an election, and that it decides nothing."""
+"""``cluster.observability``: its settings, node stats and failed starts."""
 
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
@@ -12,8 +12,9 @@ import pytest
 from cronstable_gossip.backend import GossipElection
 from cronstable_gossip.load import NodeLoad
 from cronstable_gossip.mesh import make
-from cronstable_gossip.settings import Address, Settings, TlsFiles, mesh_problems, parse_mesh, problems
+from cronstable_gossip.settings import Address, Settings, TlsFiles, check_cluster, check_mesh, parse_mesh
 from cronstable_gossip.wire import Caller, Reply
+from msgspec.structs import replace
 
 from cronstable.api import ElectionContext, Severity
 from cronstable.testing.clock import VirtualClock, run_virtual, until
@@ -24,24 +25,24 @@ MESH: dict[str, Any] = {"listen": "0.0.0.0:8443", "tls": TLS, "peers": [{"host":
 FIGURES = MappingProxyType({"cpu_percent": 12.5, "cpu_count": 2.0, "proc_rss_bytes": 1024.0})
 
 
-def said(found: Any) -> list[tuple[tuple[str | int, ...], str]]:
+def summarize(found: Any) -> list[tuple[tuple[str | int, ...], str]]:
     return [(problem.path, problem.message) for problem in found if problem.severity is Severity.ERROR]
 
 
-def test_beside_a_lease_the_mesh_needs_an_exchange_of_its_own() -> None:
+def test_a_lease_backend_requires_the_mesh_connection_keys() -> None:
     cluster: dict[str, Any] = {"backend": "etcd", "observability": {"shareNodeStats": True}}
-    assert [message for _, message in said(mesh_problems(cluster))] == [
+    assert [message for _, message in summarize(check_mesh(cluster))] == [
         "`observability` needs `listen`",
         "`observability` needs `tls`",
         "`observability` needs `peers`",
     ]
-    assert said(mesh_problems({"backend": "etcd", "observability": MESH})) == []
-    assert said(mesh_problems({"backend": "etcd"})) == []
+    assert summarize(check_mesh({"backend": "etcd", "observability": MESH})) == []
+    assert summarize(check_mesh({"backend": "etcd"})) == []
 
 
-def test_addresses_and_paths_of_the_mesh_are_held_to_the_same_rules() -> None:
+def test_mesh_addresses_and_paths_are_validated() -> None:
     bad: dict[str, Any] = {**MESH, "listen": "::1:8443", "tls": {**TLS, "key": " "}, "peers": [{"host": "b"}]}
-    assert [path for path, _ in said(mesh_problems({"observability": bad}))] == [
+    assert [path for path, _ in summarize(check_mesh({"observability": bad}))] == [
         ("cluster", "observability", "tls", "key"),
         ("cluster", "observability", "listen"),
         ("cluster", "observability", "peers", 0, "host"),
@@ -49,9 +50,9 @@ def test_addresses_and_paths_of_the_mesh_are_held_to_the_same_rules() -> None:
     assert parse_mesh(bad) is None
 
 
-def test_under_gossip_the_mesh_has_no_exchange_of_its_own() -> None:
+def test_the_gossip_backend_rejects_the_mesh_connection_keys() -> None:
     gossip: dict[str, Any] = {**MESH, "observability": {"shareNodeStats": True, "listen": "0.0.0.0:1", "interval": 5}}
-    assert [path for path, _ in said(problems(gossip))] == [
+    assert [path for path, _ in summarize(check_cluster(gossip))] == [
         ("cluster", "observability", "listen"),
         ("cluster", "observability", "interval"),
     ]
@@ -68,8 +69,8 @@ def test_the_mesh_has_the_defaults_of_gossip() -> None:
     assert (silent.node_name, silent.share_node_stats) == ("a", False)
 
 
-class Nowhere:
-    """No peers, and whoever asks is answered."""
+class NullTransport:
+    """A transport without peers."""
 
     responder: Any = None
 
@@ -80,12 +81,12 @@ class Nowhere:
 
     async def close(self) -> None: ...
 
-    async def ask(self, index: int, etag: str | None, timeout: float) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: float) -> Reply:
         raise OSError("nobody")
 
     async def push(self, index: int, body: bytes, timeout: float) -> None: ...
 
-    async def decisions(self, index: int, job: str, limit: int, timeout: float) -> bytes:
+    async def fetch_decisions(self, index: int, job: str, limit: int, timeout: float) -> bytes:
         raise OSError("nobody")
 
     async def rotate(self) -> None: ...
@@ -96,7 +97,7 @@ class Ready:
 
 
 def answers(
-    beside: Mapping[str, Any], play: Callable[[GossipElection, Nowhere, FakeHost], Any], read: Callable[[], Any]
+    beside: Mapping[str, Any], play: Callable[[GossipElection, NullTransport, FakeHost], Any], read: Callable[[], Any]
 ) -> None:
     async def story() -> None:
         import anyio
@@ -107,7 +108,7 @@ def answers(
             "gossip", "a", None, MappingProxyType({}), lambda: "v1:0", elect_leader=False, beside=beside
         )
         section = Settings(Address("0.0.0.0", 1), TlsFiles("", "", ""), ())
-        network = Nowhere()
+        network = NullTransport()
         election = GossipElection(context, host, section, lambda _: network, node_load=NodeLoad(host, read))
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(lambda: election.run(host, task_status=Ready()))
@@ -118,10 +119,10 @@ def answers(
     run_virtual(story)
 
 
-def test_peers_are_told_the_load_with_and_without_a_body_but_never_in_it() -> None:
-    async def play(election: GossipElection, network: Nowhere, host: FakeHost) -> None:
-        whole = network.responder.peer(Caller(None, None))
-        again = network.responder.peer(Caller(whole.etag, None))
+def test_node_stats_travel_in_a_header_also_with_a_304() -> None:
+    async def play(election: GossipElection, network: NullTransport, host: FakeHost) -> None:
+        whole = network.responder.handle_poll(Caller(None, None))
+        again = network.responder.handle_poll(Caller(whole.etag, None))
         assert (whole.status, again.status) == (200, 304)
         assert json.loads(whole.stats) == json.loads(again.stats) == dict(FIGURES)
         assert b"cpu_percent" not in whole.body
@@ -130,24 +131,24 @@ def test_peers_are_told_the_load_with_and_without_a_body_but_never_in_it() -> No
 
 
 def test_sharing_ends_and_begins_without_a_new_election() -> None:
-    async def play(election: GossipElection, network: Nowhere, host: FakeHost) -> None:
-        assert network.responder.peer(Caller(None, None)).stats is not None
+    async def play(election: GossipElection, network: NullTransport, host: FakeHost) -> None:
+        assert network.responder.handle_poll(Caller(None, None)).stats is not None
         election.adjust({"observability": {"shareNodeStats": False}})
-        assert network.responder.peer(Caller(None, None)).stats is None
+        assert network.responder.handle_poll(Caller(None, None)).stats is None
         election.adjust({"observability": {}})
-        assert network.responder.peer(Caller(None, None)).stats is not None
+        assert network.responder.handle_poll(Caller(None, None)).stats is not None
         election.adjust({})
-        assert network.responder.peer(Caller(None, None)).stats is None
+        assert network.responder.handle_poll(Caller(None, None)).stats is None
 
     answers({"observability": {}}, play, lambda: FIGURES)
 
 
-def test_a_machine_that_cannot_be_looked_at_costs_the_figures_and_nothing_else() -> None:
+def test_a_failed_sample_only_omits_the_stats() -> None:
     def broken() -> Mapping[str, float]:
         raise RuntimeError("no /proc here")
 
-    async def play(election: GossipElection, network: Nowhere, host: FakeHost) -> None:
-        reply = network.responder.peer(Caller(None, None))
+    async def play(election: GossipElection, network: NullTransport, host: FakeHost) -> None:
+        reply = network.responder.handle_poll(Caller(None, None))
         assert (reply.status, reply.stats) == (200, None)
         assert election.view().quorate
 
@@ -155,81 +156,92 @@ def test_a_machine_that_cannot_be_looked_at_costs_the_figures_and_nothing_else()
 
 
 @pytest.mark.parametrize("beside", [{}, {"observability": {"shareNodeStats": False}}], ids=["no block", "switched off"])
-def test_without_the_wish_to_share_nobody_looks(beside: Mapping[str, Any]) -> None:
+def test_nothing_is_sampled_unless_sharing_is_on(beside: Mapping[str, Any]) -> None:
     looked: list[int] = []
 
-    def look() -> Mapping[str, float]:
+    def sample() -> Mapping[str, float]:
         looked.append(1)
         return FIGURES
 
-    async def play(election: GossipElection, network: Nowhere, host: FakeHost) -> None:
-        assert network.responder.peer(Caller(None, None)).stats is None
+    async def play(election: GossipElection, network: NullTransport, host: FakeHost) -> None:
+        assert network.responder.handle_poll(Caller(None, None)).stats is None
 
-    answers(beside, play, look)
+    answers(beside, play, sample)
     assert looked == []
 
 
 def test_the_real_figures_are_the_documented_ones() -> None:
-    from cronstable_gossip.load import _Psutil
     from cronstable_gossip.payload import NODE_STATS, build_stats, parse_stats
 
-    figures = _Psutil().read()
+    figures = run_virtual(lambda: NodeLoad(FakeHost(VirtualClock.of_loop())).sample())
     assert set(figures) == set(NODE_STATS)
     assert set(parse_stats(build_stats(figures))) == set(NODE_STATS)
 
 
-# -- what is shown of the others --------------------------------------------------------------------------------------
+def test_process_cpu_is_measured_between_samples():
+    async def main():
+        load = NodeLoad(FakeHost(VirtualClock.of_loop()))
+        await load.sample()
+        start = time.process_time()
+        while time.process_time() < start + 0.05:
+            pass
+        return await load.sample()
+
+    assert run_virtual(main)["proc_cpu_percent"] > 0
 
 
-def shown(c: Any, name: str = "a") -> dict[str, Any]:
-    """Node stats by peer, as in GET /cluster."""
+# -- stats of peers ---------------------------------------------------------------------------------------------------
+
+
+def get_peer_stats(c: Any, name: str = "a") -> dict[str, Any]:
+    """Return the node stats by peer, as in GET /cluster."""
     return {peer.node_name: peer.node_stats for peer in c.members[name].election.view().peers}
 
 
-def test_the_load_of_a_silent_node_is_shown_for_three_intervals_and_a_malformed_one_is_as_silence(cluster: Any) -> None:
+def test_stats_expire_after_three_intervals_without_a_valid_header(cluster: Any) -> None:
     headers = {"b": '{"cpu_percent":7}', "c": None}
 
     async def story(c: Any) -> None:
         for name, header in headers.items():
             answer_with(c, name, header)
-        await until(lambda: shown(c) == {"b": {"cpu_percent": 7.0}, "c": None}, within=3)
+        await until(lambda: get_peer_stats(c) == {"b": {"cpu_percent": 7.0}, "c": None}, within=3)
         answer_with(c, "b", "{nonsense")
         await c.pause(1.5)
-        assert shown(c)["b"] == {"cpu_percent": 7.0}, "not yet old"
-        await until(lambda: shown(c)["b"] is None, within=3)
+        assert get_peer_stats(c)["b"] == {"cpu_percent": 7.0}, "not yet old"
+        await until(lambda: get_peer_stats(c)["b"] is None, within=3)
         answer_with(c, "b", '{"cpu_percent":8}')
-        await until(lambda: shown(c)["b"] == {"cpu_percent": 8.0}, within=2)
+        await until(lambda: get_peer_stats(c)["b"] == {"cpu_percent": 8.0}, within=2)
         c.network.cut("b", "ac", silent=True)
         await c.pause(2.5)
-        assert shown(c)["b"] == {"cpu_percent": 8.0}
+        assert get_peer_stats(c)["b"] == {"cpu_percent": 8.0}
         await c.pause(8)
-        assert shown(c)["b"] is None
+        assert get_peer_stats(c)["b"] is None
         entry = next(node for node in c.members["a"].host.published[-1].nodes if node["node_name"] == "b")
         assert (entry["node_stats"], entry["jobs"]) == (None, {}), "runs stay with their time, the load does not"
         c.network.heal()
-        await until(lambda: shown(c)["b"] is not None, within=5)
+        await until(lambda: get_peer_stats(c)["b"] is not None, within=5)
         answer_with(c, "b", None)
-        await until(lambda: shown(c)["b"] is None, within=1.5, what="who shares no more to be shown no more")
+        await until(lambda: get_peer_stats(c)["b"] is None, within=1.5, what="who shares no more to be shown no more")
 
     cluster(story)
 
 
 def answer_with(c: Any, name: str, header: str | None) -> None:
-    """Node ``name`` says of its load what stands in ``header``."""
+    """Make node ``name`` send ``header`` as its node stats."""
     election = c.members[name].election
 
     class Answering:
-        def peer(self, caller: Caller) -> Reply:
-            reply: Reply = election.peer(caller)
+        def handle_poll(self, caller: Caller) -> Reply:
+            reply: Reply = election.handle_poll(caller)
             return replace(reply, stats=header)
 
-        def take(self, body: bytes) -> bool:
-            return bool(election.take(body))
+        def handle_push(self, body: bytes) -> bool:
+            return bool(election.handle_push(body))
 
     c.network.open[name] = Answering()
 
 
-def test_a_mesh_that_cannot_start_is_said_once_and_tried_each_minute(tmp_path: Any) -> None:
+def test_a_failed_start_is_logged_once_and_retried_each_minute(tmp_path: Any) -> None:
     tries: list[float] = []
 
     async def story() -> None:
@@ -250,12 +262,12 @@ def test_a_mesh_that_cannot_start_is_said_once_and_tried_each_minute(tmp_path: A
         host.threads.run = counted  # type: ignore[method-assign]
         started: list[bool] = []
 
-        class Told:
+        class StartRecorder:
             def started(self, value: None = None) -> None:
                 started.append(True)
 
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(lambda: mesh.run(host, task_status=Told()))
+            tasks.start_soon(lambda: mesh.run(host, task_status=StartRecorder()))
             await anyio.sleep(150)
             assert started == [True], "whoever waits for services waits for no mesh"
             (line,) = host.logged("observability: cannot start")

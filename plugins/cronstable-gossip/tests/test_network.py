@@ -23,15 +23,15 @@ import trustme
 from cronstable_gossip import client as peer_client
 from cronstable_gossip import listener
 from cronstable_gossip.backend import GossipElection
-from cronstable_gossip.certificates import expiries, load
-from cronstable_gossip.decisions import MOST_DECISIONS
-from cronstable_gossip.listener import MOST_HANDSHAKES
-from cronstable_gossip.network import Bounds, TlsNetwork
-from cronstable_gossip.payload import MOST_BYTES, BadReport
+from cronstable_gossip.certificates import load, read_expiries
+from cronstable_gossip.decisions import MAX_DECISIONS
+from cronstable_gossip.listener import MAX_HANDSHAKES
+from cronstable_gossip.network import Timeouts, TlsNetwork
+from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport
 from cronstable_gossip.settings import Address, Settings, TlsFiles
-from cronstable_gossip.wire import Caller, NotTold, Reply, Untrusted
+from cronstable_gossip.wire import Caller, Reply, Unsupported, Untrusted
 
-from cronstable.api import ElectionContext, Instant, Rehearsable
+from cronstable.api import ElectionContext, Instant, SupportsPreflight
 from cronstable.testing.host import FakeHost
 
 pytestmark = pytest.mark.anyio
@@ -44,7 +44,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-class RealClock:
+class FixedClock:
     """A clock that always shows the same time."""
 
     def now(self) -> Instant:
@@ -55,28 +55,28 @@ class RealClock:
 
 
 @dataclass
-class Answering:
+class RecordingResponder:
     """A responder that records its calls."""
 
     reply: Reply = field(default_factory=lambda: Reply(200, '"t"', BODY, '{"cpu_count":2}'))
     callers: list[Caller] = field(default_factory=list)
     pushed: list[bytes] = field(default_factory=list)
     hangups: list[int] = field(default_factory=list)
-    told: list[tuple[str, int]] = field(default_factory=list)
+    queries: list[tuple[str, int]] = field(default_factory=list)
 
-    def peer(self, caller: Caller) -> Reply:
+    def handle_poll(self, caller: Caller) -> Reply:
         self.callers.append(caller)
         return Reply(304, '"t"', None, self.reply.stats) if caller.etag == self.reply.etag else self.reply
 
-    def take(self, body: bytes) -> bool:
+    def handle_push(self, body: bytes) -> bool:
         self.pushed.append(body)
         return body.startswith(b"{")
 
-    def decisions(self, job: str, limit: int) -> Callable[[], bytes]:
-        self.told.append((job, limit))
+    def prepare_decisions(self, job: str, limit: int) -> Callable[[], bytes]:
+        self.queries.append((job, limit))
         return lambda: BODY
 
-    def hung_up(self, index: int) -> None:
+    def handle_hangup(self, index: int) -> None:
         self.hangups.append(index)
 
 
@@ -112,71 +112,76 @@ def network(
     port: int, tls: TlsFiles, *peers: Address, host: FakeHost | None = None, timeout: float = TIMEOUT
 ) -> TlsNetwork:
     return TlsNetwork(
-        host or FakeHost(RealClock(), "n"), Address("127.0.0.1", port), peers, tls, "instance1", Bounds(timeout, 60.0)
+        host or FakeHost(FixedClock(), "n"),
+        Address("127.0.0.1", port),
+        peers,
+        tls,
+        "instance1",
+        Timeouts(timeout, 60.0),
     )
 
 
 @asynccontextmanager
-async def pair(
+async def open_pair(
     pki: Pki, server: TlsFiles, client: TlsFiles, *, name: str = "127.0.0.1", timeout: float = TIMEOUT
-) -> AsyncIterator[tuple[TlsNetwork, Answering, TlsNetwork]]:
+) -> AsyncIterator[tuple[TlsNetwork, RecordingResponder, TlsNetwork]]:
     """Yield a server, its responder, and a client that has the server as its peer."""
     port = pki.port()
-    answering = Answering()
-    answers = network(port, server, timeout=timeout)
-    asks = network(pki.port(), client, Address(name, port), timeout=timeout)
-    await answers.open(answering)
-    await asks.open(Answering())
+    responder = RecordingResponder()
+    server_node = network(port, server, timeout=timeout)
+    client_node = network(pki.port(), client, Address(name, port), timeout=timeout)
+    await server_node.open(responder)
+    await client_node.open(RecordingResponder())
     try:
-        yield answers, answering, asks
+        yield server_node, responder, client_node
     finally:
-        await asks.close()
-        await answers.close()
+        await client_node.close()
+        await server_node.close()
 
 
 async def test_a_poll_returns_the_report_and_then_304(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
-        reply = await asks.ask(0, None, TIMEOUT)
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, responder, client_node):
+        reply = await client_node.poll(0, None, TIMEOUT)
         assert reply == Reply(200, '"t"', BODY, '{"cpu_count":2}')
-        assert await asks.ask(0, '"t"', TIMEOUT) == Reply(304, '"t"', None, '{"cpu_count":2}')
-        assert answering.callers == [Caller(None, "instance1"), Caller('"t"', "instance1")]
+        assert await client_node.poll(0, '"t"', TIMEOUT) == Reply(304, '"t"', None, '{"cpu_count":2}')
+        assert responder.callers == [Caller(None, "instance1"), Caller('"t"', "instance1")]
 
 
 async def test_a_push_arrives_and_a_malformed_one_is_refused(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
-        await asks.push(0, b"{}", TIMEOUT)
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, responder, client_node):
+        await client_node.push(0, b"{}", TIMEOUT)
         with pytest.raises(OSError, match="answered 400"):
-            await asks.push(0, b"no", TIMEOUT)
+            await client_node.push(0, b"no", TIMEOUT)
         with pytest.raises(OSError, match="answered 413"):
-            await asks.push(0, b"{" * 300_000, TIMEOUT)
-        assert answering.pushed == [b"{}", b"no"]
+            await client_node.push(0, b"{" * 300_000, TIMEOUT)
+        assert responder.pushed == [b"{}", b"no"]
 
 
 async def test_a_server_of_another_ca_or_another_name_is_untrusted(pki: Pki) -> None:
     other = trustme.CA()
-    async with pair(pki, pki.files("a", ca=other), pki.files("b")) as (_, answering, asks):
+    async with open_pair(pki, pki.files("a", ca=other), pki.files("b")) as (_, responder, client_node):
         with pytest.raises(Untrusted):
-            await asks.ask(0, None, TIMEOUT)
-    async with pair(pki, pki.files("a", "cron-c.internal"), pki.files("b")) as (_, answering, asks):
+            await client_node.poll(0, None, TIMEOUT)
+    async with open_pair(pki, pki.files("a", "cron-c.internal"), pki.files("b")) as (_, responder, client_node):
         with pytest.raises(Untrusted):
-            await asks.ask(0, None, TIMEOUT)
-    assert answering.callers == []
+            await client_node.poll(0, None, TIMEOUT)
+    assert responder.callers == []
 
 
 async def test_a_client_of_another_ca_is_rejected_with_a_hint(pki: Pki) -> None:
     other = trustme.CA()
-    async with pair(pki, pki.files("a"), pki.files("b", ca=other)) as (_, answering, asks):
+    async with open_pair(pki, pki.files("a"), pki.files("b", ca=other)) as (_, responder, client_node):
         with pytest.raises(OSError, match="trust"):
-            await asks.ask(0, None, TIMEOUT)
-        assert answering.callers == []
+            await client_node.poll(0, None, TIMEOUT)
+        assert responder.callers == []
 
 
 async def test_a_client_without_a_certificate_is_not_answered(pki: Pki) -> None:
     tls = pki.files("a")
     port = pki.port()
-    answering = Answering()
-    answers = network(port, tls)
-    await answers.open(answering)
+    responder = RecordingResponder()
+    server_node = network(port, tls)
+    await server_node.open(responder)
     context = ssl.create_default_context(cafile=tls.ca)
     try:
         with anyio.fail_after(TIMEOUT):
@@ -186,42 +191,46 @@ async def test_a_client_without_a_certificate_is_not_answered(pki: Pki) -> None:
                 assert await reader.read(100) == b""
             writer.close()
     finally:
-        await answers.close()
-    assert answering.callers == []
+        await server_node.close()
+    assert responder.callers == []
 
 
 async def test_a_closed_port_raises_connection_refused(pki: Pki) -> None:
-    asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", pki.port()))
-    await asks.open(Answering())
+    client_node = network(pki.port(), pki.files("b"), Address("127.0.0.1", pki.port()))
+    await client_node.open(RecordingResponder())
     try:
         with pytest.raises(ConnectionRefusedError):
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
     finally:
-        await asks.close()
+        await client_node.close()
 
 
 async def test_a_refusal_at_a_second_address_does_not_hide_a_running_peer(pki, monkeypatch):
-    async with pair(pki, pki.files("a", ca=trustme.CA()), pki.files("b"), name="localhost") as (answers, _, asks):
-        ports = (answers._listen.port, pki.port())
+    async with open_pair(pki, pki.files("a", ca=trustme.CA()), pki.files("b"), name="localhost") as (
+        server_node,
+        _,
+        client_node,
+    ):
+        ports = (server_node._listen.port, pki.port())
         addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port)) for port in ports]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *args, **options: addresses)
         with pytest.raises(Untrusted):
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
 
 
 async def test_a_closed_listener_refuses_connections(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
-        await asks.ask(0, None, TIMEOUT)
-        await answers.close()
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, _, client_node):
+        await client_node.poll(0, None, TIMEOUT)
+        await server_node.close()
         with pytest.raises(ConnectionRefusedError):
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
 
 
-async def stranger(port: int, said: bytes) -> None:
+async def send_plaintext(port: int, data: bytes) -> None:
     """Send bytes without TLS and wait until the server disconnects."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with suppress(ConnectionError):
-        writer.write(said)
+        writer.write(data)
         writer.write_eof()
         await reader.read()
     writer.close()
@@ -229,102 +238,102 @@ async def stranger(port: int, said: bytes) -> None:
         await writer.wait_closed()
 
 
-@pytest.mark.parametrize("said", [b"", b"GET / HTTP/1.1\r\n\r\n"], ids=["a probe", "no TLS"])
-async def test_failed_handshakes_do_not_count_towards_the_limit(pki: Pki, said: bytes) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, answering, asks):
+@pytest.mark.parametrize("data", [b"", b"GET / HTTP/1.1\r\n\r\n"], ids=["a probe", "no TLS"])
+async def test_failed_handshakes_do_not_count_towards_the_limit(pki: Pki, data: bytes) -> None:
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, responder, client_node):
         with anyio.fail_after(TIMEOUT):
             for _ in range(300):
-                await stranger(answers._listen.port, said)
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
-        assert len(answering.callers) == 1
+                await send_plaintext(server_node._listen.port, data)
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
+        assert len(responder.callers) == 1
 
 
 async def test_the_oldest_unfinished_handshake_is_evicted_for_a_peer(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, _, client_node):
         with anyio.fail_after(TIMEOUT):
-            silent = [await asyncio.open_connection("127.0.0.1", answers._listen.port) for _ in range(300)]
+            silent = [await asyncio.open_connection("127.0.0.1", server_node._listen.port) for _ in range(300)]
             for _ in range(3):
-                assert (await asks.ask(0, None, TIMEOUT)).status == 200
-            for reader, _ in silent[: 300 - MOST_HANDSHAKES]:
+                assert (await client_node.poll(0, None, TIMEOUT)).status == 200
+            for reader, _ in silent[: 300 - MAX_HANDSHAKES]:
                 with suppress(ConnectionError):
                     assert await reader.read() == b"", "it was hung up on"
-            assert len(_arrivals(answers)) <= MOST_HANDSHAKES
-            await answers.close()
+            assert len(get_handshakes(server_node)) <= MAX_HANDSHAKES
+            await server_node.close()
             for reader, writer in silent:
                 with suppress(ConnectionError):
                     assert await reader.read() == b""
                 writer.close()
 
 
-def _arrivals(answers: TlsNetwork) -> Collection[object]:
-    assert answers._listener is not None
-    return answers._listener._handshakes
+def get_handshakes(server_node: TlsNetwork) -> Collection[object]:
+    assert server_node._listener is not None
+    return server_node._listener._handshakes
 
 
 async def test_a_stalled_handshake_times_out(pki: Pki) -> None:
     port = pki.port()
-    answers = network(port, pki.files("a"), timeout=0.2)
-    await answers.open(Answering())
+    server_node = network(port, pki.files("a"), timeout=0.2)
+    await server_node.open(RecordingResponder())
     try:
         with anyio.fail_after(TIMEOUT):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             with suppress(ConnectionError):
                 assert await reader.read() == b""
-            while _arrivals(answers):
+            while get_handshakes(server_node):
                 await anyio.lowlevel.checkpoint()
             writer.close()
     finally:
-        await answers.close()
+        await server_node.close()
 
 
 async def test_connections_over_the_limit_are_closed(pki: Pki, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(listener, "MOST_CONNECTIONS", 2)
-    question = http("GET /peer HTTP/1.1\nHost: x")
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, answering, asks):
+    monkeypatch.setattr(listener, "MAX_CONNECTIONS", 2)
+    request = http("GET /peer HTTP/1.1\nHost: x")
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, responder, client_node):
         context = load(pki.files("c")).client
         with anyio.fail_after(TIMEOUT):
             kept = []
             for _ in range(2):
                 reader, writer = await asyncio.open_connection(
-                    "127.0.0.1", answers._listen.port, ssl=context, server_hostname="localhost"
+                    "127.0.0.1", server_node._listen.port, ssl=context, server_hostname="localhost"
                 )
-                writer.write(question)
+                writer.write(request)
                 assert (await reader.readline()).startswith(b"HTTP/1.1 200")
                 kept.append(writer)
             with pytest.raises(OSError, match="disconnected without an answer"):
-                await asks.ask(0, None, TIMEOUT)
+                await client_node.poll(0, None, TIMEOUT)
             kept[0].transport.abort()
             status = 0
             while not status:
                 # The server may not have seen the abort yet.
                 with suppress(ConnectionError):
-                    status = (await asks.ask(0, None, TIMEOUT)).status
+                    status = (await client_node.poll(0, None, TIMEOUT)).status
             kept[1].transport.abort()
         assert status == 200
-        assert len(answering.callers) == 3
+        assert len(responder.callers) == 3
 
 
 async def test_closing_the_listener_ends_unfinished_handshakes(pki: Pki) -> None:
     """Otherwise the peer would keep polling the stopped election instead of its successor."""
     port = pki.port()
-    answering = Answering()
-    answers = network(port, pki.files("a"))
-    await answers.open(answering)
+    responder = RecordingResponder()
+    server_node = network(port, pki.files("a"))
+    await server_node.open(responder)
     with anyio.fail_after(TIMEOUT):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         while not writer.get_extra_info("peername"):
             await anyio.lowlevel.checkpoint()
         # Let the listener accept the connection.
         await anyio.wait_all_tasks_blocked()
-        await answers.close()
-        said = b""
+        await server_node.close()
+        data = b""
         with suppress(OSError):
             await writer.start_tls(load(pki.files("b")).client, server_hostname="localhost")
             writer.write(http("GET /peer HTTP/1.1\nHost: x"))
-            said = await reader.read()
+            data = await reader.read()
         writer.close()
-    assert answering.callers == []
-    assert said == b"" or (said.startswith(b"HTTP/1.1 503") and b"Connection: close" in said)
+    assert responder.callers == []
+    assert data == b"" or (data.startswith(b"HTTP/1.1 503") and b"Connection: close" in data)
 
 
 async def test_a_port_that_is_taken_is_a_failed_start_that_names_the_address(pki: Pki) -> None:
@@ -333,7 +342,7 @@ async def test_a_port_that_is_taken_is_a_failed_start_that_names_the_address(pki
         taken.listen()
         port = taken.getsockname()[1]
         with pytest.raises(OSError, match=f"cluster.listen 127.0.0.1:{port}"):
-            await network(port, pki.files("a")).open(Answering())
+            await network(port, pki.files("a")).open(RecordingResponder())
 
 
 @pytest.mark.parametrize(
@@ -341,17 +350,17 @@ async def test_a_port_that_is_taken_is_a_failed_start_that_names_the_address(pki
     [("GET", "/", 404), ("GET", "/jobs", 404), ("POST", "/peer", 405), ("POST", "/decisions", 405)],
 )
 async def test_there_are_three_routes_and_no_other(pki: Pki, method: str, path: str, status: int) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
-        answer = await asks._request(asks._client, method, 0, path, {}, timeout=TIMEOUT)
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
+        answer = await client_node._request(client_node._client, method, 0, path, {}, timeout=TIMEOUT)
         assert (answer.status, answer.body) == (status, b"")
 
 
 async def test_a_decision_query_carries_the_job_name_and_a_capped_limit(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, responder, client_node):
         for job in ("backup", "a/b 50%&limit=1 é\n"):
-            assert await asks.decisions(0, job, 20, TIMEOUT) == BODY
-        assert await asks.decisions(0, "backup", 9_999, TIMEOUT) == BODY
-        assert answering.told == [("backup", 20), ("a/b 50%&limit=1 é\n", 20), ("backup", MOST_DECISIONS)]
+            assert await client_node.fetch_decisions(0, job, 20, TIMEOUT) == BODY
+        assert await client_node.fetch_decisions(0, "backup", 9_999, TIMEOUT) == BODY
+        assert responder.queries == [("backup", 20), ("a/b 50%&limit=1 é\n", 20), ("backup", MAX_DECISIONS)]
 
 
 @pytest.mark.parametrize(
@@ -362,16 +371,16 @@ async def test_a_decision_query_carries_the_job_name_and_a_capped_limit(pki: Pki
     ],
 )
 async def test_an_invalid_decision_query_gets_400(pki: Pki, query: str) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
-        answer = await asks._request(asks._client, "GET", 0, f"/decisions{query}", {}, timeout=TIMEOUT)
-        assert (answer.status, answer.body, answering.told) == (400, b"", [])
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, responder, client_node):
+        answer = await client_node._request(client_node._client, "GET", 0, f"/decisions{query}", {}, timeout=TIMEOUT)
+        assert (answer.status, answer.body, responder.queries) == (400, b"", [])
 
 
 async def test_a_decision_query_needs_a_cluster_certificate(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b", ca=trustme.CA())) as (_, answering, asks):
+    async with open_pair(pki, pki.files("a"), pki.files("b", ca=trustme.CA())) as (_, responder, client_node):
         with pytest.raises(OSError, match="certificate"):
-            await asks.decisions(0, "backup", 20, TIMEOUT)
-        assert answering.told == []
+            await client_node.fetch_decisions(0, "backup", 20, TIMEOUT)
+        assert responder.queries == []
 
 
 async def test_decision_queries_do_not_delay_polls(pki: Pki) -> None:
@@ -386,37 +395,37 @@ async def test_decision_queries_do_not_delay_polls(pki: Pki) -> None:
             writer.write(http(f"HTTP/1.1 200 OK\nContent-Length: {len(BODY)}", BODY))
         writer.close()
 
-    async with hostile(pki, script) as asks, anyio.create_task_group() as tasks:
+    async with scripted_peer(pki, script) as client_node, anyio.create_task_group() as tasks:
         for _ in range(8):
-            tasks.start_soon(asks.decisions, 0, "backup", 20, TIMEOUT)
+            tasks.start_soon(client_node.fetch_decisions, 0, "backup", 20, TIMEOUT)
         with anyio.fail_after(TIMEOUT):
             await asked.wait()
-            assert (await asks.ask(0, None, TIMEOUT)).body == BODY
+            assert (await client_node.poll(0, None, TIMEOUT)).body == BODY
         tasks.cancel_scope.cancel()
         over.set()
 
 
-# -- a hostile side ---------------------------------------------------------------------------------------------------
+# -- a faulty peer ----------------------------------------------------------------------------------------------------
 
 Script = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 @asynccontextmanager
-async def hostile(pki: Pki, script: Script) -> AsyncIterator[TlsNetwork]:
+async def scripted_peer(pki: Pki, script: Script) -> AsyncIterator[TlsNetwork]:
     """Yield a client whose peer has a valid certificate and runs ``script``."""
     tls = pki.files("evil")
     server = await asyncio.start_server(script, "127.0.0.1", 0, ssl=load(tls).server)
     port = server.sockets[0].getsockname()[1]
-    asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
-    await asks.open(Answering())
+    client_node = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
+    await client_node.open(RecordingResponder())
     try:
-        yield asks
+        yield client_node
     finally:
-        await asks.close()
+        await client_node.close()
         server.close()
 
 
-def saying(*chunks: bytes, repeat: int = 1) -> Script:
+def respond_with(*chunks: bytes, repeat: int = 1) -> Script:
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await reader.readuntil(b"\r\n\r\n")
@@ -437,24 +446,26 @@ def http(head: str, body: bytes = b"") -> bytes:
 
 async def test_a_body_without_an_end_is_dropped_at_the_cap(pki: Pki) -> None:
     start = http("HTTP/1.1 200 OK\nContent-Type: application/json\nConnection: close")
-    async with hostile(pki, saying(start, *[b"x" * 65536] * 100)) as asks:
-        with pytest.raises(BadReport, match=str(MOST_BYTES)):
-            await asks.ask(0, None, TIMEOUT)
+    async with scripted_peer(pki, respond_with(start, *[b"x" * 65536] * 100)) as client_node:
+        with pytest.raises(BadReport, match=str(MAX_BODY_BYTES)):
+            await client_node.poll(0, None, TIMEOUT)
 
 
 async def test_a_zip_bomb_is_unpacked_to_the_cap_only(pki: Pki) -> None:
     bomb = gzip.compress(b"\0" * 100_000_000)
     start = http(f"HTTP/1.1 200 OK\nContent-Encoding: gzip\nContent-Length: {len(bomb)}", bomb)
-    async with hostile(pki, saying(start)) as asks:
-        reply = await asks.ask(0, None, TIMEOUT)
+    async with scripted_peer(pki, respond_with(start)) as client_node:
+        reply = await client_node.poll(0, None, TIMEOUT)
         assert reply.body is not None
-        assert len(reply.body) == MOST_BYTES + 1
+        assert len(reply.body) == MAX_BODY_BYTES + 1
 
 
 async def test_a_redirect_is_not_followed(pki: Pki) -> None:
-    async with hostile(pki, saying(http("HTTP/1.1 302 Found\nLocation: /peer\nContent-Length: 0"))) as asks:
+    async with scripted_peer(
+        pki, respond_with(http("HTTP/1.1 302 Found\nLocation: /peer\nContent-Length: 0"))
+    ) as client_node:
         with pytest.raises(OSError, match="answered 302"):
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -472,33 +483,35 @@ async def test_a_redirect_is_not_followed(pki: Pki) -> None:
     ids=["nothing", "bytes", "banana", "short", "long line", "long header", "many headers", "two lengths"],
 )
 async def test_a_malformed_response_fails_the_poll(pki: Pki, answer: bytes) -> None:
-    async with hostile(pki, saying(answer)) as asks:
+    async with scripted_peer(pki, respond_with(answer)) as client_node:
         with pytest.raises(OSError) as failure:
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
         assert not isinstance(failure.value, Untrusted | ConnectionRefusedError)
 
 
 @pytest.mark.parametrize(
-    ("status", "error"), [("404 Not Found", NotTold), ("500 Oops", OSError), ("200 OK", BadReport)]
+    ("status", "error"), [("404 Not Found", Unsupported), ("500 Oops", OSError), ("200 OK", BadReport)]
 )
 async def test_an_older_peer_and_a_faulty_peer_raise_different_errors(
     pki: Pki, status: str, error: type[Exception]
 ) -> None:
     start = http(f"HTTP/1.1 {status}\nContent-Encoding: gzip\nContent-Length: 4", b"nope")
-    async with hostile(pki, saying(start)) as asks:
+    async with scripted_peer(pki, respond_with(start)) as client_node:
         with pytest.raises(error) as failure:
-            await asks.decisions(0, "backup", 20, TIMEOUT)
+            await client_node.fetch_decisions(0, "backup", 20, TIMEOUT)
         assert type(failure.value) is error
 
 
 async def test_decision_responses_are_capped_in_size(pki: Pki) -> None:
     bomb = gzip.compress(b"\0" * 100_000_000)
     packed = http(f"HTTP/1.1 200 OK\nContent-Encoding: gzip\nContent-Length: {len(bomb)}", bomb)
-    async with hostile(pki, saying(packed)) as asks:
-        assert len(await asks.decisions(0, "backup", 20, TIMEOUT)) == MOST_BYTES + 1
-    async with hostile(pki, saying(http("HTTP/1.1 200 OK\nConnection: close"), *[b"x" * 65536] * 100)) as asks:
-        with pytest.raises(BadReport, match=str(MOST_BYTES)):
-            await asks.decisions(0, "backup", 20, TIMEOUT)
+    async with scripted_peer(pki, respond_with(packed)) as client_node:
+        assert len(await client_node.fetch_decisions(0, "backup", 20, TIMEOUT)) == MAX_BODY_BYTES + 1
+    async with scripted_peer(
+        pki, respond_with(http("HTTP/1.1 200 OK\nConnection: close"), *[b"x" * 65536] * 100)
+    ) as client_node:
+        with pytest.raises(BadReport, match=str(MAX_BODY_BYTES)):
+            await client_node.fetch_decisions(0, "backup", 20, TIMEOUT)
 
 
 async def test_requests_to_a_silent_peer_time_out(pki: Pki) -> None:
@@ -508,11 +521,11 @@ async def test_requests_to_a_silent_peer_time_out(pki: Pki) -> None:
         await over.wait()
         writer.close()
 
-    async with hostile(pki, script) as asks:
+    async with scripted_peer(pki, script) as client_node:
         with pytest.raises(TimeoutError, match="no answer in time"):
-            await asks.ask(0, None, 0.2)
+            await client_node.poll(0, None, 0.2)
         with pytest.raises(TimeoutError, match="no answer in time"):
-            await asks.decisions(0, "backup", 20, 0.2)
+            await client_node.fetch_decisions(0, "backup", 20, 0.2)
         over.set()
 
 
@@ -529,39 +542,39 @@ async def test_time_in_the_queue_does_not_count_towards_the_timeout(pki: Pki, mo
     tls = pki.files("a")
     silent = await asyncio.start_server(script, "127.0.0.1", 0, ssl=load(tls).server)
     port = pki.port()
-    answers = network(port, tls)
-    asks = network(
+    server_node = network(port, tls)
+    client_node = network(
         pki.port(),
         pki.files("b"),
         Address("127.0.0.1", silent.sockets[0].getsockname()[1]),
         Address("127.0.0.1", port),
     )
-    await answers.open(Answering())
-    await asks.open(Answering())
+    await server_node.open(RecordingResponder())
+    await client_node.open(RecordingResponder())
 
     async def hang() -> None:
         with pytest.raises(TimeoutError):
-            await asks.ask(0, None, 2.5)
+            await client_node.poll(0, None, 2.5)
 
     try:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(hang)
             while not asked:
                 await anyio.lowlevel.checkpoint()
-            assert (await asks.ask(1, None, 1.5)).status == 200
+            assert (await client_node.poll(1, None, 1.5)).status == 200
     finally:
         over.set()
-        await asks.close()
-        await answers.close()
+        await client_node.close()
+        await server_node.close()
         silent.close()
 
 
 async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
     tls = pki.files("a")
     port = pki.port()
-    answering = Answering()
-    answers = network(port, tls, timeout=1.0)  # also limits the handshake
-    await answers.open(answering)
+    responder = RecordingResponder()
+    server_node = network(port, tls, timeout=1.0)  # also limits the handshake
+    await server_node.open(responder)
     try:
         with anyio.fail_after(TIMEOUT):
             context = load(pki.files("b")).client
@@ -570,8 +583,8 @@ async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
             assert (await reader.readline()).startswith(b"HTTP/1.1 408")
             writer.close()
     finally:
-        await answers.close()
-    assert answering.pushed == []
+        await server_node.close()
+    assert responder.pushed == []
 
 
 async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest.LogCaptureFixture) -> None:
@@ -598,11 +611,11 @@ async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest
         b": ",
     ]
     bodies = [b"", b"{}", b"[" * 100_000, b"fffffff\r\n", b"5\r\nabcde\r\n0\r\n\r\n", bomb, draw.randbytes(5000)]
-    port, answering, answered = pki.port(), Answering(), set[bytes]()
-    answers = network(port, pki.files("a"), timeout=0.2)
-    asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
-    await answers.open(answering)
-    await asks.open(Answering())
+    port, responder, answered = pki.port(), RecordingResponder(), set[bytes]()
+    server_node = network(port, pki.files("a"), timeout=0.2)
+    client_node = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
+    await server_node.open(responder)
+    await client_node.open(RecordingResponder())
     context = load(pki.files("b")).client
     try:
         for _ in range(100):
@@ -618,21 +631,23 @@ async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest
                     writer.write(b"\r\n".join(head) + b"\r\n\r\n" + draw.choice(bodies))
                     answered.add((await reader.readline())[9:12])
                 writer.transport.abort()
-        assert (await asks.ask(0, None, TIMEOUT)).body == BODY
-        assert all(len(body) <= MOST_BYTES for body in answering.pushed), "nothing over the cap is taken in"
+        assert (await client_node.poll(0, None, TIMEOUT)).body == BODY
+        assert all(len(body) <= MAX_BODY_BYTES for body in responder.pushed), "nothing over the cap is taken in"
         assert {b"200", b"400", b"404"} <= answered
         assert b"500" not in answered, "the reader of bodies never fails"
         assert [line for line in caplog.records if line.levelno > logging.INFO] == []
     finally:
-        await asks.close()
-        await answers.close()
+        await client_node.close()
+        await server_node.close()
 
 
 @pytest.mark.parametrize("body", [gzip.compress(b"[" * 50_000_000), b"no gzip at all"], ids=["bomb", "junk"])
 async def test_a_compressed_push_is_refused(pki: Pki, body: bytes, caplog: pytest.LogCaptureFixture) -> None:
     headers = {"Content-Encoding": "gzip", "Content-Type": "application/json"}
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
-        answer = await asks._request(asks._client, "POST", 0, "/reboot-ran", headers, data=body, timeout=TIMEOUT)
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
+        answer = await client_node._request(
+            client_node._client, "POST", 0, "/reboot-ran", headers, data=body, timeout=TIMEOUT
+        )
         assert (answer.status, answer.body) == (400, b"")
     assert [line for line in caplog.records if line.levelno > logging.INFO] == []
 
@@ -642,28 +657,28 @@ async def test_an_expired_certificate_fails_in_both_directions(pki: Pki) -> None
     leaf = pki.ca.issue_cert("localhost", "127.0.0.1", not_after=datetime(2020, 1, 1, tzinfo=UTC))
     Path(tls.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
     leaf.private_key_pem.write_to_path(tls.key)
-    async with pair(pki, tls, pki.files("b")) as (_, answering, asks):
+    async with open_pair(pki, tls, pki.files("b")) as (_, responder, client_node):
         with pytest.raises(Untrusted, match="expired"):
-            await asks.ask(0, None, TIMEOUT)
-        assert answering.callers == []
-    async with pair(pki, pki.files("a"), tls) as (_, answering, asks):
+            await client_node.poll(0, None, TIMEOUT)
+        assert responder.callers == []
+    async with open_pair(pki, pki.files("a"), tls) as (_, responder, client_node):
         with pytest.raises(OSError):
-            await asks.ask(0, None, TIMEOUT)
-        assert answering.callers == []
+            await client_node.poll(0, None, TIMEOUT)
+        assert responder.callers == []
 
 
-# -- connections that stay ---------------------------------------------------------------------------------------------
+# -- connection reuse -------------------------------------------------------------------------------------------------
 
 
-async def raw(pki: Pki, port: int, *questions: bytes) -> list[bytes]:
+async def send_raw(pki: Pki, port: int, *requests: bytes) -> list[bytes]:
     """Send raw requests on one connection and return the responses once the server closes it."""
     context = load(pki.files("b")).client
     reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname="localhost")
-    for question in questions:
-        writer.write(question)
-    said = await reader.read()
+    for request in requests:
+        writer.write(request)
+    data = await reader.read()
     writer.close()
-    return said.split(b"HTTP/1.1 ")[1:]
+    return data.split(b"HTTP/1.1 ")[1:]
 
 
 async def test_polls_reuse_the_connection(pki: Pki) -> None:
@@ -676,28 +691,28 @@ async def test_polls_reuse_the_connection(pki: Pki) -> None:
                 writer.write(http('HTTP/1.1 304 Not Modified\nETag: "t"'))
         writer.close()
 
-    async with hostile(pki, script) as asks:
+    async with scripted_peer(pki, script) as client_node:
         for _ in range(5):
-            assert (await asks.ask(0, '"t"', TIMEOUT)).status == 304
+            assert (await client_node.poll(0, '"t"', TIMEOUT)).status == 304
     assert len(accepted) == 1
 
 
 async def test_a_poll_on_a_dropped_connection_is_retried_but_a_push_is_not(pki: Pki) -> None:
-    heard: list[bytes] = []
+    methods: list[bytes] = []
 
     async def script(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(asyncio.IncompleteReadError):
-            heard.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
+            methods.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
             writer.write(http('HTTP/1.1 304 Not Modified\nETag: "t"'))
-            heard.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
+            methods.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
         writer.close()
 
-    async with hostile(pki, script) as asks:
+    async with scripted_peer(pki, script) as client_node:
         for _ in range(2):
-            assert (await asks.ask(0, '"t"', TIMEOUT)).status == 304
+            assert (await client_node.poll(0, '"t"', TIMEOUT)).status == 304
         with pytest.raises(OSError, match="disconnected without an answer"):
-            await asks.push(0, b"{}", TIMEOUT)
-    assert heard == [b"GET", b"GET", b"GET", b"POST"]
+            await client_node.push(0, b"{}", TIMEOUT)
+    assert methods == [b"GET", b"GET", b"GET", b"POST"]
 
 
 @pytest.mark.parametrize("more", [b"x", http("HTTP/1.1 200 OK\nContent-Length: 0")], ids=["bytes", "a response"])
@@ -713,13 +728,13 @@ async def test_unrequested_data_closes_the_connection(pki, more, idle):
         writer.close()
         closed.put_nowait(writer)
 
-    async with hostile(pki, script) as asks:
+    async with scripted_peer(pki, script) as client_node:
         for _ in range(2):
             if more == b"x" and not idle:
                 with pytest.raises(OSError, match="not valid HTTP"):
-                    await asks.ask(0, None, TIMEOUT)
+                    await client_node.poll(0, None, TIMEOUT)
             else:
-                assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
+                assert (await client_node.poll(0, None, TIMEOUT)).body == b"{}"
             if idle:
                 accepted[-1].write(more)
             await asyncio.wait_for(closed.get(), TIMEOUT)
@@ -727,8 +742,8 @@ async def test_unrequested_data_closes_the_connection(pki, more, idle):
 
 
 async def test_a_body_without_a_length_ends_with_its_connection(pki: Pki) -> None:
-    async with hostile(pki, saying(http("HTTP/1.1 200 OK"), b"{", b"}")) as asks:
-        assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
+    async with scripted_peer(pki, respond_with(http("HTTP/1.1 200 OK"), b"{", b"}")) as client_node:
+        assert (await client_node.poll(0, None, TIMEOUT)).body == b"{}"
 
 
 async def test_a_timed_out_request_closes_its_connection(pki: Pki) -> None:
@@ -745,19 +760,19 @@ async def test_a_timed_out_request_closes_its_connection(pki: Pki) -> None:
                 writer.write(http("HTTP/1.1 200 OK\nContent-Length: 2", b"{}"))
         writer.close()
 
-    async with hostile(pki, script) as asks:
+    async with scripted_peer(pki, script) as client_node:
         with anyio.fail_after(TIMEOUT):
             while first:  # on a busy machine, the timeout can expire before the request arrives
                 with pytest.raises(TimeoutError):
-                    await asks.ask(0, None, 0.2)
-        assert (await asks.ask(0, None, TIMEOUT)).body == b"{}"
+                    await client_node.poll(0, None, 0.2)
+        assert (await client_node.poll(0, None, TIMEOUT)).body == b"{}"
 
 
 @pytest.mark.parametrize("path", ["/peer", "/decisions?job=a&limit=1"])
 async def test_responses_are_compressed_and_not_chunked(pki, path):
     """Nodes of version 2.0.0 reject chunked responses."""
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, _, asks):
-        answer = await asks._request(asks._client, "GET", 0, path, {}, timeout=TIMEOUT)
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
+        answer = await client_node._request(client_node._client, "GET", 0, path, {}, timeout=TIMEOUT)
     assert "Transfer-Encoding" not in answer.headers
     assert int(answer.headers["Content-Length"]) == len(answer.body)
     assert gzip.decompress(answer.body) == BODY
@@ -765,17 +780,17 @@ async def test_responses_are_compressed_and_not_chunked(pki, path):
 
 async def test_the_server_closes_idle_connections(pki: Pki) -> None:
     tls, port = pki.files("a"), pki.port()
-    answers = TlsNetwork(
-        FakeHost(RealClock(), "n"), Address("127.0.0.1", port), (), tls, "instance1", Bounds(TIMEOUT, 0.3)
+    server_node = TlsNetwork(
+        FakeHost(FixedClock(), "n"), Address("127.0.0.1", port), (), tls, "instance1", Timeouts(TIMEOUT, 0.3)
     )
-    await answers.open(Answering())
+    await server_node.open(RecordingResponder())
     try:
         with anyio.fail_after(TIMEOUT):
-            said = await raw(pki, port, http("GET /peer HTTP/1.1\nHost: x"))
-            assert [one[:3] for one in said] == [b"200"], "answered, and ended without our asking for it"
-            assert await raw(pki, port) == []
+            data = await send_raw(pki, port, http("GET /peer HTTP/1.1\nHost: x"))
+            assert [one[:3] for one in data] == [b"200"], "answered, and ended without our asking for it"
+            assert await send_raw(pki, port) == []
     finally:
-        await answers.close()
+        await server_node.close()
 
 
 # -- the end of a peer ------------------------------------------------------------------------------------------------
@@ -783,33 +798,37 @@ async def test_the_server_closes_idle_connections(pki: Pki) -> None:
 
 async def test_a_stopping_peer_is_reported_after_its_port_has_closed(pki: Pki) -> None:
     port, tls = pki.port(), pki.files("a")
-    answers, asks, asking = network(port, tls), network(pki.port(), tls, Address("127.0.0.1", port)), Answering()
-    await answers.open(Answering())
-    await asks.open(asking)
+    server_node, client_node, client_responder = (
+        network(port, tls),
+        network(pki.port(), tls, Address("127.0.0.1", port)),
+        RecordingResponder(),
+    )
+    await server_node.open(RecordingResponder())
+    await client_node.open(client_responder)
     try:
-        await asks.ask(0, None, TIMEOUT)
-        await asks.ask(0, None, TIMEOUT)
-        assert asking.hangups == []
-        await answers.close()
+        await client_node.poll(0, None, TIMEOUT)
+        await client_node.poll(0, None, TIMEOUT)
+        assert client_responder.hangups == []
+        await server_node.close()
         with anyio.fail_after(TIMEOUT):
-            while not asking.hangups:
+            while not client_responder.hangups:
                 await anyio.lowlevel.checkpoint()
         with pytest.raises(ConnectionRefusedError):
-            await asks.ask(0, None, TIMEOUT)
-        assert asking.hangups == [0]
+            await client_node.poll(0, None, TIMEOUT)
+        assert client_responder.hangups == [0]
     finally:
-        await asks.close()
-        await answers.close()
+        await client_node.close()
+        await server_node.close()
 
 
 async def test_closing_a_connection_locally_is_not_a_hangup(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (_, answering, asks):
-        await asks.ask(0, None, TIMEOUT)
-        asking = asks._responder
-        assert isinstance(asking, Answering)
-        await asks.close()
-        assert asking.hangups == []
-        assert len(answering.callers) == 1
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, responder, client_node):
+        await client_node.poll(0, None, TIMEOUT)
+        client_responder = client_node._responder
+        assert isinstance(client_responder, RecordingResponder)
+        await client_node.close()
+        assert client_responder.hangups == []
+        assert len(responder.callers) == 1
 
 
 # -- rotation ---------------------------------------------------------------------------------------------------------
@@ -817,67 +836,67 @@ async def test_closing_a_connection_locally_is_not_a_hangup(pki: Pki) -> None:
 
 async def test_rotation_applies_to_server_and_client(pki: Pki) -> None:
     server, client = pki.files("a"), pki.files("b")
-    async with pair(pki, server, client) as (answers, answering, asks):
-        await asks.ask(0, None, TIMEOUT)
+    async with open_pair(pki, server, client) as (server_node, responder, client_node):
+        await client_node.poll(0, None, TIMEOUT)
         pki.ca = trustme.CA()
         pki.files("a")
-        await answers.rotate()
+        await server_node.rotate()
         with pytest.raises(Untrusted):
-            await asks.ask(0, None, TIMEOUT)
+            await client_node.poll(0, None, TIMEOUT)
         pki.files("b")
-        await asks.rotate()
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
-        assert len(answering.callers) == 2
+        await client_node.rotate()
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
+        assert len(responder.callers) == 2
 
 
 async def test_unchanged_certificates_are_not_reloaded(pki: Pki) -> None:
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, asks):
-        material = answers._material
-        await answers.rotate()
-        assert answers._material is material
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, _, client_node):
+        contexts = server_node._contexts
+        await server_node.rotate()
+        assert server_node._contexts is contexts
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
 
 
 async def test_half_written_certificates_are_logged_once_and_retried(pki: Pki) -> None:
     tls = pki.files("a")
-    host = FakeHost(RealClock(), "a")
+    host = FakeHost(FixedClock(), "a")
     port = pki.port()
-    answers = network(port, tls, host=host)
-    asks = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
-    await answers.open(Answering())
-    await asks.open(Answering())
+    server_node = network(port, tls, host=host)
+    client_node = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
+    await server_node.open(RecordingResponder())
+    await client_node.open(RecordingResponder())
     try:
         good = Path(tls.cert).read_bytes()
         Path(tls.cert).write_bytes(good[: len(good) // 2])
         for _ in range(3):
-            await answers.rotate()
+            await server_node.rotate()
         assert len(host.logged("the changed certificates cannot be used")) == 1
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
         Path(tls.cert).unlink()
-        await answers.rotate()
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
+        await server_node.rotate()
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
         pki.files("a")
-        await answers.rotate()
+        await server_node.rotate()
         assert host.logged("the certificates changed and are in use")
-        assert (await asks.ask(0, None, TIMEOUT)).status == 200
+        assert (await client_node.poll(0, None, TIMEOUT)).status == 200
     finally:
-        await asks.close()
-        await answers.close()
+        await client_node.close()
+        await server_node.close()
 
 
 async def test_a_handshake_that_spans_a_rotation_serves_one_request(pki):
-    async with pair(pki, pki.files("a"), pki.files("b")) as (answers, _, _):
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, _, _):
         with anyio.fail_after(TIMEOUT):
-            reader, writer = await asyncio.open_connection("127.0.0.1", answers._listen.port)
+            reader, writer = await asyncio.open_connection("127.0.0.1", server_node._listen.port)
             await anyio.wait_all_tasks_blocked()
             pki.files("a")
-            await answers.rotate()
+            await server_node.rotate()
             await writer.start_tls(load(pki.files("b")).client, server_hostname="localhost")
             writer.write(http("GET /peer HTTP/1.1\nHost: x"))
-            said = await reader.read()
+            data = await reader.read()
             writer.close()
-    assert said.startswith(b"HTTP/1.1 200")
-    assert b"Connection: close" in said
+    assert data.startswith(b"HTTP/1.1 200")
+    assert b"Connection: close" in data
 
 
 async def test_preflight_names_bad_certificates_and_opens_no_port(pki: Pki) -> None:
@@ -886,9 +905,9 @@ async def test_preflight_names_bad_certificates_and_opens_no_port(pki: Pki) -> N
     Path(tls.cert).write_bytes(good[: len(good) // 2])
     context = ElectionContext("gossip", "a", None, MappingProxyType({}), lambda: "v1:0")
     section = Settings(Address("127.0.0.1", port), tls, (), interval=1.0)
-    host = FakeHost(RealClock(), "a")
+    host = FakeHost(FixedClock(), "a")
     election = GossipElection(context, host, section, lambda _: network(port, tls, host=host))
-    assert isinstance(election, Rehearsable)
+    assert isinstance(election, SupportsPreflight)
     with pytest.raises(OSError, match=r"cluster\.tls\.cert .*a/cert\.pem"):
         await election.rehearse()
     Path(tls.cert).write_bytes(good)
@@ -902,11 +921,11 @@ async def test_a_file_that_does_not_load_is_a_failed_start_that_names_it(pki: Pk
     tls = pki.files("a")
     Path(getattr(tls, what)).write_text("nothing")
     with pytest.raises(OSError, match=f"cluster.tls.{what} "):
-        await network(pki.port(), tls).open(Answering())
+        await network(pki.port(), tls).open(RecordingResponder())
 
 
 async def test_an_expiring_certificate_logs_a_warning(pki: Pki) -> None:
-    class Later(RealClock):
+    class Later(FixedClock):
         def __init__(self, wall: float) -> None:
             self.wall = wall
 
@@ -914,14 +933,14 @@ async def test_an_expiring_certificate_logs_a_warning(pki: Pki) -> None:
             return Instant(self.wall, 1000.0)
 
     tls = pki.files("a")
-    (end,) = expiries(Path(tls.cert).read_bytes())
-    for left, said in ((15 * 86_400, 0), (13 * 86_400, 1), (-1, 1)):
+    (end,) = read_expiries(Path(tls.cert).read_bytes())
+    for left, warnings in ((15 * 86_400, 0), (13 * 86_400, 1), (-1, 1)):
         host = FakeHost(Later(end - left), "a")
-        answers = network(pki.port(), tls, host=host)
-        await answers.open(Answering())
-        await answers.rotate()
+        server_node = network(pki.port(), tls, host=host)
+        await server_node.open(RecordingResponder())
+        await server_node.rotate()
         assert (tls.cert, end) in host.expiries["gossip"]
-        await answers.close()
+        await server_node.close()
         assert host.expiries["gossip"] == ()
-        assert len([line for line in host.logged("the certificate in") if "cert.pem" in line]) == said
-    assert list(expiries(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----")) == []
+        assert len([line for line in host.logged("the certificate in") if "cert.pem" in line]) == warnings
+    assert list(read_expiries(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----")) == []

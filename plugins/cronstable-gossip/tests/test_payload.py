@@ -1,21 +1,21 @@
-"""What peers say is parsed within every cap; nothing odd is believed, and nothing makes it crash."""
+"""Encoding and decoding of reports, including size limits and invalid input."""
 
 from __future__ import annotations
 
 import gzip
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from cronstable_gossip import payload
 from cronstable_gossip.membership import Node, Timing
-from cronstable_gossip.model import Claim, Member, Reading, Report, Seen
-from cronstable_gossip.payload import MOST_BYTES, BadReport, build, parse, sane_etag, unzip
-from cronstable_gossip.summaries import fleet, own_entry
+from cronstable_gossip.model import Claim, Member, PollSuccess, Report, StatsSample
+from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport, build, parse, parse_etag, unzip
+from cronstable_gossip.summaries import build_fleet, build_own_entry
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 GOOD: dict[str, Any] = {"node_name": "b", "job_set_id": "v1:0", "scheme_version": "v1", "instance_id": "i-b"}
 FULL = Report(
@@ -40,13 +40,13 @@ def body(**changes: Any) -> bytes:
     return json.dumps({**GOOD, **changes}).encode()
 
 
-def test_what_is_built_is_parsed_to_the_same() -> None:
+def test_a_report_survives_a_round_trip() -> None:
     parsed = parse(build(FULL, 100.0).content)
     assert replace(parsed, summaries=None) == replace(FULL, summaries=None)
     assert parsed.summaries == FULL.summaries
 
 
-def test_a_report_of_an_older_build_is_no_evidence_against_it() -> None:
+def test_optional_fields_may_be_missing() -> None:
     assert parse(json.dumps({k: GOOD[k] for k in ("node_name", "job_set_id", "scheme_version")}).encode()) == Report(
         "b", "v1:0", "v1"
     )
@@ -82,9 +82,16 @@ def test_a_report_of_an_older_build_is_no_evidence_against_it() -> None:
     ],
     ids=str,
 )
-def test_an_odd_value_that_elections_read_refuses_the_whole_report(change: dict[str, Any]) -> None:
+def test_an_invalid_election_field_rejects_the_report(change: dict[str, Any]) -> None:
     with pytest.raises(BadReport):
         parse(body(**change))
+
+
+def test_an_error_quotes_a_bounded_printable_part_of_the_value():
+    with pytest.raises(BadReport) as failure:
+        parse(body(claim="\x1b\n" * 10_000))
+    assert len(str(failure.value)) < 250
+    assert str(failure.value).isprintable()
 
 
 @pytest.mark.parametrize(
@@ -98,12 +105,12 @@ def test_an_odd_value_that_elections_read_refuses_the_whole_report(change: dict[
         b'{"node_name": NaN}',
         b"[" * 100_000,
         b'{"a":' * 50_000,
-        b"0" * (MOST_BYTES + 1),
+        b"0" * (MAX_BODY_BYTES + 1),
         b'{"cluster_size": ' + b"9" * 5000 + b"}",
     ],
     ids=lambda text: repr(text[:12]),
 )
-def test_what_is_no_json_object_is_refused(text: bytes) -> None:
+def test_a_body_that_is_not_a_json_object_is_rejected(text: bytes) -> None:
     with pytest.raises(BadReport):
         parse(text)
 
@@ -113,7 +120,7 @@ def test_bad_entries_of_a_set_are_dropped_alone_and_the_rest_is_capped() -> None
     assert parse(body(mutual_agreeing=names, quorate_vouched=names)).mutual_agreeing == {"a", "c"}
     assert parse(body(mutual_agreeing="abc")).mutual_agreeing == frozenset()
     many = [f"n{i:05}" for i in range(5000)]
-    assert len(parse(body(mutual_agreeing=many)).mutual_agreeing) == payload.SET_ENTRIES
+    assert len(parse(body(mutual_agreeing=many)).mutual_agreeing) == payload.MAX_SET_ENTRIES
     assert parse(body(mutual_agreeing=many[::-1])) == parse(body(mutual_agreeing=many))
     assert len(parse(body(ran_reboot_jobs=many)).ran_reboot_jobs) == 512
     assert parse(body(ran_reboot_jobs=["j" * 129])).ran_reboot_jobs == frozenset()
@@ -141,7 +148,7 @@ def test_members_without_a_name_are_dropped_and_agreed_means_true() -> None:
     ],
     ids=str,
 )
-def test_a_malformed_summary_is_no_data_and_the_report_still_counts(summary: Any) -> None:
+def test_a_malformed_summary_is_dropped(summary: Any) -> None:
     parsed = parse(body(job_summaries={"j": summary}))
     assert parsed.node_name == "b"
     assert parsed.summaries == {}
@@ -149,19 +156,19 @@ def test_a_malformed_summary_is_no_data_and_the_report_still_counts(summary: Any
 
 
 @pytest.mark.parametrize("odd", [[], {}, ["success"], {"success": 1}, None, True, 7, 1.5, "", "\ud800"], ids=repr)
-def test_an_odd_outcome_is_no_last_run_and_the_summary_still_counts(odd: Any) -> None:
+def test_an_invalid_outcome_drops_only_the_last_run(odd: Any) -> None:
     summary = {"running": 0, "enabled": True, "scheduled_in": None, "last": {"outcome": odd}}
     assert parse(body(job_summaries={"j": summary})).summaries == {"j": {**summary, "last": None}}
 
 
-def test_infinite_numbers_are_no_data() -> None:
+def test_infinite_numbers_are_dropped() -> None:
     huge = body(job_summaries={"j": {"running": "HUGE", "enabled": True}}).replace(b'"HUGE"', b"1e999")
     assert parse(huge).summaries == {}
     assert payload.parse_stats('{"cpu_percent": 1e999, "mem_percent": true, "cpu_count": 4}') == {"cpu_count": 4}
 
 
 @pytest.mark.parametrize("header", ["", "{", "[]", "x" * 1025, '{"cpu_percent": "much"}', "\ud800"])
-def test_odd_stats_are_no_stats(header: str) -> None:
+def test_invalid_stats_are_dropped(header: str) -> None:
     assert payload.parse_stats(header) == {}
 
 
@@ -173,29 +180,29 @@ def test_stats_survive_the_header() -> None:
 # -- tags and encodings -----------------------------------------------------------------------------------------------
 
 
-def test_the_tag_ignores_that_a_countdown_counts_and_sees_everything_else() -> None:
+def test_the_etag_ignores_only_countdowns() -> None:
     later = replace(FULL, summaries={"j": {"running": 1, "enabled": True, "scheduled_in": 1.5, "last": None}})
     assert build(FULL, 100.0).etag == build(later, 102.0).etag
     assert build(FULL, 100.0).etag != build(later, 100.0).etag
     assert build(FULL, 100.0).etag != build(replace(FULL, claim=Claim.NONE), 100.0).etag
     assert build(FULL, 100.0).etag != build(replace(FULL, quorate_vouched=frozenset({"c"})), 100.0).etag
-    assert sane_etag(build(FULL, 0.0).etag) == build(FULL, 0.0).etag
+    assert parse_etag(build(FULL, 0.0).etag) == build(FULL, 0.0).etag
 
 
 @pytest.mark.parametrize("tag", [None, "", '""', "abc", 'W/"abc"', '"' + "a" * 127 + '"', '"a"b"', '"a\x01"', '"é"'])
-def test_a_junk_tag_is_no_tag(tag: str | None) -> None:
-    assert sane_etag(tag) is None
+def test_an_invalid_etag_is_ignored(tag: str | None) -> None:
+    assert parse_etag(tag) is None
 
 
 def test_a_body_is_unpacked_up_to_the_cap_and_never_beyond() -> None:
     assert unzip(gzip.compress(b"x" * 1000), "gzip") == b"x" * 1000
-    assert len(unzip(gzip.compress(b"\0" * 50_000_000), "gzip")) == MOST_BYTES + 1
+    assert len(unzip(gzip.compress(b"\0" * 50_000_000), "gzip")) == MAX_BODY_BYTES + 1
     for bad, encoding in ((b"no", "gzip"), (gzip.compress(b"x" * 1000)[:-9], "gzip"), (b"", "gzip"), (b"", "br")):
         with pytest.raises(BadReport):
             unzip(bad, encoding)
 
 
-def test_a_body_that_is_too_long_sheds_its_summaries_and_then_says_so() -> None:
+def test_an_oversized_report_drops_its_summaries_first() -> None:
     summary: Any = {"running": 1, "enabled": True, "scheduled_in": None, "last": None}
     fat = replace(FULL, summaries={f"{'x' * 120}{i}": summary for i in range(3000)})
     shed = build(fat, 0.0)
@@ -207,7 +214,7 @@ def test_a_body_that_is_too_long_sheds_its_summaries_and_then_says_so() -> None:
 
 def test_the_largest_advertised_sets_fit_half_the_cap() -> None:
     names = frozenset(f"{i:04}{'n' * 252}" for i in range(512))
-    assert len(build(replace(FULL, quorate_vouched=names), 0.0).content) < MOST_BYTES * 0.52
+    assert len(build(replace(FULL, quorate_vouched=names), 0.0).content) < MAX_BODY_BYTES * 0.52
 
 
 # -- fuzz -------------------------------------------------------------------------------------------------------------
@@ -252,7 +259,7 @@ ODD: list[Any] = [
     *(None, True, False, 0, -1, 2.5, 1e308, 10**400, "", " ", "odd", "x" * 300, "\ud800", "a\nb"),
     *([], [[]], ["success"], [{}], {}, {"odd": {}}),
 ]
-"""Of every type that JSON has."""
+"""Unexpected values of every JSON type."""
 GOOD_LAST = {"outcome": "success", "finished_at": "2026-01-01T00:00:00+00:00", "duration": 1.5, "exit_code": 0}
 SUMMARY = {"running": 1, "enabled": True, "scheduled_in": 3.5, "last": GOOD_LAST}
 WHOLE: dict[str, Any] = {
@@ -272,51 +279,49 @@ WHOLE: dict[str, Any] = {
 FIGURES = dict.fromkeys(payload.NODE_STATS, 1.5)
 
 
-def one_odd_place(value: Any) -> Iterator[Any]:
-    """``value`` with everything that it is made of, and itself, in turn as odd as it can be, or missing."""
+def corrupt_one_value(value: Any) -> Iterator[Any]:
+    """Yield copies of ``value`` in which one part is missing or replaced by an unexpected value."""
     yield from ODD
     if isinstance(value, dict):
         for key in value:
             yield {other: value[other] for other in value if other != key}
-            yield from ({**value, key: odd} for odd in one_odd_place(value[key]))
+            yield from ({**value, key: odd} for odd in corrupt_one_value(value[key]))
     elif isinstance(value, list):
         for i, entry in enumerate(value):
-            yield from ([*value[:i], odd, *value[i + 1 :]] for odd in one_odd_place(entry))
+            yield from ([*value[:i], odd, *value[i + 1 :]] for odd in corrupt_one_value(entry))
 
 
-def hear(node: Node, now: float, answer: Any, figures: Any) -> None:
-    """From the bytes of an answer to all that follows from it here: what is concluded, told and shown."""
-    node.show(0, Reading(payload.parse_stats(json.dumps(figures)), now))
+def receive(node: Node, now: float, answer: Any, figures: Any) -> None:
+    """Pass a response through parsing, the election, the node's own report and the fleet display."""
+    node.record_stats(0, StatsSample(payload.parse_stats(json.dumps(figures)), now))
     try:
         report = parse(json.dumps(answer).encode())
     except BadReport:
         return
     node.beat(now)
-    node.polled(0, Seen(report, now, now), now)
+    node.record_poll(0, PollSuccess(report, now, now), now)
     node.settle(now)
-    node.called(report.instance_id or "i", now)
-    assert node.view(now).cluster_size <= 3
-    assert parse(build(node.report(now, report.summaries), now).content).node_name == "a"
-    nodes = fleet(own_entry("a", "a:1", now, {}, truncated=False), node.peers, now)
+    node.record_caller(report.instance_id or "i", now)
+    assert node.get_view(now).cluster_size <= 3
+    assert parse(build(node.build_report(now, report.summaries), now).content).node_name == "a"
+    nodes = build_fleet(build_own_entry("a", "a:1", now, {}, truncated=False), node.peers, now)
     assert json.dumps([dict(entry) for entry in nodes], allow_nan=False).encode()
 
 
 @pytest.mark.parametrize("distribution", ["single-leader", "spread"])
-def test_an_answer_that_is_odd_in_any_one_place_is_taken_in_concluded_from_told_and_shown_or_refused(
-    make_me: Any, distribution: str
-) -> None:
+def test_one_corrupted_value_never_crashes_a_node(make_me: Any, distribution: str) -> None:
     node = Node(make_me("a", distribution=distribution), ["b:1", "c:1"], Timing(1.0, 2.0), now=0.0)
-    odd = list(one_odd_place({**WHOLE, "distribution": distribution}))
+    odd = list(corrupt_one_value({**WHOLE, "distribution": distribution}))
     assert len(odd) > 700
     for turn, answer in enumerate(odd):
-        hear(node, turn / 10, answer, FIGURES)
-    for turn, figures in enumerate(one_odd_place(FIGURES)):
-        hear(node, len(odd) + turn / 10, WHOLE, figures)
+        receive(node, turn / 10, answer, FIGURES)
+    for turn, figures in enumerate(corrupt_one_value(FIGURES)):
+        receive(node, len(odd) + turn / 10, WHOLE, figures)
 
 
 @settings(max_examples=60)
 @given(st.data())
-def test_an_answer_that_is_odd_in_many_places_is_so_too(make_me: Any, data: st.DataObject) -> None:
+def test_many_corrupted_values_never_crash_a_node(make_me: Any, data: st.DataObject) -> None:
     def drawn(value: Any) -> Any:
         how = data.draw(st.integers(0, 11))
         if how == 0:
@@ -327,7 +332,9 @@ def test_an_answer_that_is_odd_in_many_places_is_so_too(make_me: Any, data: st.D
 
     node = Node(make_me("a"), ["b:1", "c:1"], Timing(1.0, 2.0), now=0.0)
     for turn in range(4):
-        hear(node, turn / 10, {**WHOLE, **{key: drawn(WHOLE[key]) for key in WHOLE if key not in GOOD}}, drawn(FIGURES))
+        receive(
+            node, turn / 10, {**WHOLE, **{key: drawn(WHOLE[key]) for key in WHOLE if key not in GOOD}}, drawn(FIGURES)
+        )
 
 
 @given(st.dictionaries(st.sampled_from(["job_set_id", "names"]), JSON))
@@ -349,7 +356,7 @@ LAST = st.fixed_dictionaries(
 @given(LAST)
 @example({"outcome": []})
 @example({"outcome": {}})
-def test_any_values_of_a_last_run_are_shown_or_dropped_and_the_report_still_counts(last: Any) -> None:
+def test_an_invalid_last_run_never_rejects_the_report(last: Any) -> None:
     summary = {"running": 0, "enabled": True, "scheduled_in": None, "last": last}
     parsed = parse(body(job_summaries={"j": summary}))
     assert parsed.node_name == "b"

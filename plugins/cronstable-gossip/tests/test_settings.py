@@ -1,4 +1,4 @@
-"""The gossip keys: addresses, who is a member, and every error and advisory of the section."""
+"""The gossip keys: addresses, the peer list, errors and advisories."""
 
 from __future__ import annotations
 
@@ -11,7 +11,15 @@ from typing import Any
 
 import pytest
 from cronstable_gossip import cronstable_check_config
-from cronstable_gossip.settings import Address, BadAddress, normalise, parse_address, problems, read, suspicious
+from cronstable_gossip.settings import (
+    Address,
+    BadAddress,
+    check_cluster,
+    find_possible_self,
+    normalise,
+    parse_address,
+    read,
+)
 
 from cronstable.api import Severity
 
@@ -33,11 +41,11 @@ def peers(*hosts: str) -> list[dict[str, str]]:
 
 
 def errors(config: Mapping[str, Any]) -> list[str]:
-    return [f"{p.path}: {p.message}" for p in problems(config) if p.severity is Severity.ERROR]
+    return [f"{p.path}: {p.message}" for p in check_cluster(config) if p.severity is Severity.ERROR]
 
 
 def advisories(config: Mapping[str, Any]) -> list[str]:
-    return [p.message for p in problems(config) if p.severity is Severity.ADVISORY]
+    return [p.message for p in check_cluster(config) if p.severity is Severity.ADVISORY]
 
 
 @pytest.mark.parametrize(
@@ -74,7 +82,7 @@ def test_an_address_is_a_host_and_a_port(text: str, host: str, port: int) -> Non
         ("u@b:1", "not a name"),
     ],
 )
-def test_a_bad_address_says_what_is_wrong_with_it(text: str, why: str) -> None:
+def test_a_bad_address_is_explained(text: str, why: str) -> None:
     with pytest.raises(BadAddress, match=why):
         parse_address(text)
     assert len(errors(section(peers=peers(text, "c:1")))) == 1
@@ -99,21 +107,21 @@ def test_a_listener_may_have_no_host() -> None:
         ("127.0.0.1:1", ["a:1", "127.0.0.1:2"], ["a:1", "127.0.0.1:2"]),
     ],
 )
-def test_only_what_is_certainly_this_node_is_no_member(listen: str, hosts: list[str], kept: list[str]) -> None:
+def test_only_entries_that_are_certainly_this_node_are_dropped(listen: str, hosts: list[str], kept: list[str]) -> None:
     found = normalise(parse_address(listen, listen=True), [parse_address(h) for h in hosts], "a")
     assert [str(peer) for peer in found] == kept
 
 
 @pytest.mark.parametrize("host", ["a.internal:8443", "localhost:8443", "127.0.0.2:8443"])
-def test_what_may_be_this_node_counts_and_is_said_in_a_small_cluster(host: str) -> None:
+def test_a_possible_self_entry_gets_an_advisory_in_a_small_cluster(host: str) -> None:
     assert "looks like this node" in " ".join(advisories(section(peers=peers(host))))
     assert advisories(section(peers=peers(host, "b:8443", "c:8443", "d:8443", "e:8443"))) == []
     listen = parse_address("10.0.0.1:8443")
-    assert list(suspicious(listen, [parse_address(host)], "a")) == []
+    assert list(find_possible_self(listen, [parse_address(host)], "a")) == []
 
 
 @pytest.mark.parametrize("key", ["listen", "tls", "peers"])
-def test_what_gossip_needs_is_named_when_it_is_missing(key: str) -> None:
+def test_missing_required_keys_are_named(key: str) -> None:
     assert errors(section(**{key: None})) == [f"('cluster',): `backend: gossip` needs `{key}`"]
 
 
@@ -134,26 +142,26 @@ def test_electing_among_two_is_an_error_also_after_duplicates_and_this_node_are_
 
 def test_electing_among_an_even_number_is_advised_against_and_one_or_three_are_fine() -> None:
     assert advisories(section(peers=peers("b:1", "c:1", "d:1"), electLeader=True)) == [
-        "4 members bear no more failures than 3"
+        "4 members tolerate no more failures than 3"
     ]
-    assert list(problems(section(electLeader=True))) == []
-    assert list(problems(section(peers=[], electLeader=True))) == []
+    assert list(check_cluster(section(electLeader=True))) == []
+    assert list(check_cluster(section(peers=[], electLeader=True))) == []
 
 
-def test_the_host_name_stands_for_a_blank_node_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_blank_node_name_defaults_to_the_host_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: "b")
     assert errors(section(nodeName=" ", peers=peers("b:8443", "c:8443"), electLeader=True))
     assert read(section(nodeName=None), "b").peers == (Address("c", 8443),)
 
 
-def test_another_backend_is_not_looked_at() -> None:
+def test_other_backends_are_not_checked() -> None:
     assert list(cronstable_check_config({"cluster": {"backend": "filesystem"}})) == []
     assert list(cronstable_check_config({})) == []
     assert len(list(cronstable_check_config({"cluster": {}}))) == 3
     assert len(list(cronstable_check_config({"cluster": {"backend": "gossip"}}))) == 3
 
 
-def test_the_host_says_all_mistakes_with_their_lines(tmp_path: Path) -> None:
+def test_all_mistakes_are_reported_with_their_lines(tmp_path: Path) -> None:
     config = tmp_path / "cronstable.yaml"
     config.write_text(
         "jobs: []\ncluster:\n  electLeader: true\n  listen: '::1:8443'\n  tls: {ca: ca.pem, cert: '', key: key.pem}\n"

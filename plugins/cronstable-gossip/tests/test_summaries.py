@@ -1,4 +1,4 @@
-"""What a node tells the others of its runs."""
+"""The run summaries that a node sends to its peers."""
 
 from __future__ import annotations
 
@@ -18,11 +18,10 @@ class Node(FakeHost):
     now: HostSnapshot
 
     def snapshot(self) -> HostSnapshot:
-        """What was given."""
         return self.now
 
 
-def test_the_last_run_is_told_through_any_number_of_skips_which_are_nothing_new() -> None:
+def test_skips_do_not_change_the_reported_last_run() -> None:
     async def scene() -> None:
         host = Node(VirtualClock.of_loop())
         job = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())
@@ -32,10 +31,10 @@ def test_the_last_run_is_told_through_any_number_of_skips_which_are_nothing_new(
             FakeHost.snapshot(host), jobs={"a": job}, history={"a": skips}, last_runs={"a": LastRun(failed, failed)}
         )
         summaries = Summaries(host)
-        summaries.look()
-        (told,) = summaries.now().values()
-        assert isinstance(told, dict)
-        assert told["last"] == {
+        summaries.update()
+        (summary,) = summaries.render().values()
+        assert isinstance(summary, dict)
+        assert summary["last"] == {
             "outcome": "failure",
             "finished_at": "1970-01-01T00:01:01+00:00",
             "duration": 1.0,
@@ -43,7 +42,7 @@ def test_the_last_run_is_told_through_any_number_of_skips_which_are_nothing_new(
         }
         host.now = replace(host.now, history={"a": skips[1:]})
         before = summaries.version
-        summaries.look()
+        summaries.update()
         assert summaries.version == before
 
     run_virtual(scene)

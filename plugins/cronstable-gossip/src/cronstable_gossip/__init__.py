@@ -1,4 +1,4 @@
-"""Election peer to peer over mutual TLS: the hooks. The rest is imported when ``backend: gossip`` is chosen."""
+"""The hooks of the gossip plugin, which elects a leader peer to peer over mutual TLS."""
 
 from __future__ import annotations
 
@@ -18,16 +18,14 @@ from cronstable.api import (
     ServiceProvider,
     hookimpl,
 )
-from cronstable_gossip.settings import mesh_problems, parse_mesh, problems
+from cronstable_gossip.settings import check_cluster, check_mesh, parse_mesh
 
 _MESH = "cluster.observability"
-_DEFAULT = "gossip"
-"""The value of ``cluster.backend`` when it is absent (reference 3.1)."""
 
 
 @hookimpl
 def cronstable_election_backends() -> Iterable[ElectionBackend]:
-    """The backend ``gossip``; its keys stand beside ``backend``, not in a section of their own."""
+    """Declare the ``gossip`` backend. Its keys are directly under ``cluster``."""
     yield ElectionBackend(
         name="gossip",
         factory="cronstable_gossip.backend:make",
@@ -37,18 +35,18 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """``cluster.listen|tls|peers|interval|driftAfter``."""
-    schemas = {path: schema for path, schema in _schemas().items() if path != _MESH}
+    """Declare the keys ``listen``, ``tls``, ``peers``, ``interval`` and ``driftAfter`` of ``cluster``."""
+    schemas = {path: schema for path, schema in _load_schemas().items() if path != _MESH}
     yield ConfigFragment(id="https://cronstable.dev/schema/gossip", schemas=schemas)
 
 
 @hookimpl
 def cronstable_services() -> Iterable[ServiceProvider]:
-    """``cluster.observability``: the mesh beside another backend's election."""
+    """Declare ``cluster.observability``, which shares run summaries when another backend elects."""
     yield ServiceProvider(
         name="observability",
         section=_MESH,
-        schema=_schemas()[_MESH],
+        schema=_load_schemas()[_MESH],
         parse=parse_mesh,
         factory="cronstable_gossip.mesh:make",
     )
@@ -56,21 +54,21 @@ def cronstable_services() -> Iterable[ServiceProvider]:
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """Addresses, members and what must be there, when the backend is this one."""
+    """Check the required keys, addresses and member count of gossip or of the observability mesh."""
     section = config.get("cluster")
     if isinstance(section, dict):
-        gossip = section.get("backend", _DEFAULT) == "gossip"
-        yield from problems(section) if gossip else mesh_problems(section)
+        gossip = section.get("backend", "gossip") == "gossip"
+        yield from check_cluster(section) if gossip else check_mesh(section)
 
 
 @hookimpl
 def cronstable_cli_commands() -> Iterable[CliCommand]:
-    """``cronstable certs``."""
+    """Declare the ``cronstable certs`` command."""
     yield CliCommand(
         name="certs", help="Make certificates for trying out a gossip cluster.", target="cronstable_gossip.certs:certs"
     )
 
 
-def _schemas() -> dict[str, JsonSchema]:
+def _load_schemas() -> dict[str, JsonSchema]:
     text = resources.files("cronstable_gossip").joinpath("schema.json").read_text(encoding="utf-8")
     return cast("dict[str, JsonSchema]", json.loads(text))

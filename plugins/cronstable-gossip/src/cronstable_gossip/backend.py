@@ -1,4 +1,4 @@
-"""The election: pollers, the beat that notices a standstill, and what is answered to peers, around a ``Node``."""
+"""The gossip election: polls peers, answers their requests and detects stalls, on behalf of a ``Node``."""
 
 from __future__ import annotations
 
@@ -11,47 +11,46 @@ import anyio
 from cronstable.api import ClusterView, ElectionContext, FleetReport, Host, Json, Seconds, Started
 from cronstable_gossip import decisions, payload, settings
 from cronstable_gossip.change_log import ChangeLog
-from cronstable_gossip.decision_queries import Asker
+from cronstable_gossip.decision_queries import DecisionQueries
 from cronstable_gossip.load import NodeLoad
-from cronstable_gossip.membership import Node, Timing, scheme
-from cronstable_gossip.model import Claim, Failed, Me, Reading, Report, Seen
-from cronstable_gossip.network import Bounds, TlsNetwork
+from cronstable_gossip.membership import Node, Timing, parse_scheme
+from cronstable_gossip.model import Claim, LocalNode, PollFailure, PollSuccess, Report, StatsSample
+from cronstable_gossip.network import Timeouts, TlsNetwork
 from cronstable_gossip.payload import BadReport
 from cronstable_gossip.settings import Settings, shares_node_stats
-from cronstable_gossip.summaries import Summaries, fleet, own_entry
+from cronstable_gossip.summaries import Summaries, build_fleet, build_own_entry
 from cronstable_gossip.wire import Caller, MakeTransport, Reply, Transport, Untrusted
 
-ROTATION_CHECK: Final[Seconds] = 60.0
-"""How often the certificate files are looked at (reference 3.7)."""
-BUILT_FOR: Final[Seconds] = 1.0
-"""How long an answer that was built may be given again while nothing but run summaries changed (reference 6.4)."""
-FIRST_ROUND: Final[Seconds] = 30.0
-PUSH_DEADLINE: Final[Seconds] = 10.0
-"""For telling the others of an @reboot run, which waits for it; less than the host gives the mark."""
-PUBLISH_EVERY: Final[Seconds] = 5.0
-"""Also how long the first answer of a round waits for the others, so that all are published together."""
-STOP_DEADLINE: Final[Seconds] = 5.0
+ROTATION_INTERVAL: Final[Seconds] = 60.0
+REPORT_CACHE_TIME: Final[Seconds] = 1.0
+"""The time for which an encoded report is reused if only its run summaries have changed."""
+FIRST_ROUND_TIMEOUT: Final[Seconds] = 30.0
+PUSH_TIMEOUT: Final[Seconds] = 10.0
+"""The time limit for announcing an @reboot run to peers. It is shorter than the host's limit for the call."""
+PUBLISH_DELAY: Final[Seconds] = 5.0
+"""The delay between a round's first response and the fleet report, so that one report covers the whole round."""
+STOP_TIMEOUT: Final[Seconds] = 5.0
 REFRESH_SHARE: Final = 0.9
-"""Of connectTimeout: an immediate round ends before whoever waits for it gives up."""
+"""The fraction of ``connectTimeout`` allowed for a poll on a stale view, so that it ends before the host gives up."""
 GRACE_SHARE: Final = 0.05
-"""Of connectTimeout: how long a question on its way is waited for before it is given up for a new one."""
+"""The fraction of ``connectTimeout`` that an outdated poll gets to finish before it is cancelled."""
 
 
 def make(context: ElectionContext, host: Host) -> GossipElection:
-    """The factory of the backend ``gossip``."""
+    """Create the election for ``backend: gossip``."""
     section = settings.read(context.cluster, context.node_name)
-    bounds = Bounds(context.connect_timeout, section.interval * 2 + context.connect_timeout)
+    timeouts = Timeouts(context.connect_timeout, section.interval * 2 + context.connect_timeout)
 
     def network(instance_id: str) -> Transport:
-        return TlsNetwork(host, section.listen, section.peers, section.tls, instance_id, bounds)
+        return TlsNetwork(host, section.listen, section.peers, section.tls, instance_id, timeouts)
 
     return GossipElection(context, host, section, network)
 
 
 class GossipElection:
-    """Implements ``Election``, ``Observable``, ``Refreshable``, ``Rehearsable`` and ``RebootLedger``.
+    """An ``Election`` that polls each peer on its own timer. A report's age counts from when its poll was sent.
 
-    Each peer is polled on its own timer, start to start. Evidence is stamped when its question is sent.
+    It also implements ``Observable``, ``Refreshable``, ``Adjustable``, ``SupportsPreflight`` and ``RebootLedger``.
     """
 
     def __init__(
@@ -60,26 +59,26 @@ class GossipElection:
         host: Host,
         section: Settings,
         make_transport: MakeTransport,
-        rotation_check: Seconds = ROTATION_CHECK,
+        rotation_interval: Seconds = ROTATION_INTERVAL,
         *,
-        what: str = "cluster",
+        log_prefix: str = "cluster",
         node_load: NodeLoad | None = None,
     ) -> None:
         self._context = context
         self._host = host
         self._section = section
         self._timing = Timing(section.interval, context.connect_timeout)
-        self._rotation_check = rotation_check
+        self._rotation_interval = rotation_interval
         self._load = node_load or NodeLoad(host)
-        self._shares = shares_node_stats(context.beside.get("observability"))
+        self._shares_stats = shares_node_stats(context.beside.get("observability"))
         self._stats: Mapping[str, float] | None = None
         job_set_id = context.job_set_id()
-        # Minted here: an election that is rebuilt is a new process to its peers and has to be attested again (6.9).
-        me = Me(
+        # Each election gets a new instance id, so peers must acknowledge it again after a restart.
+        me = LocalNode(
             context.node_name,
             host.ids.token(16),
             job_set_id,
-            scheme(job_set_id),
+            parse_scheme(job_set_id),
             context.distribution,
             context.elect_leader,
             section.drift_after,
@@ -87,23 +86,22 @@ class GossipElection:
         self._node = Node(me, [str(peer) for peer in section.peers], self._timing, now=host.clock.now().boot)
         self._transport = make_transport(me.instance_id)
         self._summaries = Summaries(host)
-        self._asker = Asker(host.clock, self._transport, lambda: self._node.peers, me.name)
-        self._what = what
-        self._logbook = ChangeLog(host.log, me.name, what, decides=what == "cluster", elects=me.elect_leader)
+        self._decision_queries = DecisionQueries(host.clock, self._transport, lambda: self._node.peers, me.name)
+        self._log_prefix = log_prefix
+        self._change_log = ChangeLog(host.log, log_prefix, decides=log_prefix == "cluster", elects=me.elect_leader)
         count = len(section.peers)
         self._tags: list[str | None] = [None] * count
         self._cache: list[Report | None] = [None] * count
-        self._headers: list[tuple[str, Mapping[str, float]] | None] = [None] * count
         self._polls: list[anyio.CancelScope | None] = [None] * count
         self._sent = [float("-inf")] * count
-        self._instead = [False] * count
+        self._is_replacement = [False] * count
         self._wakes = [anyio.Event() for _ in range(count)]
         self._hangups = [float("-inf")] * count
         self._changed = anyio.Event()
-        self._heard = anyio.Event()
+        self._poll_finished = anyio.Event()
         self._built: tuple[tuple[object, ...], float, payload.Body] | None = None
-        self._looked = float("-inf")
-        self._together = float("-inf")
+        self._summaries_updated = float("-inf")
+        self._next_batch = float("-inf")
         self._refreshing = 0
         self._stale = False
         self._announced = -1
@@ -112,35 +110,32 @@ class GossipElection:
     # -- Election -----------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
-        """The snapshot of this instant; the first look after a standstill notices it."""
+        """Return the current cluster view, after checking whether the event loop has stalled."""
         now = self._host.clock.now().boot
-        self._node.adopt(self._context.job_set_id())
+        self._node.set_job_set(self._context.job_set_id())
         if self._running and self._node.beat(now):
-            self._doubt()
-        return self._node.view(now) if self._running else self._node.idle_view()
+            self._handle_stall()
+        return self._node.get_view(now) if self._running else self._node.build_idle_view()
 
     async def rehearse(self) -> None:
-        """Whether the certificates load."""
+        """Check that the certificates load."""
         await self._transport.rehearse()
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Answer and ask until cancelled. One whole round comes first, so that the first view is real.
-
-        Who has not answered by ``FIRST_ROUND`` is not waited for: a start that takes too long is given up.
-        """
+        """Serve and poll until cancelled. Signal readiness after one round, or after ``FIRST_ROUND_TIMEOUT``."""
         await self._transport.open(self)
         try:
             self._node.begin(self._now())
             self._running = True
             self._beat()
             async with anyio.create_task_group() as tasks:
-                with anyio.move_on_after(FIRST_ROUND):
+                with anyio.move_on_after(FIRST_ROUND_TIMEOUT):
                     async with anyio.create_task_group() as first:
                         for index in range(len(self._section.peers)):
                             first.start_soon(self._poll, index)
                 self._settle()
                 for index in range(len(self._section.peers)):
-                    tasks.start_soon(self._keep_asking, index)
+                    tasks.start_soon(self._poll_forever, index)
                 tasks.start_soon(self._rotate)
                 tasks.start_soon(self._publish)
                 task_status.started()
@@ -148,27 +143,27 @@ class GossipElection:
             self._running = False
             self._host.publish(FleetReport(self._context.backend, ()))
             self._announce()
-            with anyio.CancelScope(shield=True), anyio.move_on_after(STOP_DEADLINE):
+            with anyio.CancelScope(shield=True), anyio.move_on_after(STOP_TIMEOUT):
                 await self._transport.close()
 
     async def wait_change(self) -> None:
-        """Until the view may have changed."""
+        """Wait until the view may have changed."""
         await self._changed.wait()
 
     async def refresh(self) -> None:
-        """Ask every peer again, now; back when all of whom there was news have answered or failed."""
+        """Poll all peers now, and wait until each reachable one has answered or failed."""
         asked = self._now()
         self._refreshing += 1
         try:
-            self._ask_everybody()
-            while self._running and not self._node.asked_since(asked):
+            self._poll_all_now()
+            while self._running and not self._node.has_polled_all_since(asked):
                 await self._changed.wait()
         finally:
             self._refreshing -= 1
 
     def adjust(self, beside: Mapping[str, Json]) -> None:
-        """``observability`` was edited: share, or share no more, from the next answer on."""
-        self._shares = shares_node_stats(beside.get("observability"))
+        """Apply an edit of ``observability.shareNodeStats``."""
+        self._shares_stats = shares_node_stats(beside.get("observability"))
 
     def _now(self) -> float:
         return self._host.clock.now().boot
@@ -177,69 +172,65 @@ class GossipElection:
         self._changed.set()
         self._changed = anyio.Event()
 
-    # -- the beat -----------------------------------------------------------------------------------------------------
-
     def _beat(self) -> None:
-        """Prove that the loop runs, twice as often as it has to: a bare timer, since it fires all day long."""
+        """Check for a stall of the event loop, and schedule the next check."""
         if not self._running:
             return
-        asyncio.get_running_loop().call_later(self._timing.lag / 2, self._beat)
+        asyncio.get_running_loop().call_later(self._timing.max_stall / 2, self._beat)
         if self._node.beat(self._now()):
-            self._doubt()
+            self._handle_stall()
         elif self._node.candidacy.claim is Claim.STANDING:
             self._settle()
 
-    def _doubt(self) -> None:
-        self._host.log.warning(
-            "%s: this node stood still, so it asks its peers before it acts on what it knew", self._what
-        )
-        self._ask_everybody()
+    def _handle_stall(self) -> None:
+        self._host.log.warning("%s: this node stalled; it polls its peers again before it acts", self._log_prefix)
+        self._poll_all_now()
         self._announce()
 
-    def _ask_everybody(self, but: int | None = None) -> None:
+    def _poll_all_now(self, excluding: int | None = None) -> None:
         for index in range(len(self._section.peers)):
-            if index == but:
+            if index == excluding:
                 continue
             poll = self._polls[index]
-            # One that was asked instead of one that was given up has its whole time: jobs that are due each second make
-            # everybody be asked each second, and a peer that says nothing would never be found to be silent.
-            if poll is not None and not (self._instead[index] and self._node.counts(self._sent[index])):
-                # A busy machine has the answer already, and to drop the question would cost both sides a handshake.
+            # Let a replacement poll reach its timeout. Otherwise a job that is due every second would restart the poll
+            # every second, and a silent peer would never be detected.
+            if poll is not None and not (self._is_replacement[index] and self._node.is_current(self._sent[index])):
+                # The response may already have arrived, and cancelling costs both sides a new handshake.
                 grace = GRACE_SHARE * self._timing.timeout
-                asyncio.get_running_loop().call_later(grace, self._give_up, index, poll)
+                asyncio.get_running_loop().call_later(grace, self._cancel_poll, index, poll)
             self._wakes[index].set()
 
-    def _give_up(self, index: int, poll: anyio.CancelScope) -> None:
+    def _cancel_poll(self, index: int, poll: anyio.CancelScope) -> None:
         if self._polls[index] is poll:
-            self._instead[index] = True
+            self._is_replacement[index] = True
             poll.cancel()
 
     def _settle(self) -> None:
-        """Draw conclusions, and tell whoever waits when they differ."""
+        """Update the node's state, schedule early polls, and wake the tasks that wait for a change."""
         before = self._node.candidacy.claim
         for index in self._node.settle(self._now()):
             sent = self._node.peers[index].sent or 0.0
-            self._wake_in(index, sent + self._timing.fast - self._now())
+            self._wake_in(index, sent + self._timing.fast_interval - self._now())
         if before is not Claim.STANDING and self._node.candidacy.claim is Claim.STANDING:
             for wake in self._wakes:
                 wake.set()
-        stale, before_stale = self._node.stale(self._now()), self._stale
+        stale, before_stale = self._node.is_stale(self._now()), self._stale
         self._stale = stale
         if self._node.generation != self._announced:
             self._announced = self._node.generation
-            self._logbook.note(self._node.peers, self._node.derived())
+            self._change_log.log_changes(self._node.peers, self._node.get_state())
             self._announce()
         elif self._refreshing or stale != before_stale:
             self._announce()
 
-    # -- asking -------------------------------------------------------------------------------------------------------
+    # -- polling ------------------------------------------------------------------------------------------------------
 
-    async def _keep_asking(self, index: int) -> None:
+    async def _poll_forever(self, index: int) -> None:
         sent = float("-inf")
         while True:
-            # A bare timer, as for the beat: a deadline around the wait would cost a cancellation for each question.
+            # A timer is cheaper than a timeout, which would cancel the wait before every poll.
             wake = self._wakes[index]
-            due = asyncio.get_running_loop().call_later(max(0.0, self._wait(index, sent)), wake.set)
+            due = asyncio.get_running_loop().call_later(max(0.0, self._compute_delay(index, sent)), wake.set)
             try:
                 await wake.wait()
             finally:
@@ -248,58 +239,59 @@ class GossipElection:
             sent = self._sent[index] = self._now()
             with anyio.CancelScope() as self._polls[index]:
                 await self._poll(index)
-                self._instead[index] = False
+                self._is_replacement[index] = False
             self._polls[index] = None
 
-    def _wait(self, index: int, sent: float) -> Seconds:
-        """How long peer ``index`` waits for its next question.
+    def _compute_delay(self, index: int, sent: float) -> Seconds:
+        """Return the seconds until the next poll of peer ``index``.
 
-        Chance may make it a tenth of an interval earlier, so questions that are due within that of each other go out
-        together: the loop wakes once for all of them.
+        Polls that are due within a tenth of an interval are sent together, so that the event loop wakes only once.
         """
         now = self._now()
-        due = now + self._node.wait(index, sent, now, self._host.rng.random())
+        due = now + self._node.compute_poll_delay(index, sent, now, self._host.rng.random())
         latest = sent + self._timing.interval
         earliest = latest - self._timing.interval / 10
         if due < earliest:
             return due - now
-        if not max(earliest, now) <= self._together <= latest:
-            self._together = due
-        return self._together - now
+        if not max(earliest, now) <= self._next_batch <= latest:
+            self._next_batch = due
+        return self._next_batch - now
 
     async def _poll(self, index: int) -> None:
-        """One question to one peer, and what follows from it."""
+        """Poll one peer and apply the result."""
         sent = self._now()
-        timeout = self._timing.timeout * (REFRESH_SHARE if self._node.stale(sent) else 1.0)
+        timeout = self._timing.timeout * (REFRESH_SHARE if self._node.is_stale(sent) else 1.0)
         try:
-            reply = await self._transport.ask(index, self._tags[index], timeout)
-            outcome: Seen | Failed = Seen(self._read(index, reply), sent, self._host.clock.now().wall)
-            self._load_of(index, reply.stats, sent)
+            reply = await self._transport.poll(index, self._tags[index], timeout)
+            outcome: PollSuccess | PollFailure = PollSuccess(
+                self._read(index, reply), sent, self._host.clock.now().wall
+            )
+            self._record_stats(index, reply.stats, sent)
         except Untrusted as error:
-            outcome = Failed(str(error), sent, untrusted=True)
+            outcome = PollFailure(str(error), sent, untrusted=True)
         except ConnectionRefusedError as error:
-            outcome = Failed(str(error), sent, refused=True)
+            outcome = PollFailure(str(error), sent, refused=True)
         except (OSError, BadReport) as error:
-            outcome = Failed(str(error) or type(error).__name__, sent)
+            outcome = PollFailure(str(error) or type(error).__name__, sent)
             if isinstance(error, ConnectionError) and self._node.peers[index].fresh:
-                # A process that is killed may reset the first connection that comes after, and refuse only the next.
-                self._wake_in(index, sent + self._timing.fast - self._now())
-        except Exception as error:  # noqa: BLE001 - what we overlooked in an answer costs that peer, not the election
-            outcome = Failed(f"its answer cannot be read: {type(error).__name__}: {error}", sent)
-            self._logbook.note_odd(self._node.peers[index].host, error)
-        self._heard.set()
-        self._node.adopt(self._context.job_set_id())
-        if self._node.polled(index, outcome, self._now()):
-            self._ask_everybody(but=index)
+                # The port of a killed process may reset one connection before it refuses the next.
+                self._wake_in(index, sent + self._timing.fast_interval - self._now())
+        except Exception as error:  # noqa: BLE001 - one bad response must not stop the election
+            outcome = PollFailure(f"its answer cannot be read: {type(error).__name__}: {error}", sent)
+            self._change_log.log_unexpected_error(self._node.peers[index].host, error)
+        self._poll_finished.set()
+        self._node.set_job_set(self._context.job_set_id())
+        if self._node.record_poll(index, outcome, self._now()):
+            self._poll_all_now(excluding=index)
         self._settle()
 
     def _read(self, index: int, reply: Reply) -> Report:
-        """The report of a reply; a 304 repeats the one that its tag stands for."""
+        """Return the report in a reply, or the cached report for a 304."""
         if reply.status == 304:
             report = self._cache[index]
             if self._tags[index] is None or report is None:
                 self._forget(index)
-                raise BadReport("answered 304 to a question without a tag")
+                raise BadReport("answered 304 to a request without an ETag")
             return report
         self._forget(index)
         report = payload.parse(reply.body or b"")
@@ -307,123 +299,116 @@ class GossipElection:
             self._tags[index], self._cache[index] = reply.etag, report
         return report
 
-    def _load_of(self, index: int, header: str | None, sent: float) -> None:
-        """Keep what a peer says of its load. What is malformed says nothing: the reading before it ages."""
-        before = self._headers[index]
+    def _record_stats(self, index: int, header: str | None, sent: float) -> None:
+        """Store a peer's node stats. Ignore a malformed header, so that the previous values expire."""
         if header is None:
-            self._headers[index] = None
-            self._node.show(index, None)
-            return
-        values = before[1] if before is not None and before[0] == header else payload.parse_stats(header)
-        if values:
-            self._headers[index] = (header, values)
-            self._node.show(index, Reading(values, sent))
+            self._node.record_stats(index, None)
+        elif values := payload.parse_stats(header):
+            self._node.record_stats(index, StatsSample(values, sent))
 
     def _forget(self, index: int) -> None:
         self._tags[index], self._cache[index] = None, None
 
     async def _rotate(self) -> None:
         while True:
-            await self._host.clock.sleep(self._rotation_check)
+            await self._host.clock.sleep(self._rotation_interval)
             await self._transport.rotate()
 
     async def _publish(self) -> None:
-        """Give what the others say of their runs to whoever shows it: after each round of questions.
-
-        Not at a time of its own: what was just asked would be as old again before it is shown.
-        """
-        interval = max(PUBLISH_EVERY, self._timing.interval)
+        """Publish the fleet report after each round of polls, while the peers' summaries are fresh."""
+        interval = max(PUBLISH_DELAY, self._timing.interval)
         while True:
-            self._heard = anyio.Event()
-            self._stats = await self._load.look() if self._shares else None
-            self._summaries.look()
-            jobs, truncated = self._summaries.now(), self._summaries.truncated
+            self._poll_finished = anyio.Event()
+            self._stats = await self._load.sample() if self._shares_stats else None
+            self._summaries.update()
+            jobs, truncated = self._summaries.render(), self._summaries.truncated
             name, host, wall = self._context.node_name, str(self._section.listen), self._host.clock.now().wall
-            own = own_entry(name, host, wall, jobs, truncated=truncated, stats=self._stats)
+            own = build_own_entry(name, host, wall, jobs, truncated=truncated, stats=self._stats)
             self._node.forget_old_stats(self._now())
-            nodes = fleet(own, self._node.peers, self._now())
-            report = FleetReport(self._context.backend, nodes, self._timing.interval, self._asker.ask)
+            nodes = build_fleet(own, self._node.peers, self._now())
+            report = FleetReport(self._context.backend, nodes, self._timing.interval, self._decision_queries.ask)
             self._host.publish(report)
             with anyio.move_on_after(interval):
-                await self._heard.wait()
-            await self._host.clock.sleep(PUBLISH_EVERY)
+                await self._poll_finished.wait()
+            await self._host.clock.sleep(PUBLISH_DELAY)
 
     # -- answering ----------------------------------------------------------------------------------------------------
 
-    def peer(self, caller: Caller) -> Reply:
-        """What this node says of itself; the first thing that runs after a standstill may be this."""
+    def handle_poll(self, caller: Caller) -> Reply:
+        """Answer a poll. Check for a stall first, because this may be the first code to run after one."""
         now = self._now()
-        self._node.adopt(self._context.job_set_id())
+        self._node.set_job_set(self._context.job_set_id())
         if self._node.beat(now):
-            self._doubt()
+            self._handle_stall()
         if caller.instance_id is not None:
-            self._meet(caller.instance_id, now)
-        body = self._body(now, caller.etag)
-        stats = payload.build_stats(self._stats) if self._shares and self._stats else None
+            self._handle_caller(caller.instance_id, now)
+        body = self._encode_report(now, caller.etag)
+        stats = payload.build_stats(self._stats) if self._shares_stats and self._stats else None
         if caller.etag == body.etag:
             return Reply(304, body.etag, None, stats)
         return Reply(200, body.etag, body.content, stats)
 
-    def _meet(self, instance_id: str, now: float) -> None:
-        """Somebody we have no news of lives: ask those who are silent a little sooner.
+    def _handle_caller(self, instance_id: str, now: float) -> None:
+        """Poll early when an unknown instance calls, because a peer has probably started.
 
-        It may be the successor of one that still counts as fresh, where no connection was seen to end: who calls for
-        the first time has everybody asked, so that it is attested soon. Once, since a node that lists us and that we do
-        not list goes on to call.
+        Its first call also triggers polls of reachable peers, since one may have restarted unnoticed. Later calls do
+        not, since a node that is missing from ``peers`` keeps calling.
         """
-        first = self._node.called(instance_id, now)
-        if self._node.knows(instance_id):
+        first = self._node.record_caller(instance_id, now)
+        if self._node.is_known(instance_id):
             return
         for index, peer in enumerate(self._node.peers):
-            soonest = (peer.sent or 0.0) + self._timing.fast
+            soonest = (peer.sent or 0.0) + self._timing.fast_interval
             if first and peer.fresh:
-                asyncio.get_running_loop().call_later(max(0.0, soonest - now), self._meet_at, index, instance_id, now)
+                asyncio.get_running_loop().call_later(
+                    max(0.0, soonest - now), self._poll_if_unknown, index, instance_id, now
+                )
             elif not peer.fresh and not peer.is_self and soonest < now:
                 self._wakes[index].set()
 
-    def _meet_at(self, index: int, instance_id: str, met: float) -> None:
+    def _poll_if_unknown(self, index: int, instance_id: str, called_at: float) -> None:
         peer = self._node.peers[index]
-        if not peer.is_self and (peer.sent or 0.0) < met and not self._node.knows(instance_id):
+        if not peer.is_self and (peer.sent or 0.0) < called_at and not self._node.is_known(instance_id):
             self._wakes[index].set()
 
-    def _body(self, now: float, known: str | None) -> payload.Body:
-        """The answer of now. One that the caller knows need not be made again to count down."""
-        if now - self._looked >= BUILT_FOR:
-            self._looked = now
-            self._summaries.look()
+    def _encode_report(self, now: float, caller_etag: str | None) -> payload.Body:
+        """Return the encoded report. Reuse an unchanged one if it is recent or the caller has its ETag."""
+        if now - self._summaries_updated >= REPORT_CACHE_TIME:
+            self._summaries_updated = now
+            self._summaries.update()
         node = self._node
-        waits = node.waiting_for(now)
-        key = (node.generation, node.me.job_set_id, node.stale(now), waits, self._summaries.version)
+        waits = node.find_possible_leaders(now)
+        key = (node.generation, node.me.job_set_id, node.is_stale(now), waits, self._summaries.version)
         if self._built is not None and self._built[0] == key:
-            _, made, body = self._built
-            if body.etag == known or now - made < BUILT_FOR:
+            _, built_at, body = self._built
+            if body.etag == caller_etag or now - built_at < REPORT_CACHE_TIME:
                 return body
-        report = node.report(now, self._summaries.now(), truncated=self._summaries.truncated)
+        report = node.build_report(now, self._summaries.render(), truncated=self._summaries.truncated)
         body = payload.build(report, self._host.clock.now().wall)
-        self._logbook.note_body(body)
+        self._change_log.log_report_size(body)
         self._built = (key, now, body)
         return body
 
-    def take(self, body: bytes) -> bool:
-        """A push of another node; that of another job set is ignored."""
+    def handle_push(self, body: bytes) -> bool:
+        """Record a peer's @reboot runs, unless they belong to another job set. Return False for a malformed body."""
         try:
             job_set_id, names = payload.parse_reboot_ran(body)
         except BadReport:
             return False
-        self._node.adopt(self._context.job_set_id())
+        self._node.set_job_set(self._context.job_set_id())
         if self._node.mark_ran(job_set_id, names):
             self._announce()
         return True
 
-    def decisions(self, job: str, limit: int) -> Callable[[], bytes]:
-        """Why a job ran on this node or did not, for a peer that is asked so; taken now, written by the call."""
+    def prepare_decisions(self, job: str, limit: int) -> Callable[[], bytes]:
+        """Capture this node's decisions on ``job``, and return a function that encodes them."""
         name, records = self._context.node_name, self._host.decisions(job, limit)
         return lambda: decisions.build(name, records)
 
-    def hung_up(self, index: int) -> None:
-        """A peer may have ended: ask it now, not when its interval is over; only its closed port says that it did.
+    def handle_hangup(self, index: int) -> None:
+        """Poll a peer that closed its connection, to find out whether it has stopped.
 
-        Twice an interval at most, since there may be one that hangs up after each answer.
+        This happens at most twice per interval, because a peer might close the connection after every response.
         """
         now = self._now()
         if self._running and self._hangups[index] <= now:
@@ -439,20 +424,20 @@ class GossipElection:
     # -- RebootLedger -------------------------------------------------------------------------------------------------
 
     def reboot_ran(self, job: str) -> bool | None:
-        """Did this @reboot job run in this cluster, under this job set?"""
-        self._node.adopt(self._context.job_set_id())
+        """Return whether the @reboot job has run under the current job set, or None if that is not known yet."""
+        self._node.set_job_set(self._context.job_set_id())
         return self._node.reboot_ran(job)
 
     async def mark_reboot_ran(self, job: str) -> bool:
-        """Remember it, and tell every peer before it starts, as far as they can be reached in time."""
+        """Record an @reboot run and announce it to reachable peers. Return False if the job has already run."""
         job_set_id = self._context.job_set_id()
-        self._node.adopt(job_set_id)
+        self._node.set_job_set(job_set_id)
         if self._node.reboot_ran(job):
             return False
         self._node.mark_ran(job_set_id, [job])
         body = payload.build_reboot_ran(job_set_id, [job])
-        # Whatever becomes of telling them, it is remembered here now, and a run that is remembered has to happen.
-        with anyio.move_on_after(min(self._timing.timeout, PUSH_DEADLINE)):
+        # The run is recorded now, so it must start even if the announcements fail.
+        with anyio.move_on_after(min(self._timing.timeout, PUSH_TIMEOUT)):
             async with anyio.create_task_group() as pushes:
                 for index, peer in enumerate(self._node.peers):
                     if peer.fresh and not peer.is_self:
@@ -463,5 +448,7 @@ class GossipElection:
         try:
             await self._transport.push(index, body, self._timing.timeout)
         except (OSError, BadReport) as error:
-            # The next question of that peer tells it just as well.
-            self._host.log.debug("cluster: %s was not told of an @reboot run: %s", self._node.peers[index].host, error)
+            # The peer learns of the run from its next poll.
+            self._host.log.debug(
+                "cluster: cannot announce an @reboot run to %s: %s", self._node.peers[index].host, error
+            )

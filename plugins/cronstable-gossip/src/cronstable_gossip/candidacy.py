@@ -1,29 +1,25 @@
-"""From being elected to leading: nobody leads before everybody in reach has been asked, after saying so. Pure.
+"""The rules by which an elected node becomes the leader.
 
-A view is as old as its last poll, so two nodes can elect themselves at once: at start, when the lowest name comes
-back, when a stopped node wakes. Each therefore says first that it is *standing*, asks every peer in reach again, and
-leads only when none of them, asked after that, stands or leads itself. Of two that stand at the same time at least
-one has asked after the other said so; the one that elects the other lets go, and the other sees it. Two cannot be
-asked: a leader that fell silent is given the time in which it notices by itself, by everybody on whose evidence it may
-have lived, which they tell each other; and a node that only others reach
-the time in which it hears of us from them.
+Views differ in age, so two nodes can elect themselves at once. An elected node therefore announces its candidacy, polls
+all reachable peers again, and leads only if none is a candidate or leader. See docs/design/gossip.md.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import PeerStatus, Seconds, quorum_size
-from cronstable_gossip.cluster_state import claimants, lists
-from cronstable_gossip.model import Claim, Me, Peer
+from cronstable_gossip.cluster_state import find_rivals, lists_as_agreeing
+from cronstable_gossip.model import Claim, LocalNode, Peer
 
 
-@dataclass(frozen=True, slots=True)
-class Candidacy:
-    """``asked``: boot seconds since which peers are told of it; ``since``: boot seconds since which it leads.
+class Candidacy(Struct, frozen=True):
+    """This node's role, with the boot times of its announcement (``asked``) and of the start of its term (``since``).
 
-    A leader that doubts itself stands again and keeps its ``since``, unless somebody else turns out to have stood.
+    A leader with a stale view becomes a candidate again. It keeps ``since`` unless it finds a rival.
     """
 
     claim: Claim = Claim.NONE
@@ -34,31 +30,31 @@ class Candidacy:
 def advance(
     before: Candidacy,
     peers: Iterable[Peer],
-    me: Me,
+    me: LocalNode,
     *,
     elected: bool,
     silent_until: float,
-    detour: Seconds,
+    relay_delay: Seconds,
     now: float,
 ) -> Candidacy:
-    """The next state. ``silent_until``: until when a leader that fell silent may still believe in itself.
+    """Return the next candidacy state. An unreachable leader may still be acting until ``silent_until``.
 
-    ``detour``: how long news of us takes to a node that we cannot reach, through one that can.
+    ``relay_delay`` is the time that an announcement needs to reach an unreachable node through a third node.
     """
     if not elected:
         return Candidacy()
     if before.claim is Claim.LEADING:
         return before
     peers = tuple(peers)
-    rivals = claimants(peers, me)
+    rivals = find_rivals(peers)
     if before.claim is Claim.NONE:
-        # Not against somebody who stands already: a leader that only confirms itself keeps its term.
+        # Do not challenge a candidate: it may be a leader that is confirming its term.
         return before if rivals else Candidacy(Claim.STANDING, asked=now)
     if rivals or now < silent_until:
         return replace(before, since=None)
-    if others_wait(peers, me):
+    if is_any_peer_waiting(peers, me):
         return before
-    if before.since is None and hidden(peers) and now < before.asked + detour:
+    if before.since is None and find_indirect_peers(peers) and now < before.asked + relay_delay:
         return before
     in_reach = [peer for peer in peers if peer.fresh and not peer.is_self]
     if all(peer.sent is not None and peer.sent > before.asked for peer in in_reach):
@@ -66,47 +62,49 @@ def advance(
     return before
 
 
-def hidden(peers: Iterable[Peer]) -> set[str]:
-    """Names of peers that we have no news of and others have: they may lead without our hearing of it."""
+def find_indirect_peers(peers: Iterable[Peer]) -> set[str]:
+    """Return the names of peers that only other nodes can reach. Such a peer could lead unnoticed."""
     peers = tuple(peers)
     seen = frozenset().union(*(peer.report.mutual_agreeing for peer in peers if peer.report is not None))
     names = (peer.node_name for peer in peers if not peer.fresh and not peer.is_self)
     return {name for name in names if name is not None and name in seen}
 
 
-def doubted(before: Candidacy, now: float) -> Candidacy:
-    """A leader that may have been replaced unnoticed has to be confirmed; one that stands has to ask anew."""
+def require_confirmation(before: Candidacy, now: float) -> Candidacy:
+    """Restart the confirmation round of a leader or candidate, which may have been replaced unnoticed."""
     return before if before.claim is Claim.NONE else replace(before, claim=Claim.STANDING, asked=now)
 
 
-def silence(peers: Iterable[Peer], heard: Callable[[Peer], float | None], patience: Seconds) -> Mapping[str, float]:
-    """Who may lead without our hearing of it, by name, and until when (boot seconds).
+def find_step_down_deadlines(
+    peers: Iterable[Peer], last_support: Callable[[Peer], float | None], max_report_age: Seconds
+) -> Mapping[str, float]:
+    """Map each unreachable peer that may still be leading to the boot time by which it must have stepped down.
 
-    ``heard``: when this peer last asked us something whose answer it may lead on. From that request it can believe in
-    us for ``patience`` seconds (interval + connectTimeout). A peer at whose address nobody listens has ended.
+    ``last_support`` returns when the peer last got a response from this node that could support its leadership. That
+    response is valid for ``max_report_age`` seconds. A peer whose port is closed has stopped and is left out.
     """
     until: dict[str, float] = {}
     for peer in peers:
         if peer.may_lead and not peer.fresh and not peer.refused and peer.node_name is not None:
-            last = max((at for at in (heard(peer), peer.evidence) if at is not None), default=None)
+            last = max((at for at in (last_support(peer), peer.evidence) if at is not None), default=None)
             if last is not None:
-                until[peer.node_name] = max(last + patience, until.get(peer.node_name, last))
+                until[peer.node_name] = max(last + max_report_age, until.get(peer.node_name, last))
     return until
 
 
 def may_be_quorate(lost: Peer, peers: Iterable[Peer], size: int) -> bool:
-    """A peer that we have lost may have a majority without us, as far as we hear.
+    """Return whether the unreachable peer ``lost`` could have a majority without this node.
 
-    Those may count for it who say that they agree with it, and those whom we do not hear; not one whose port is closed.
+    Count the peers that report agreement with it, and all unreachable peers whose port is not closed.
     """
     others = [peer for peer in peers if peer is not lost and not peer.is_self]
-    known = sum(lists(peer.report, lost.instance_id) for peer in others if peer.report is not None)
-    unheard = sum(peer.report is None and not peer.refused for peer in others)
-    return 1 + known + unheard >= quorum_size(size)
+    known = sum(lists_as_agreeing(peer.report, lost.instance_id) for peer in others if peer.report is not None)
+    unreachable = sum(peer.report is None and not peer.refused for peer in others)
+    return 1 + known + unreachable >= quorum_size(size)
 
 
-def others_wait(peers: Iterable[Peer], me: Me) -> bool:
-    """A peer of ours waits for a leader that fell silent: that one may have lived on its evidence, not on ours."""
+def is_any_peer_waiting(peers: Iterable[Peer], me: LocalNode) -> bool:
+    """Return whether an agreeing peer is still waiting for an unreachable leader to step down."""
     return any(
         peer.status is PeerStatus.AGREED and peer.report is not None and peer.report.waiting_for - {me.name}
         for peer in peers

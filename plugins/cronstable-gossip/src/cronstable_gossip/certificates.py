@@ -1,23 +1,20 @@
-"""TLS contexts from three PEM files, and when they have to be made anew. Blocks: call it in a thread."""
+"""Loads TLS contexts and expiry dates from PEM files. The functions block, so call them in a thread."""
 
 from __future__ import annotations
 
 import hashlib
 import ssl
-from calendar import timegm
 from collections.abc import Iterator
-from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
+
+from msgspec import Struct
 
 from cronstable_gossip.settings import TlsFiles
 
 
-@dataclass(frozen=True, slots=True)
-class Material:
-    """Both contexts of one set of files. ``expires``: wall seconds, per file that holds a certificate.
-
-    ``digest``: of the bytes of all files; ``signature``: their sizes and times, a cheap hint that they changed.
-    """
+class TlsContexts(Struct, frozen=True):
+    """The TLS contexts for one set of files, a hash of those files, and each certificate's Unix expiry time."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext
@@ -25,8 +22,8 @@ class Material:
     expires: tuple[tuple[str, float], ...]
 
 
-def digest(files: TlsFiles) -> bytes:
-    """Of the contents of the three files. Raises ``OSError``."""
+def hash_files(files: TlsFiles) -> bytes:
+    """Return a hash of the three files' contents. Raise ``OSError`` if one cannot be read."""
     total = hashlib.sha256()
     for path in (files.ca, files.cert, files.key):
         content = Path(path).read_bytes()
@@ -34,9 +31,9 @@ def digest(files: TlsFiles) -> bytes:
     return total.digest()
 
 
-def load(files: TlsFiles, section: str = "cluster") -> Material:
-    """The contexts of ``files``, which stand in ``section``. Raises ``OSError`` that names what does not load."""
-    before = digest(files)
+def load(files: TlsFiles, section: str = "cluster") -> TlsContexts:
+    """Create the server and client contexts. On failure, raise an ``OSError`` naming the key in ``section``."""
+    before = hash_files(files)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for context in (server, client):
@@ -45,66 +42,56 @@ def load(files: TlsFiles, section: str = "cluster") -> Material:
         try:
             context.load_verify_locations(files.ca)
         except (ssl.SSLError, OSError) as error:
-            raise OSError(f"{section}.tls.ca {files.ca} does not load: {_why(error)}") from error
+            raise OSError(f"{section}.tls.ca {files.ca} does not load: {error}") from error
         try:
-            context.load_cert_chain(files.cert, files.key, password=_no_passphrase)
+            context.load_cert_chain(files.cert, files.key, password=_reject_passphrase)
         except (ssl.SSLError, ValueError, OSError) as error:
             raise OSError(
-                f"{section}.tls.cert {files.cert} and {section}.tls.key {files.key} do not load: {_why(error)}"
+                f"{section}.tls.cert {files.cert} and {section}.tls.key {files.key} do not load: {error}"
             ) from error
-    if digest(files) != before:
-        raise OSError(f"the files under {section}.tls change while they are read")
-    expires = [(path, at) for path in (files.ca, files.cert) for at in expiries(Path(path).read_bytes())]
-    return Material(server, client, before, tuple(expires))
+    if hash_files(files) != before:
+        raise OSError(f"the files under {section}.tls changed while they were being read")
+    expires = [(path, at) for path in (files.ca, files.cert) for at in read_expiries(Path(path).read_bytes())]
+    return TlsContexts(server, client, before, tuple(expires))
 
 
-def _why(error: Exception) -> str:
-    return str(error) or type(error).__name__
+def _reject_passphrase() -> str:
+    """Reject an encrypted key. Otherwise OpenSSL would block the daemon with a passphrase prompt."""
+    raise ValueError("the key is encrypted; use a key without a passphrase")
 
 
-def _no_passphrase() -> str:
-    """An encrypted key must fail here; OpenSSL would ask on the terminal and stop the daemon."""
-    raise ValueError("the key is encrypted, and there is nobody to ask for its passphrase")
-
-
-# -- expiry -----------------------------------------------------------------------------------------------------------
-
-
-def expiries(pem: bytes) -> Iterator[float]:
-    """When each certificate of a PEM file ends, in wall seconds; nothing for what cannot be read."""
+def read_expiries(pem: bytes) -> Iterator[float]:
+    """Yield the Unix expiry time of each readable certificate in a PEM file."""
     for block in pem.decode("ascii", "replace").split("-----BEGIN CERTIFICATE-----")[1:]:
         body, end, _ = block.partition("-----END CERTIFICATE-----")
         if not end:
             continue
         try:
-            yield _not_after(ssl.PEM_cert_to_DER_cert(f"-----BEGIN CERTIFICATE-----{body}{end}"))
+            yield _read_not_after(ssl.PEM_cert_to_DER_cert(f"-----BEGIN CERTIFICATE-----{body}{end}"))
         except (ValueError, IndexError):
             continue
 
 
-def _not_after(der: bytes) -> float:
-    """The end of the validity in an X.509 certificate (RFC 5280, 4.1): the fifth element of the inner sequence."""
-    _, outer, _ = _element(der, 0)
-    _, at, _ = _element(der, outer)
-    tag, start, end = _element(der, at)
+def _read_not_after(der: bytes) -> float:
+    """Return the notAfter field of a DER certificate (RFC 5280, section 4.1) as a Unix time."""
+    _, outer, _ = _read_element(der, 0)
+    _, at, _ = _read_element(der, outer)
+    tag, start, end = _read_element(der, at)
     skip = 4 if tag == 0xA0 else 3  # [0] version, serial number, signature, issuer
     for _ in range(skip):
-        tag, start, end = _element(der, at)
+        tag, start, end = _read_element(der, at)
         at = end
-    _, validity, _ = _element(der, at)
-    _, _, not_before = _element(der, validity)
-    tag, start, end = _element(der, not_before)
+    _, validity, _ = _read_element(der, at)
+    _, _, not_before = _read_element(der, validity)
+    tag, start, end = _read_element(der, not_before)
     text = der[start:end].decode("ascii")
     if tag == 0x17:  # UTCTime: two digits, up to 2049
         text = ("20" if text < "50" else "19") + text
-    if len(text) != 15 or text[-1] != "Z" or not text[:-1].isdigit():
-        raise ValueError("no time")
-    fields = [int(text[:4]), *(int(text[i : i + 2]) for i in range(4, 14, 2))]
-    return float(timegm((fields[0], fields[1], fields[2], fields[3], fields[4], fields[5], 0, 1, 0)))
+    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
 
 
-def _element(der: bytes, at: int) -> tuple[int, int, int]:
-    """Tag, start and end of the content of the DER element at ``at``."""
+def _read_element(der: bytes, at: int) -> tuple[int, int, int]:
+    """Return the tag of the DER element at offset ``at``, and the start and end of its content."""
     tag, length, start = der[at], der[at + 1], at + 2
     if length & 0x80:
         count = length & 0x7F

@@ -18,7 +18,7 @@ from aiohttp.connector import Connection
 from msgspec import Struct
 
 from cronstable.api import Seconds
-from cronstable_gossip.payload import MOST_BYTES, BadReport
+from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport
 from cronstable_gossip.settings import Address
 from cronstable_gossip.wire import Untrusted
 
@@ -83,8 +83,8 @@ async def read_body(stream: aiohttp.StreamReader) -> bytes:
     body = bytearray()
     async for chunk in stream.iter_any():
         body += chunk
-        if len(body) > MOST_BYTES:
-            raise BadReport(f"the body is longer than {MOST_BYTES} bytes")
+        if len(body) > MAX_BODY_BYTES:
+            raise BadReport(f"the body is longer than {MAX_BODY_BYTES} bytes")
     return bytes(body)
 
 

@@ -1,27 +1,28 @@
-"""Who agrees, who is quorate, who leads and who owns: functions of one node's view (reference 6.6 to 6.9). Pure."""
+"""Derives agreement, quorum, the elected leader, job owners and conflicts from the peers' reports."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.api import PeerStatus, elect_leader, quorum_size
-from cronstable_gossip.model import Claim, Me, Member, Peer, Report
+from cronstable_gossip.model import Claim, LocalNode, Member, Peer, Report
 
-MOST_CANDIDATES: Final = 512
-"""Candidate names that are advertised or discovered through others; the lowest ones stay (reference 6.3)."""
+MAX_CANDIDATES: Final = 512
+"""Maximum number of candidate names that a node advertises or learns from others. The lowest names are kept."""
 
 
-@dataclass(frozen=True, slots=True)
-class Derived:
-    """The sets of reference 6.6 and the conflicts of 6.7.
+class ClusterState(Struct, frozen=True):
+    """One node's conclusions from its peers' reports. The sets hold node names.
 
-    ``live``, ``eligible`` contain names only; ``me`` is in ``live`` and never in ``eligible``.
-    ``elected``: the leader this node elects, None without a quorum or an election.
-    ``swapped``: same-size memberships that differ by one name; worth saying, closes nothing.
-    ``twins``: for each node of our name that goes first, the names it agrees with (6.8).
+    ``live``: this node and the peers in mutual agreement with it. ``available``: those and the nodes they agree with.
+    ``eligible``: other nodes known to have quorum. ``unconfirmed``: nodes that only a peer knows to have quorum.
+    ``elected``: this node's choice of leader, or None without quorum.
+    ``swapped``: member lists that differ in one name. They are logged, but are not a conflict.
+    ``twins``: for each node with this node's name and a lower instance id, the names it agrees with.
     """
 
     size: int
@@ -42,27 +43,18 @@ class Derived:
 
     @property
     def conflict(self) -> bool:
-        """Any of the three closes the Leader gate."""
+        """Whether nodes conflict in name, size or policy. Any conflict stops Leader jobs."""
         return bool(self.conflict_names or self.conflicting_sizes or self.conflicting_policies)
 
 
-def cluster_size(peers: Iterable[Peer]) -> int:
-    """N: every configured member once; an entry that is this node, or a node listed twice, is no other member."""
-    known: set[str] = set()
-    size = 1
-    for peer in peers:
-        if peer.is_self:
-            continue
-        if peer.instance_id is not None:
-            if peer.instance_id in known:
-                continue
-            known.add(peer.instance_id)
-        size += 1
-    return size
+def count_members(peers: Iterable[Peer]) -> int:
+    """Count the cluster's members, including this node. A node listed under several addresses counts once."""
+    instances = [peer.instance_id for peer in peers if not peer.is_self]
+    return 1 + instances.count(None) + len(set(instances) - {None})
 
 
-def compatible(report: Report, me: Me, size: int) -> bool:
-    """The one predicate for whom a node counts: the same idea of the cluster, where it says what it thinks."""
+def is_compatible(report: Report, me: LocalNode, size: int) -> bool:
+    """Return whether a report's cluster size and policy match this node's. An omitted field matches."""
     return (
         report.cluster_size in (None, size)
         and report.distribution in (None, me.distribution)
@@ -70,113 +62,110 @@ def compatible(report: Report, me: Me, size: int) -> bool:
     )
 
 
-def attests(report: Report, me: Me) -> bool:
-    """It lists this very process as agreeing."""
-    return lists(report, me.instance_id)
+def has_acknowledged(report: Report, me: LocalNode) -> bool:
+    """Return whether a report lists this node's instance as agreeing."""
+    return lists_as_agreeing(report, me.instance_id)
 
 
-def lists(report: Report, instance_id: str | None) -> bool:
-    """It lists the process of this instance id as agreeing; a build that lists nobody is believed."""
+def lists_as_agreeing(report: Report, instance_id: str | None) -> bool:
+    """Return whether a report lists ``instance_id`` as agreeing. A report without a member list counts as yes."""
     if report.members is None:
         return True
     return any(member.instance_id == instance_id and member.agreed for member in report.members)
 
 
-def agreeing(peers: Iterable[Peer], me: Me, size: int) -> list[Peer]:
-    """AGREE: peers that agree mutually, each node once."""
+def find_mutual_peers(peers: Iterable[Peer], me: LocalNode, size: int) -> list[Peer]:
+    """Return the peers in mutual agreement with this node, each once."""
     found: dict[str, Peer] = {}
     for peer in peers:
-        if agreed(peer, me, size) and peer.report is not None and attests(peer.report, me):
+        if is_agreeing(peer, me, size) and peer.report is not None and has_acknowledged(peer.report, me):
             found.setdefault(peer.instance_id or f"host:{peer.host}", peer)
     return list(found.values())
 
 
-def members(peers: Iterable[Peer], me: Me) -> tuple[Member, ...]:
-    """What this node says of whom it observes: itself first, then each fresh observation."""
+def list_members(peers: Iterable[Peer], me: LocalNode) -> tuple[Member, ...]:
+    """Return the member list for this node's report: itself, then each reachable peer."""
     peers = tuple(peers)
-    size = cluster_size(peers)
-    lines = [Member(me.name, me.instance_id, True)]
+    size = count_members(peers)
+    entries = [Member(me.name, me.instance_id, True)]
     for peer in peers:
         if peer.fresh and not peer.is_self and peer.node_name is not None:
-            lines.append(Member(peer.node_name, peer.instance_id, agreed(peer, me, size)))
-    return tuple(lines)
+            entries.append(Member(peer.node_name, peer.instance_id, is_agreeing(peer, me, size)))
+    return tuple(entries)
 
 
-def agreed(peer: Peer, me: Me, size: int) -> bool:
-    """We say that this peer agrees with us.
-
-    The live job set counts, not the one of the last poll: a reload here is noticed at once."""
+def is_agreeing(peer: Peer, me: LocalNode, size: int) -> bool:
+    """Return whether a peer's report matches this node's current job set, cluster size and policy."""
     return (
         peer.status is PeerStatus.AGREED
         and peer.report is not None
         and peer.report.job_set_id == me.job_set_id
-        and compatible(peer.report, me, size)
+        and is_compatible(peer.report, me, size)
     )
 
 
-def derive(peers: tuple[Peer, ...], me: Me) -> Derived:
-    """Everything that follows from this view. The order of ``peers`` does not matter."""
-    size = cluster_size(peers)
+def derive(peers: tuple[Peer, ...], me: LocalNode) -> ClusterState:
+    """Compute this node's conclusions from its peers' reports. The order of ``peers`` does not matter."""
+    size = count_members(peers)
     quorum = quorum_size(size)
-    agree = agreeing(peers, me, size)
+    agree = find_mutual_peers(peers, me, size)
     reports = [peer.report for peer in agree if peer.report is not None]
     live = frozenset({me.name, *(report.node_name for report in reports)})
     witnesses = Counter(name for report in reports for name in report.mutual_agreeing)
     bridge = sorted(name for name, count in witnesses.items() if name not in live and 1 + count >= quorum)
     direct = {report.node_name for report in reports if 1 + len(report.mutual_agreeing) >= quorum}
-    eligible = frozenset(direct | set(bridge[:MOST_CANDIDATES])) - {me.name}
+    eligible = frozenset(direct | set(bridge[:MAX_CANDIDATES])) - {me.name}
     vouched = sorted(direct | set(bridge))
     unconfirmed = frozenset().union(*(report.quorate_vouched for report in reports)) - live - eligible
     beyond = frozenset(witnesses) - live
     quorate = len(live) >= quorum
-    policies, swapped = _policies(peers, me, size)
-    return Derived(
+    policies, swapped = _compare_policies(peers, me, size)
+    return ClusterState(
         size=size,
         quorum=quorum,
         live=live,
         eligible=eligible,
-        vouched=tuple(vouched[:MOST_CANDIDATES]),
+        vouched=tuple(vouched[:MAX_CANDIDATES]),
         unconfirmed=unconfirmed,
         available=live | beyond,
-        truncated=max((len(one) for one in (bridge, vouched) if len(one) > MOST_CANDIDATES), default=0),
+        truncated=max((len(names) for names in (bridge, vouched) if len(names) > MAX_CANDIDATES), default=0),
         quorate=quorate,
         elected=elect_leader(me.name, live, eligible, size),
-        conflict_names=tuple(sorted(duplicated_names(peers, me))),
-        conflicting_sizes=tuple(sorted(_sizes(peers, size))),
+        conflict_names=tuple(sorted(find_duplicate_names(peers, me))),
+        conflicting_sizes=tuple(sorted(_find_other_sizes(peers, size))),
         conflicting_policies=policies,
         swapped=swapped,
-        twins=tuple(sorted(_twins(peers, me))),
+        twins=tuple(sorted(_find_twins(peers, me))),
     )
 
 
-def owners(view: Derived, me: Me) -> frozenset[str]:
-    """Among whom a Leader job's owner is chosen under spread; nobody without a quorum.
+def find_owners(view: ClusterState, me: LocalNode) -> frozenset[str]:
+    """Return the nodes that can own Leader jobs under ``spread``. The set is empty without quorum.
 
-    A candidate that a peer vouches for and we cannot confirm is in: at worst we defer to it, which skips a run where
-    two might have happened.
+    Unconfirmed candidates are included, because a skipped run is better than a duplicate run.
     """
     return (view.eligible | view.unconfirmed | {me.name}) if view.quorate else frozenset()
 
 
-def settled(peers: Iterable[Peer], me: Me, third_round: float) -> bool:
-    """A fresh view has converged (6.9): everybody was polled, and those who agree know this process.
+def has_converged(peers: Iterable[Peer], me: LocalNode, convergence_deadline: float) -> bool:
+    """Return whether every peer has been polled and every agreeing peer knows this instance.
 
-    One that still does not, asked since ``third_round`` (boot seconds), never will: it has had a whole interval to ask
-    us. Questions in between prove nothing, however many there are.
+    Ignore a peer that still does not know it in a poll sent after ``convergence_deadline`` (boot time). That peer has
+    had a whole interval, so it cannot reach this node.
     """
     peers = tuple(peers)
     if any(peer.status is PeerStatus.UNKNOWN for peer in peers):
         return False
     agreed = [(peer, peer.report) for peer in peers if peer.status is PeerStatus.AGREED and peer.report is not None]
-    return all(_knows(report, me) or (peer.sent or 0.0) >= third_round for peer, report in agreed)
+    return all(_lists_instance(report, me) or (peer.sent or 0.0) >= convergence_deadline for peer, report in agreed)
 
 
-def _knows(report: Report, me: Me) -> bool:
+def _lists_instance(report: Report, me: LocalNode) -> bool:
     return report.members is None or any(member.instance_id == me.instance_id for member in report.members)
 
 
-def claimants(peers: Iterable[Peer], me: Me) -> list[Peer]:
-    """Peers of our job set that say of themselves that they lead, or are about to."""
+def find_rivals(peers: Iterable[Peer]) -> list[Peer]:
+    """Return the peers with this node's job set that report being a leader or candidate."""
     return [
         peer
         for peer in peers
@@ -187,66 +176,71 @@ def claimants(peers: Iterable[Peer], me: Me) -> list[Peer]:
 # -- conflicts --------------------------------------------------------------------------------------------------------
 
 
-def duplicated_names(peers: Iterable[Peer], me: Me) -> Iterator[str]:
-    """Names that two living nodes go by.
+def find_duplicate_names(peers: Iterable[Peer], me: LocalNode) -> Iterator[str]:
+    """Yield the names that more than one running node uses.
 
-    What is seen directly counts; what only others tell counts when two of them tell it, so that no single liar can
-    close the gate.
+    A second-hand observation needs two reporters, so that one faulty peer cannot cause a conflict.
     """
-    first: dict[str, set[str]] = {me.name: {me.instance_id}}
-    told: dict[tuple[str, str], set[str]] = {}
+    instances_by_name: dict[str, set[str]] = {me.name: {me.instance_id}}
+    reported: dict[tuple[str, str], set[str]] = {}
     for peer in peers:
         if not peer.fresh or peer.is_self or peer.report is None:
             continue
         instance = peer.report.instance_id or f"host:{peer.host}"
-        first.setdefault(peer.report.node_name, set()).add(instance)
+        instances_by_name.setdefault(peer.report.node_name, set()).add(instance)
         for member in peer.report.members or ():
             if member.instance_id is not None:
-                told.setdefault((member.node_name, member.instance_id), set()).add(instance)
-    for (name, instance), reporters in told.items():
+                reported.setdefault((member.node_name, member.instance_id), set()).add(instance)
+    for (name, instance), reporters in reported.items():
         if len(reporters) >= 2:
-            first.setdefault(name, set()).add(instance)
-    return (name for name, instances in first.items() if len(instances) > 1)
+            instances_by_name.setdefault(name, set()).add(instance)
+    return (name for name, instances in instances_by_name.items() if len(instances) > 1)
 
 
-def _reachable(peers: Iterable[Peer]) -> Iterator[Report]:
+def _list_reports(peers: Iterable[Peer]) -> Iterator[Report]:
     for peer in peers:
         if peer.fresh and not peer.is_self and peer.report is not None:
             yield peer.report
 
 
-def _sizes(peers: Iterable[Peer], size: int) -> set[int]:
-    return {r.cluster_size for r in _reachable(peers) if r.cluster_size is not None and r.cluster_size != size}
+def _find_other_sizes(peers: Iterable[Peer], size: int) -> set[int]:
+    return {r.cluster_size for r in _list_reports(peers) if r.cluster_size is not None and r.cluster_size != size}
 
 
-def _policies(peers: tuple[Peer, ...], me: Me, size: int) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _compare_policies(peers: tuple[Peer, ...], me: LocalNode, size: int) -> tuple[tuple[str, ...], tuple[str, ...]]:
     found: set[str] = set()
     swapped: set[str] = set()
-    mine = _names(members(peers, me), size)
-    for report in _reachable(peers):
+    local_names = _collect_names(list_members(peers, me), size)
+    for report in _list_reports(peers):
         if report.distribution not in (None, me.distribution):
             found.add(f"distribution '{report.distribution}' != '{me.distribution}'")
         if report.elect_leader not in (None, me.elect_leader):
-            found.add(f"electLeader {_yaml(report.elect_leader)} != {_yaml(me.elect_leader)}")
-        theirs = _names(report.members or (), size)
-        if mine is None or theirs is None or report.cluster_size not in (None, size) or mine == theirs:
+            found.add(f"electLeader {_format_bool(report.elect_leader)} != {_format_bool(me.elect_leader)}")
+        peer_names = _collect_names(report.members or (), size)
+        if (
+            local_names is None
+            or peer_names is None
+            or report.cluster_size not in (None, size)
+            or local_names == peer_names
+        ):
             continue
-        text = f"members '{', '.join(sorted(theirs - mine))}' != '{', '.join(sorted(mine - theirs))}'"
-        (swapped if len(theirs - mine) == 1 else found).add(text)
+        extra, missing = sorted(peer_names - local_names), sorted(local_names - peer_names)
+        text = f"members '{', '.join(extra)}' != '{', '.join(missing)}'"
+        (swapped if len(extra) == 1 else found).add(text)
     return tuple(sorted(found)), tuple(sorted(swapped))
 
 
-def _yaml(value: bool | None) -> str:
+def _format_bool(value: bool | None) -> str:
     return str(value).lower()
 
 
-def _names(lines: Iterable[Member], size: int) -> frozenset[str] | None:
-    """The whole membership, None unless all of it is known."""
-    names = frozenset(member.node_name for member in lines)
+def _collect_names(entries: Iterable[Member], size: int) -> frozenset[str] | None:
+    """Return the names of all members, or None if the list is incomplete."""
+    names = frozenset(member.node_name for member in entries)
     return names if len(names) == size else None
 
 
-def _twins(peers: Iterable[Peer], me: Me) -> Iterator[tuple[str, ...]]:
-    for report in _reachable(peers):
+def _find_twins(peers: Iterable[Peer], me: LocalNode) -> Iterator[tuple[str, ...]]:
+    for report in _list_reports(peers):
         if report.node_name == me.name and report.instance_id is not None and report.instance_id < me.instance_id:
             yield tuple(sorted({me.name, *report.mutual_agreeing}))

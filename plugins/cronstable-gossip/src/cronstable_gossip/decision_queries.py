@@ -1,88 +1,81 @@
-"""Asking the peers why a job ran or did not, when somebody asks this node: the answers are shown and decide nothing.
-
-It is kept from the exchange that elects: connections and places of its own, a second or two at most, and however often
-this node is asked, its peers are asked a bounded number of times.
-"""
+"""Fetches the peers' decisions on a job when a user requests them, with limits on time and request rate."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 import anyio
+from msgspec import Struct, field
 
-from cronstable.api import Clock, Json, NodeDecisions, Seconds
-from cronstable_gossip.decisions import JOB_BYTES, MOST_DECISIONS, askable, parse
+from cronstable.api import Clock, NodeDecisions, Seconds
+from cronstable_gossip.decisions import MAX_DECISIONS, MAX_JOB_BYTES, can_query, parse
 from cronstable_gossip.model import Peer
 from cronstable_gossip.payload import BadReport
-from cronstable_gossip.wire import NotTold, Transport
+from cronstable_gossip.wire import Transport, Unsupported
 
-DEADLINE: Final[Seconds] = 2.0
-"""For all peers together, since they are asked at once."""
-ROUNDS: Final = 4
-"""Rounds under way at once."""
-RATE: Final = 50.0
-"""Questions a second over all peers, in the long run."""
-BURST: Final[Seconds] = 2.0
-"""How far ahead of the rate a round may begin."""
-BUSY: Final = "not asked: this node asks the others too often already; try again in a few seconds"
+QUERY_TIMEOUT: Final[Seconds] = 2.0
+MAX_ROUNDS: Final = 4
+"""Maximum number of concurrent queries. Each query sends one request to every peer."""
+REQUESTS_PER_SECOND: Final = 50.0
+BURST_SECONDS: Final[Seconds] = 2.0
+"""The burst allowance of the rate limit, in seconds' worth of requests."""
+RATE_LIMIT_MESSAGE: Final = "not asked: too many queries; try again in a few seconds"
 
 
-@dataclass(slots=True)
-class _Round:
-    """One question to everybody. ``answers``: None when whoever began it gave up."""
+class _Round(Struct):
+    """One query to all peers. ``answers`` stays None if the query is cancelled."""
 
-    over: anyio.Event = field(default_factory=anyio.Event)
+    finished: anyio.Event = field(default_factory=anyio.Event)
     answers: tuple[NodeDecisions, ...] | None = None
 
 
-class Asker:
-    """``peers``: what is known of them now. ``name``: of this node; no other may speak under it."""
+class DecisionQueries:
+    """A rate-limited client for ``GET /decisions``. ``name`` is this node's name, which no peer may use."""
 
     def __init__(self, clock: Clock, transport: Transport, peers: Callable[[], Sequence[Peer]], name: str) -> None:
         self._clock = clock
         self._transport = transport
         self._peers = peers
         self._name = name
-        self._under_way: dict[tuple[str, int], _Round] = {}
-        self._paid_until = float("-inf")
+        self._active: dict[tuple[str, int], _Round] = {}
+        self._reserved_until = float("-inf")
 
     async def ask(self, job: str, limit: int) -> tuple[NodeDecisions, ...]:
-        """A line for each other node. Whoever asks the same while it is being asked gets the same answer."""
-        key = (job, max(1, min(limit, MOST_DECISIONS)))
-        while (other := self._under_way.get(key)) is not None:
-            await other.over.wait()
+        """Return one result per peer. Identical concurrent queries share their requests."""
+        key = (job, max(1, min(limit, MAX_DECISIONS)))
+        while (other := self._active.get(key)) is not None:
+            await other.finished.wait()
             if other.answers is not None:
                 return other.answers
-        peers = self._others()
-        problems = self._unasked(peers, job)
+        peers = self._list_peers()
+        problems = self._find_skip_reasons(peers, job)
         asked = [index for index in peers if index not in problems]
-        if asked and not self._afford(len(asked)):
-            problems |= dict.fromkeys(asked, BUSY)
+        if asked and not self._reserve(len(asked)):
+            problems |= dict.fromkeys(asked, RATE_LIMIT_MESSAGE)
             asked = []
-        this = self._under_way[key] = _Round()
+        current = self._active[key] = _Round()
         try:
-            found = await self._round(peers, asked, *key)
+            found = await self._query_all(peers, asked, *key)
         finally:
-            del self._under_way[key]
-            this.over.set()
-        found |= {index: _none(peers[index], why) for index, why in problems.items()}
-        this.answers = tuple(found[index] for index in peers)
-        return this.answers
+            del self._active[key]
+            current.finished.set()
+        found |= {index: _build_failure(peers[index], reason) for index, reason in problems.items()}
+        current.answers = tuple(found[index] for index in peers)
+        return current.answers
 
-    def _others(self) -> dict[int, Peer]:
-        """The other nodes, by index, each once: one may be configured under several addresses."""
+    def _list_peers(self) -> dict[int, Peer]:
+        """Return the peers by index. A peer that is configured under several addresses appears once."""
         found: dict[str, tuple[int, Peer]] = {}
         for index, peer in enumerate(self._peers()):
             key = peer.instance_id or f"host:{peer.host}"
             if not peer.is_self and (key not in found or (peer.fresh and not found[key][1].fresh)):
                 found[key] = (index, peer)
-        return dict(sorted(found.values(), key=lambda one: one[0]))
+        return dict(sorted(found.values(), key=lambda entry: entry[0]))
 
-    def _unasked(self, peers: Mapping[int, Peer], job: str) -> dict[int, str]:
-        """Whom there is no use in asking, and why."""
+    def _find_skip_reasons(self, peers: Mapping[int, Peer], job: str) -> dict[int, str]:
+        """Return the reason for each peer that cannot be queried, by index."""
         names = Counter(peer.node_name for peer in peers.values() if peer.fresh)
         found: dict[int, str] = {}
         for index, peer in peers.items():
@@ -90,41 +83,40 @@ class Asker:
                 found[index] = f"not in contact: {peer.last_error}" if peer.last_error else "not in contact"
             elif peer.node_name == self._name or names[peer.node_name] > 1:
                 found[index] = f"not asked: more than one node calls itself {peer.node_name}"
-            elif not askable(job):
-                found[index] = f"not asked: the name of the job is longer than {JOB_BYTES} bytes"
+            elif not can_query(job):
+                found[index] = f"not asked: the name of the job is longer than {MAX_JOB_BYTES} bytes"
         return found
 
-    def _afford(self, questions: int) -> bool:
+    def _reserve(self, requests: int) -> bool:
         now = self._clock.now().boot
-        if len(self._under_way) >= ROUNDS or self._paid_until > now + BURST:
+        if len(self._active) >= MAX_ROUNDS or self._reserved_until > now + BURST_SECONDS:
             return False
-        self._paid_until = max(self._paid_until, now) + questions / RATE
+        self._reserved_until = max(self._reserved_until, now) + requests / REQUESTS_PER_SECOND
         return True
 
-    async def _round(
+    async def _query_all(
         self, peers: Mapping[int, Peer], asked: Sequence[int], job: str, limit: int
     ) -> dict[int, NodeDecisions]:
         found: dict[int, NodeDecisions] = {}
 
-        async def one(index: int) -> None:
-            found[index] = await self._ask(index, peers[index], job, limit)
+        async def fetch(index: int) -> None:
+            found[index] = await self._query_peer(index, peers[index], job, limit)
 
-        async with anyio.create_task_group() as questions:
+        async with anyio.create_task_group() as requests:
             for index in asked:
-                questions.start_soon(one, index)
+                requests.start_soon(fetch, index)
         return found
 
-    async def _ask(self, index: int, peer: Peer, job: str, limit: int) -> NodeDecisions:
-        rows: tuple[Mapping[str, Json], ...] = ()
+    async def _query_peer(self, index: int, peer: Peer, job: str, limit: int) -> NodeDecisions:
         try:
-            body = await self._transport.decisions(index, job, limit, DEADLINE)
+            body = await self._transport.fetch_decisions(index, job, limit, QUERY_TIMEOUT)
             rows = parse(body, peer.node_name or "", limit)
-        except NotTold:
-            return _none(peer, "does not tell: it is of an older version")
+        except Unsupported:
+            return _build_failure(peer, "not supported: the node runs an older version")
         except (OSError, BadReport) as error:
-            return _none(peer, str(error) or type(error).__name__)
+            return _build_failure(peer, str(error) or type(error).__name__)
         return NodeDecisions(peer.node_name, peer.host, rows)
 
 
-def _none(peer: Peer, why: str) -> NodeDecisions:
-    return NodeDecisions(peer.node_name, peer.host, problem=why)
+def _build_failure(peer: Peer, reason: str) -> NodeDecisions:
+    return NodeDecisions(peer.node_name, peer.host, problem=reason)

@@ -16,9 +16,9 @@ from aiohttp.http import HttpProcessingError
 from cronstable.api import Seconds
 from cronstable_gossip.settings import Address
 
-MOST_CONNECTIONS: Final = 256
+MAX_CONNECTIONS: Final = 256
 """Maximum number of authenticated connections. Further ones are closed after their handshake."""
-MOST_HANDSHAKES: Final = 128
+MAX_HANDSHAKES: Final = 128
 """Maximum number of unfinished handshakes. A new one evicts the oldest, so idle clients cannot lock a peer out."""
 MAX_HANDSHAKE_TIMEOUT: Final[Seconds] = 10.0
 CLOSE_TIMEOUT: Final[Seconds] = 1.0
@@ -52,7 +52,7 @@ class Listener:
         host = None if address.host in ("", "*") else address.host
         try:
             self._tcp = await asyncio.get_running_loop().create_server(
-                lambda: _NewConnection(self._accept), host, address.port, backlog=MOST_HANDSHAKES, start_serving=False
+                lambda: _NewConnection(self._accept), host, address.port, backlog=MAX_HANDSHAKES, start_serving=False
             )
             await self._tcp.start_serving()
         except OSError as error:
@@ -81,7 +81,7 @@ class Listener:
         if self._tcp is None or not self._tcp.is_serving():
             transport.abort()
             return
-        if len(self._handshakes) >= MOST_HANDSHAKES:
+        if len(self._handshakes) >= MAX_HANDSHAKES:
             self._abort_oldest_handshake()
         transport.pause_reading()  # The first bytes belong to the TLS layer.
         task = asyncio.create_task(self._start_tls(transport, connection))
@@ -107,7 +107,7 @@ class Listener:
             return  # Not logged, because any client could fill the log.
         if secured is None or connection.lost:
             return
-        if len(self._http.connections) >= MOST_CONNECTIONS:
+        if len(self._http.connections) >= MAX_CONNECTIONS:
             secured.close()
             return
         protocol = self._http()

@@ -1,38 +1,40 @@
-"""How loaded this node is, for its peers to show (reference 6.4)."""
+"""Samples this node's CPU and memory usage, which its peers display."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cronstable.api import Host, Seconds
 
-LOOK_TIMEOUT: Final[Seconds] = 5.0
+if TYPE_CHECKING:
+    import psutil
+
+SAMPLE_TIMEOUT: Final[Seconds] = 5.0
 
 
 class NodeLoad:
-    """Looks at the machine and at this process. ``read``: how, for tests."""
+    """A sampler of CPU and memory usage. ``read`` replaces psutil in tests."""
 
     def __init__(self, host: Host, read: Callable[[], Mapping[str, float]] | None = None) -> None:
         self._host = host
-        self._read = read or _Psutil().read
+        self._read = read or self._read_psutil
+        self._process: psutil.Process | None = None
 
-    async def look(self) -> Mapping[str, float] | None:
-        """The figures of now; None when the machine cannot be looked at, which is worth no more than a debug line."""
+    async def sample(self) -> Mapping[str, float] | None:
+        """Return the current usage, or None if it cannot be read."""
         try:
-            return await self._host.threads.run(self._read, timeout=LOOK_TIMEOUT, lane="node-load")
-        except Exception as error:  # noqa: BLE001 - psutil raises its own on odd machines; nothing hangs on a figure
+            return await self._host.threads.run(self._read, timeout=SAMPLE_TIMEOUT, lane="node-load")
+        except Exception as error:  # noqa: BLE001 - psutil has its own exceptions, and the values are optional
             self._host.log.debug("cluster: the load of this node is not known: %s", type(error).__name__)
             return None
 
-
-class _Psutil:
-    """psutil, imported when the first figure is asked for. Percentages are since the call before, 0 at the first."""
-
-    def read(self) -> Mapping[str, float]:
+    def _read_psutil(self) -> Mapping[str, float]:
         import psutil
 
-        memory, process = psutil.virtual_memory(), psutil.Process()
+        # A Process measures CPU usage since its previous call, so it must be reused.
+        process = self._process = self._process or psutil.Process()
+        memory = psutil.virtual_memory()
         return {
             "cpu_percent": psutil.cpu_percent(),
             "cpu_count": float(psutil.cpu_count() or 1),

@@ -1,225 +1,232 @@
-"""One node of the cluster without its sockets and timers: told what happened and when, asked what to believe.
+"""The state machine of one gossip node, without sockets or timers.
 
-All times are boot seconds, the clock that counts suspend; wall seconds only pass through to be shown.
+Times are in boot seconds, which keep counting during a suspend. Unix times are used only for display.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections import OrderedDict
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import ClusterView, Json, PeerStatus, PeerView, Seconds
 from cronstable_gossip import payload
-from cronstable_gossip.candidacy import Candidacy, advance, doubted, hidden, may_be_quorate, silence
-from cronstable_gossip.cluster_state import (
-    MOST_CANDIDATES,
-    Derived,
-    agreed,
-    agreeing,
-    attests,
-    claimants,
-    cluster_size,
-    derive,
-    members,
-    owners,
-    settled,
+from cronstable_gossip.candidacy import (
+    Candidacy,
+    advance,
+    find_indirect_peers,
+    find_step_down_deadlines,
+    may_be_quorate,
+    require_confirmation,
 )
-from cronstable_gossip.model import NOT_SEEN, Claim, Failed, Me, Peer, Reading, Report, Seen, observe
+from cronstable_gossip.cluster_state import (
+    MAX_CANDIDATES,
+    ClusterState,
+    count_members,
+    derive,
+    find_mutual_peers,
+    find_owners,
+    find_rivals,
+    has_acknowledged,
+    has_converged,
+    is_agreeing,
+    list_members,
+)
+from cronstable_gossip.model import (
+    NOT_SEEN,
+    Claim,
+    LocalNode,
+    Peer,
+    PollFailure,
+    PollSuccess,
+    Report,
+    StatsSample,
+    observe,
+)
 
 SPREAD: Final = "spread"
-FASTEST: Final[Seconds] = 0.05
-SLOWEST_FAST: Final[Seconds] = 0.5
-"""While something is about to be settled a peer is asked ten times an interval at most, within these bounds."""
-LONGEST_GAP: Final = 0.25
-"""Of the interval, under spread: the longest between two questions while something is about to be settled."""
-ASK_AT_ONCE: Final[Seconds] = 0.001
+MIN_FAST_INTERVAL: Final[Seconds] = 0.05
+MAX_FAST_INTERVAL: Final[Seconds] = 0.5
+MAX_BACKOFF_SHARE: Final = 0.25
+"""The longest pause between fast polls under ``spread``, as a fraction of ``interval``."""
+IMMEDIATE_POLL_DELAY: Final[Seconds] = 0.001
 STATS_INTERVALS: Final = 3
-CALLERS: Final = 4096
-"""Instances whose last question is remembered."""
+MAX_CALLERS: Final = 4096
+"""Maximum number of instances whose latest incoming poll is remembered."""
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
-    """``interval`` and ``connectTimeout`` of the configuration, and what follows from them (DESIGN 4, the end)."""
+class Timing(Struct, frozen=True):
+    """The configured ``interval`` and ``connectTimeout``, and the durations derived from them."""
 
     interval: Seconds
     timeout: Seconds
 
     @property
-    def patience(self) -> Seconds:
-        """How old evidence may be."""
+    def max_report_age(self) -> Seconds:
+        """The age at which a peer's report makes the view stale."""
         return self.interval + self.timeout
 
     @property
-    def lag(self) -> Seconds:
-        """How long the loop may stand still before the view is doubted."""
+    def max_stall(self) -> Seconds:
+        """The longest stall of the event loop that does not make the view stale."""
         return min(1.0, self.timeout / 4)
 
     @property
-    def fast(self) -> Seconds:
-        """Between two questions while something is about to be settled."""
-        return min(self.interval, max(FASTEST, min(SLOWEST_FAST, self.interval / 10)))
+    def fast_interval(self) -> Seconds:
+        """The poll interval for a peer whose report is expected to change soon."""
+        return min(self.interval, max(MIN_FAST_INTERVAL, min(MAX_FAST_INTERVAL, self.interval / 10)))
 
 
-@dataclass(frozen=True, slots=True)
-class _Called:
-    """When a process asked us last, and when it last got an answer that lists it as agreeing (boot seconds)."""
+class _CallerTimes(Struct, frozen=True):
+    """The boot times of an instance's latest poll of this node, and of the latest response that agreed with it."""
 
     last: float
     attested: float | None
 
 
 class Node:
-    """The state of one process in the cluster. Not thread-safe; nothing here waits."""
+    """The state of one process in the cluster. It never blocks and is not thread-safe."""
 
-    def __init__(self, me: Me, hosts: Collection[str], timing: Timing, *, now: float) -> None:
+    def __init__(self, me: LocalNode, hosts: Collection[str], timing: Timing, *, now: float) -> None:
         self._me = me
         self._timing = timing
         self.peers: tuple[Peer, ...] = tuple(Peer(host) for host in hosts)
         self.candidacy = Candidacy()
         self.generation = 0
-        self._derived: tuple[int, str, Derived] | None = None
-        self._view: tuple[tuple[int, int, str, bool], ClusterView] | None = None
-        self._looks = 0
-        self._concluded: tuple[int, str] | None = None
+        self._derived: tuple[int, ClusterState] | None = None
+        self._view: tuple[tuple[int, int, bool], ClusterView] | None = None
+        self._display_version = 0
+        self._concluded: int | None = None
         self._settled = False
-        self._third_round = now + timing.interval
+        self._convergence_deadline = now + timing.interval
         self._last_beat = now
-        self._eldest: tuple[tuple[Peer, ...], float, float] | None = None
         self._valid_from = float("-inf")
         self._owners: frozenset[str] = frozenset()
         self._owners_since = now
         self._owners_before: tuple[frozenset[str], float] = (frozenset(), now)
-        self._callers: OrderedDict[str, _Called] = OrderedDict()
+        self._callers: OrderedDict[str, _CallerTimes] = OrderedDict()
         self._unsettled_since: list[float | None] = [None] * len(self.peers)
-        self._at_issue: list[frozenset[str]] = [frozenset()] * len(self.peers)
-        self._told: list[frozenset[str]] = [frozenset()] * len(self.peers)
+        self._pending_names: list[frozenset[str]] = [frozenset()] * len(self.peers)
+        self._reported_owners: list[frozenset[str]] = [frozenset()] * len(self.peers)
         self._ran: tuple[str, set[str]] = ("", set())
 
-    # -- who we are ---------------------------------------------------------------------------------------------------
-
     @property
-    def me(self) -> Me:
-        """This node with the job set of the last ``adopt``."""
+    def me(self) -> LocalNode:
+        """This node's identity, with its current job set."""
         return self._me
 
-    def adopt(self, job_set_id: str) -> None:
-        """The live job set; a reload here changes who agrees with us at once."""
+    def set_job_set(self, job_set_id: str) -> None:
+        """Set the current job set. A change immediately ends agreement with peers that have the old one."""
         if job_set_id != self._me.job_set_id:
-            self._me = replace(self._me, job_set_id=job_set_id, scheme_version=scheme(job_set_id))
-            self._touch()
+            self._me = replace(self._me, job_set_id=job_set_id, scheme_version=parse_scheme(job_set_id))
+            self._mark_changed()
 
-    def derived(self) -> Derived:
-        """The sets of this view."""
-        if self._derived is None or self._derived[:2] != (self.generation, self._me.job_set_id):
-            self._derived = (self.generation, self._me.job_set_id, derive(self.peers, self._me))
-        return self._derived[2]
+    def get_state(self) -> ClusterState:
+        """Return the conclusions from the current reports, cached until something changes."""
+        if self._derived is None or self._derived[0] != self.generation:
+            self._derived = (self.generation, derive(self.peers, self._me))
+        return self._derived[1]
 
-    def _touch(self) -> None:
+    def _mark_changed(self) -> None:
         self.generation += 1
 
-    # -- what happens -------------------------------------------------------------------------------------------------
-
     def begin(self, now: float) -> None:
-        """Peers can ask us from now on, and each of them does within an interval (reference 6.9)."""
-        self._third_round = now + self._timing.interval
+        """Record that the listener has opened. Every peer that can reach it will poll it within one interval."""
+        self._convergence_deadline = now + self._timing.interval
         self.beat(now)
 
-    def polled(self, index: int, outcome: Seen | Failed, now: float) -> bool:
-        """A poll of peer ``index`` is over; call ``settle`` next. True when everybody else has to be asked at once.
+    def record_poll(self, index: int, outcome: PollSuccess | PollFailure, now: float) -> bool:
+        """Record a completed poll; call ``settle`` next. Return True if all other peers must be polled at once.
 
-        What was sent before a doubt began proves nothing. A node that leads and loses a peer asks the others
-        before it acts again: it may be the one that was cut off, and whoever it lost counts the seconds from the last
-        question that came through.
+        That is the case when a leader or candidate loses a peer, because it may itself be the node that is cut off.
+        Polls sent before the view was invalidated are ignored.
         """
-        if not self.counts(outcome.sent):
+        if not self.is_current(outcome.sent):
             return False
         peers = list(self.peers)
         before = peers[index]
         peers[index] = observe(before, outcome, self._me)
-        if isinstance(outcome, Failed) and before.fresh and before.node_name == self.derived().elected:
+        if isinstance(outcome, PollFailure) and before.fresh and before.node_name == self.get_state().elected:
             peers[index] = replace(peers[index], may_lead=True)
         self.peers = tuple(peers)
-        self._looks += 1
-        if _same_news(before, peers[index]):
+        self._display_version += 1
+        if _is_unchanged(before, peers[index]):
             return False
-        self._touch()
-        if isinstance(outcome, Seen):
-            self._learn(outcome.report, peers[index])
+        self._mark_changed()
+        if isinstance(outcome, PollSuccess):
+            self._merge_reboot_runs(outcome.report, peers[index])
             return False
         if before.status is not PeerStatus.AGREED or self.candidacy.claim is Claim.NONE:
             return False
-        self._doubt(now)
+        self._invalidate(now)
         return True
 
-    def counts(self, sent: float) -> bool:
-        """What becomes of a question that left then is evidence: it left after the last doubt began."""
+    def is_current(self, sent: float) -> bool:
+        """Return whether a poll sent at ``sent`` is newer than the latest invalidation of the view."""
         return sent >= self._valid_from
 
-    def show(self, index: int, reading: Reading | None) -> None:
-        """The node stats that came with a peer's answer, None when it shares none; display only."""
+    def record_stats(self, index: int, reading: StatsSample | None) -> None:
+        """Store a peer's node stats for display. None removes them."""
         if self.peers[index].stats != reading:
             peers = list(self.peers)
             peers[index] = replace(peers[index], stats=reading)
             self.peers = tuple(peers)
-            self._looks += 1
+            self._display_version += 1
 
     def forget_old_stats(self, now: float) -> None:
-        """What was read three intervals ago says nothing of now (reference 6.4)."""
+        """Remove node stats that are more than three intervals old."""
         for index, peer in enumerate(self.peers):
             if peer.stats is not None and now - peer.stats.at > STATS_INTERVALS * self._timing.interval:
-                self.show(index, None)
+                self.record_stats(index, None)
 
-    def called(self, instance_id: str, now: float) -> bool:
-        """A process asked us; True when it did so for the first time."""
+    def record_caller(self, instance_id: str, now: float) -> bool:
+        """Record an incoming poll. Return True if it is the first from that instance."""
         before = self._callers.pop(instance_id, None)
         listed = any(
-            peer.instance_id == instance_id and agreed(peer, self._me, self.derived().size) for peer in self.peers
+            peer.instance_id == instance_id and is_agreeing(peer, self._me, self.get_state().size)
+            for peer in self.peers
         )
         attested = now if listed else before.attested if before is not None else None
-        self._callers[instance_id] = _Called(now, attested)
-        while len(self._callers) > CALLERS:
+        self._callers[instance_id] = _CallerTimes(now, attested)
+        while len(self._callers) > MAX_CALLERS:
             self._callers.popitem(last=False)
         return before is None
 
-    def knows(self, instance_id: str) -> bool:
-        """There is a fresh observation of this process."""
+    def is_known(self, instance_id: str) -> bool:
+        """Return whether a reachable peer has this instance id."""
         return any(peer.fresh and peer.instance_id == instance_id for peer in self.peers)
 
     def beat(self, now: float) -> bool:
-        """The loop runs; True when it did not for too long, so that everything known has to be asked again."""
-        stood, self._last_beat = now - self._last_beat, now
-        if stood <= self._timing.lag:
+        """Record that the event loop is running. If it had stalled, invalidate the view and return True."""
+        stall, self._last_beat = now - self._last_beat, now
+        if stall <= self._timing.max_stall:
             return False
-        self._doubt(now)
-        if stood > self._timing.timeout:
-            # Long enough for others to have given our jobs away and taken them back.
+        self._invalidate(now)
+        if stall > self._timing.timeout:
+            # Other nodes may have owned this node's jobs during a stall this long.
             self._owners_since = now
             self._owners_before = (frozenset(), now)
         return True
 
-    def _doubt(self, now: float) -> None:
+    def _invalidate(self, now: float) -> None:
         self._valid_from = now
-        self.candidacy = doubted(self.candidacy, now)
-        self._touch()
+        self.candidacy = require_confirmation(self.candidacy, now)
+        self._mark_changed()
 
     def settle(self, now: float) -> Collection[int]:
-        """Draw the conclusions: candidacy, owners, the end of the convergence hold; nothing to do without news.
-
-        Peers that are to be asked again soon for what has become known, by index: their pollers may be asleep until an
-        interval is over.
-        """
-        news = (self.generation, self._me.job_set_id)
-        if self._concluded == news and self._settled and self.candidacy.claim is not Claim.STANDING:
+        """Update candidacy, owners and convergence. Return the indexes of the peers to poll again soon."""
+        if self._concluded == self.generation and self._settled and self.candidacy.claim is not Claim.STANDING:
             return ()
         soon = self._conclude(now)
-        self._concluded = (self.generation, self._me.job_set_id)
+        self._concluded = self.generation
         return soon
 
     def _conclude(self, now: float) -> Collection[int]:
-        view = self.derived()
+        view = self.get_state()
         before = self.candidacy
         elects = self._me.elect_leader and self._me.distribution != SPREAD
         self.candidacy = advance(
@@ -227,203 +234,187 @@ class Node:
             self.peers,
             self._me,
             elected=elects and view.elected == self._me.name,
-            silent_until=max(self._silence().values(), default=float("-inf")),
-            detour=2 * self._timing.interval,
+            silent_until=max(self._find_step_down_deadlines().values(), default=float("-inf")),
+            relay_delay=2 * self._timing.interval,
             now=now,
         )
         if self.candidacy != before:
-            self._touch()
-        found = owners(view, self._me)
+            self._mark_changed()
+        found = find_owners(view, self._me)
         if found != self._owners:
             self._owners_before = (self._owners, self._owners_since)
             self._owners, self._owners_since = found, now
-        if not self._settled and settled(self.peers, self._me, self._third_round):
+        if not self._settled and has_converged(self.peers, self._me, self._convergence_deadline):
             self._settled = True
-            self._touch()
-        return self._note_unsettled(now)
+            self._mark_changed()
+        return self._track_pending_changes(now)
 
-    def _silence(self) -> Mapping[str, float]:
-        return silence(self.peers, self._heard, self._timing.patience)
+    def _find_step_down_deadlines(self) -> Mapping[str, float]:
+        return find_step_down_deadlines(self.peers, self._find_last_support, self._timing.max_report_age)
 
-    def _heard(self, peer: Peer) -> float | None:
-        """When a peer that we have lost last asked us something whose answer it may lead on.
+    def _find_last_support(self, peer: Peer) -> float | None:
+        """Return when an unreachable peer last got a response from this node that could support its leadership.
 
-        An answer that does not list it takes our voice from it, and it may go on asking for as long as it lives. But it
-        need not have been ours that it leads on.
+        Normally only responses that agreed with it count. All count if it could have a majority without this node.
         """
         called = self._callers.get(peer.instance_id) if peer.instance_id is not None else None
         if called is None:
             return None
-        return called.last if may_be_quorate(peer, self.peers, self.derived().size) else called.attested
+        return called.last if may_be_quorate(peer, self.peers, self.get_state().size) else called.attested
 
-    def waiting_for(self, now: float) -> frozenset[str]:
-        """Whom we have lost and give time to notice."""
-        return frozenset(name for name, until in self._silence().items() if until > now)
+    def find_possible_leaders(self, now: float) -> frozenset[str]:
+        """Return the names of unreachable peers that may still be leading."""
+        return frozenset(name for name, until in self._find_step_down_deadlines().items() if until > now)
 
-    def _note_unsettled(self, now: float) -> Collection[int]:
-        size = cluster_size(self.peers)
-        mutual = {peer.host for peer in agreeing(self.peers, self._me, size)}
-        elected = self.derived().elected
-        lost = frozenset(hidden(self.peers)) if self._wants or elected in hidden(self.peers) else frozenset()
+    def _track_pending_changes(self, now: float) -> Collection[int]:
+        size = count_members(self.peers)
+        mutual = {peer.host for peer in find_mutual_peers(self.peers, self._me, size)}
+        elected = self.get_state().elected
+        lost = (
+            frozenset(find_indirect_peers(self.peers))
+            if self._is_leader_elect or elected in find_indirect_peers(self.peers)
+            else frozenset()
+        )
         new: list[int] = []
         for i, peer in enumerate(self.peers):
-            found, told = self._unsettled(peer, mutual, lost), self._named_by(peer)
-            before, told_before = self._at_issue[i], self._told[i]
-            self._at_issue[i], self._told[i] = found, told
+            found, reported = self._find_pending_names(peer, mutual, lost), self._list_owners_of(peer)
+            before, reported_before = self._pending_names[i], self._reported_owners[i]
+            self._pending_names[i], self._reported_owners[i] = found, reported
             if not found:
                 self._unsettled_since[i] = None
-            elif not found <= before or told != told_before:
-                # What it says now may be followed by more, as word goes from one to the next.
+            elif not found <= before or reported != reported_before:
+                # More changes may follow as this one spreads through the cluster.
                 self._unsettled_since[i] = now
                 new.append(i)
         return new
 
-    def _named_by(self, peer: Peer) -> frozenset[str]:
-        """Whom it may give jobs to under spread; nobody in a cluster that does otherwise."""
+    def _list_owners_of(self, peer: Peer) -> frozenset[str]:
+        """Return the nodes that ``peer`` may assign jobs to. The set is empty without ``spread``."""
         spread = self._me.distribution == SPREAD
-        return _named(peer.report) if spread and peer.report is not None else frozenset()
+        return _list_candidates(peer.report) if spread and peer.report is not None else frozenset()
 
-    def _unsettled(self, peer: Peer, mutual: Collection[str], lost: frozenset[str]) -> frozenset[str]:
-        """Asking this peer again soon may settle something: about whom, and nobody when it may not.
+    def _find_pending_names(self, peer: Peer, mutual: Collection[str], lost: frozenset[str]) -> frozenset[str]:
+        """Return the nodes about which this peer's report is expected to change soon.
 
-        It stands in our way, it has yet to notice us, or it may still count on a leader that we have lost.
+        A change is expected if the peer blocks this node's candidacy, has not noticed this node yet, or still counts on
+        a leader that this node cannot reach.
         """
         me = frozenset({self._me.name})
         if peer.is_self:
             return frozenset()
         report = peer.report
-        if self._wants and (peer.may_lead and not peer.fresh and not peer.refused):
+        if self._is_leader_elect and (peer.may_lead and not peer.fresh and not peer.refused):
             return me
         if report is None:
             return frozenset()
         blocks = report.claim is not Claim.NONE or bool(report.waiting_for - me)
-        if self._wants and (blocks or self._unasked(peer.sent)):
+        if self._is_leader_elect and (blocks or self._needs_confirmation(peer.sent)):
             return me
-        if peer.host not in mutual and not attests(report, self._me):
+        if peer.host not in mutual and not has_acknowledged(report, self._me):
             return me
         spread = self._me.distribution == SPREAD and peer.host in mutual
-        return (lost & report.mutual_agreeing) | (self._miscounted(report) if spread else frozenset())
+        return (lost & report.mutual_agreeing) | (self._find_disputed_owners(report) if spread else frozenset())
 
-    def _miscounted(self, report: Report) -> frozenset[str]:
-        """Under spread it is about to give jobs to other owners than we do, and the sooner we hear of it, the better.
+    def _find_disputed_owners(self, report: Report) -> frozenset[str]:
+        """Return the job owners on which a peer and this node disagree under ``spread``.
 
-        It still names somebody whom we have lost, and so we defer to that one; or it does not count itself among the
-        owners yet, and so we run what it is about to run.
+        These are unreachable nodes that the peer still lists, and the peer itself if it does not have quorum yet.
         """
-        found = self.derived()
-        named = _named(report)
+        found = self.get_state()
+        named = _list_candidates(report)
         lost = {peer.node_name for peer in self.peers if not peer.fresh and not peer.is_self}
         uncounted = 1 + len(report.mutual_agreeing) < found.quorum <= len(found.live)
         return (named & lost) | ({report.node_name} if uncounted else set())
 
     @property
-    def _wants(self) -> bool:
-        """This node is elected, and does not lead yet."""
+    def _is_leader_elect(self) -> bool:
+        """Whether this node is elected but does not lead yet."""
         single = self._me.elect_leader and self._me.distribution != SPREAD
-        return single and self.candidacy.claim is not Claim.LEADING and self.derived().elected == self._me.name
+        return single and self.candidacy.claim is not Claim.LEADING and self.get_state().elected == self._me.name
 
-    def _unasked(self, sent: float | None) -> bool:
+    def _needs_confirmation(self, sent: float | None) -> bool:
         return self.candidacy.claim is Claim.STANDING and (sent is None or sent <= self.candidacy.asked)
 
-    # -- what to believe ----------------------------------------------------------------------------------------------
+    def is_stale(self, now: float) -> bool:
+        """Return whether the event loop has stalled, or a reachable peer's report is invalidated or too old."""
+        return now - self._last_beat > self._timing.max_stall or any(
+            not self.is_current(peer.evidence) or now - peer.evidence > self._timing.max_report_age
+            for peer in self.peers
+            if peer.fresh and not peer.is_self and peer.evidence is not None
+        )
 
-    def stale(self, now: float) -> bool:
-        """This view is doubted: the loop stood still and not everybody was asked again, or evidence is too old."""
-        if now - self._last_beat > self._timing.lag:
-            return True
-        sent, evidence = self._oldest()
-        return sent < self._valid_from or now - evidence > self._timing.patience
-
-    def _oldest(self) -> tuple[float, float]:
-        """When the least recent questions left, the last to each peer and the last that it answered.
-
-        Found once for what is known of the peers: each question and each answer looks at it several times.
-        """
-        if self._eldest is None or self._eldest[0] is not self.peers:
-            known = [peer for peer in self.peers if peer.fresh and not peer.is_self]
-            sent = min((peer.sent or float("-inf") for peer in known), default=float("inf"))
-            evidence = min((peer.evidence for peer in known if peer.evidence is not None), default=float("inf"))
-            self._eldest = (self.peers, sent, evidence)
-        return self._eldest[1:]
-
-    def asked_since(self, moment: float) -> bool:
-        """Every peer that there was news of has been asked again since."""
+    def has_polled_all_since(self, moment: float) -> bool:
+        """Return whether every reachable peer has answered a poll sent at or after ``moment``."""
         return all(not peer.fresh or peer.is_self or (peer.sent or 0.0) >= moment for peer in self.peers)
 
-    def wait(self, index: int, sent: float, now: float, chance: float) -> Seconds:
-        """How long until peer ``index`` is asked again, whose last question left at ``sent``.
+    def compute_poll_delay(self, index: int, sent: float, now: float, jitter: float) -> Seconds:
+        """Return the seconds until the next poll of peer ``index``, whose previous poll started at ``sent``.
 
-        Start to start; ``chance`` in [0, 1) makes it up to a tenth earlier, never later.
+        ``jitter`` is a random number in [0, 1) that shortens the interval by up to a tenth.
         """
-        if self.peers[index].fresh and self._unasked(sent):
-            return ASK_AT_ONCE
-        pause = self._fast_pause(index, sent, now)
+        if self.peers[index].fresh and self._needs_confirmation(sent):
+            return IMMEDIATE_POLL_DELAY
+        pause = self._compute_fast_interval(index, sent, now)
         if pause is None:
-            pause = self._timing.interval * (1 - chance / 10)
+            pause = self._timing.interval * (1 - jitter / 10)
         return max(0.0, sent + pause - now)
 
-    def _fast_pause(self, index: int, sent: float, now: float) -> Seconds | None:
-        """Until the next question to a peer while something is about to be settled with it; None when nothing is.
+    def _compute_fast_interval(self, index: int, sent: float, now: float) -> Seconds | None:
+        """Return the shortened poll interval while a peer's report is expected to change, and None otherwise.
 
-        Under spread a link that is broken for good leaves everybody unsettled for good, so the pause grows. Whoever has
-        ended is missed by everybody an interval after the first who did, and then there is one more question.
+        Under ``spread`` the pause grows, because a permanently broken link never settles. Fast polling lasts slightly
+        longer than one interval, by which time every node has noticed a stopped peer.
         """
         timing, since = self._timing, self._unsettled_since[index]
         if since is None:
             return None
         if self._me.distribution != SPREAD:
-            return timing.fast if now - since < timing.interval + timing.patience else None
-        gap, age = LONGEST_GAP * timing.interval, max(0.0, sent - since)
-        return min(max(timing.fast, min(age, gap)), timing.interval) if age < timing.interval + gap else None
+            return timing.fast_interval if now - since < timing.interval + timing.max_report_age else None
+        gap, age = MAX_BACKOFF_SHARE * timing.interval, max(0.0, sent - since)
+        return min(max(timing.fast_interval, min(age, gap)), timing.interval) if age < timing.interval + gap else None
 
-    def view(self, now: float) -> ClusterView:
-        """The snapshot of this instant; the same object while nothing changes."""
-        stale = self.stale(now)
+    def get_view(self, now: float) -> ClusterView:
+        """Return the current cluster view. The same object is returned until something changes."""
+        stale = self.is_stale(now)
         self.forget_old_stats(now)
-        key = (self.generation, self._looks, self._me.job_set_id, stale)
+        key = (self.generation, self._display_version, stale)
         if self._view is None or self._view[0] != key:
             self._view = (key, self._make_view(stale=stale))
         return self._view[1]
 
-    def idle_view(self) -> ClusterView:
-        """The view of a node that does not take part: before its first round, and after its end."""
+    def build_idle_view(self) -> ClusterView:
+        """Return the view of a node whose election has not started or has stopped."""
         me = self._me
         return ClusterView(
             backend="gossip",
             node_name=me.name,
             job_set_id=me.job_set_id,
-            cluster_size=self.derived().size,
-            quorum=self.derived().quorum,
+            cluster_size=self.get_state().size,
+            quorum=self.get_state().quorum,
             elect_leader=me.elect_leader,
             distribution=me.distribution,
             settled=False,
-            peers=tuple(_shown(peer) for peer in self.peers),
+            peers=tuple(_build_peer_view(peer) for peer in self.peers),
         )
 
     def _make_view(self, *, stale: bool) -> ClusterView:
-        me, found = self._me, self.derived()
+        me, found = self._me, self.get_state()
         single = me.elect_leader and me.distribution != SPREAD
         leads = single and not stale and self.candidacy.claim is Claim.LEADING and found.elected == me.name
-        free = self._settled
-        return ClusterView(
-            backend="gossip",
-            node_name=me.name,
-            job_set_id=me.job_set_id,
-            cluster_size=found.size,
-            quorum=found.quorum,
-            elect_leader=me.elect_leader,
-            distribution=me.distribution,
+        return dataclasses.replace(
+            self.build_idle_view(),
             quorate=found.quorate and not stale,
-            leader=None if stale or not single else self._leader(found, leads=leads),
+            leader=None if stale or not single else self._find_leader(found, leads=leads),
             is_leader=leads,
-            available=free and min(found.available) == me.name and not any(t[0] == me.name for t in found.twins),
-            settled=free,
+            available=self._settled
+            and min(found.available) == me.name
+            and not any(t[0] == me.name for t in found.twins),
+            settled=self._settled,
             conflict_names=found.conflict_names,
             conflicting_sizes=found.conflicting_sizes,
             conflicting_policies=found.conflicting_policies,
             candidates_truncated=found.truncated,
-            peers=tuple(_shown(peer) for peer in self.peers),
-            owners=() if stale else tuple(sorted(owners(found, me))),
+            owners=() if stale else tuple(sorted(find_owners(found, me))),
             available_owners=tuple(sorted(found.available)),
             stale=stale,
             since=self.candidacy.since if single else self._owners_since,
@@ -432,20 +423,20 @@ class Node:
             twins=found.twins,
         )
 
-    def _leader(self, found: Derived, *, leads: bool) -> str | None:
+    def _find_leader(self, found: ClusterState, *, leads: bool) -> str | None:
         if leads or found.elected != self._me.name:
             return found.elected
-        leading = [p.node_name for p in claimants(self.peers, self._me) if p.report and p.report.claim is Claim.LEADING]
+        leading = [p.node_name for p in find_rivals(self.peers) if p.report and p.report.claim is Claim.LEADING]
         return min((name for name in leading if name is not None), default=None)
 
-    def report(self, now: float, summaries: Mapping[str, Json] | None, *, truncated: bool = False) -> Report:
-        """What peers are told.
+    def build_report(self, now: float, summaries: Mapping[str, Json] | None, *, truncated: bool = False) -> Report:
+        """Build the report that peers receive.
 
-        A node that doubts itself vouches for nobody and is no candidate: a leader elsewhere must not yield to it. Under
-        spread there is nobody to yield, and all would take all jobs if those who doubt had no candidates.
+        A node with a stale view lists no agreeing peers, so that no leader yields to it. This does not apply under
+        ``spread``, where empty lists would make every node take every job.
         """
-        me, found = self._me, self.derived()
-        silent = me.distribution != SPREAD and self.stale(now)
+        me, found = self._me, self.get_state()
+        silent = me.distribution != SPREAD and self.is_stale(now)
         return Report(
             node_name=me.name,
             job_set_id=me.job_set_id,
@@ -454,54 +445,54 @@ class Node:
             cluster_size=found.size,
             distribution=me.distribution,
             elect_leader=me.elect_leader,
-            members=members(self.peers, me),
+            members=list_members(self.peers, me),
             mutual_agreeing=frozenset() if silent else found.live - {me.name},
-            quorate_vouched=frozenset() if silent else frozenset(found.vouched[:MOST_CANDIDATES]),
-            ran_reboot_jobs=frozenset(payload.advertised_reboot_names(self.ran())),
+            quorate_vouched=frozenset() if silent else frozenset(found.vouched[:MAX_CANDIDATES]),
+            ran_reboot_jobs=payload.limit_reboot_names(self.get_reboot_runs()),
             claim=self.candidacy.claim,
-            waiting_for=self.waiting_for(now),
+            waiting_for=self.find_possible_leaders(now),
             summaries=summaries,
             truncated=truncated,
         )
 
     # -- @reboot ------------------------------------------------------------------------------------------------------
 
-    def ran(self) -> set[str]:
-        """The @reboot jobs that ran in this cluster under the live job set."""
+    def get_reboot_runs(self) -> set[str]:
+        """Return the @reboot jobs that have run in the cluster under the current job set."""
         if self._ran[0] != self._me.job_set_id:
             self._ran = (self._me.job_set_id, set())
         return self._ran[1]
 
     def reboot_ran(self, job: str) -> bool | None:
-        """True: it ran. None: not everybody has been asked yet."""
-        if job in self.ran():
+        """Return whether the @reboot job has run, or None if that is unknown because the view has not converged."""
+        if job in self.get_reboot_runs():
             return True
         return False if self._settled else None
 
     def mark_ran(self, job_set_id: str, names: Collection[str]) -> bool:
-        """Remember runs of ``job_set_id``; False when that is not ours, or all were known."""
+        """Record @reboot runs. Return False if they belong to another job set or were all known."""
         if job_set_id != self._me.job_set_id:
             return False
-        known = self.ran()
+        known = self.get_reboot_runs()
         new = set(names) - known
-        room = payload.MOST_REBOOT_NAMES - len(known)
+        room = payload.MAX_REBOOT_NAMES - len(known)
         known.update(sorted(new)[: max(0, room)])
         if new:
-            self._touch()
+            self._mark_changed()
         return bool(new)
 
-    def _learn(self, report: Report, peer: Peer) -> None:
+    def _merge_reboot_runs(self, report: Report, peer: Peer) -> None:
         if peer.status not in NOT_SEEN and report.job_set_id == self._me.job_set_id:
             self.mark_ran(report.job_set_id, report.ran_reboot_jobs)
 
 
-def scheme(job_set_id: str) -> str:
-    """The version prefix of a job-set id; ids of different schemes cannot be compared."""
+def parse_scheme(job_set_id: str) -> str:
+    """Return the version prefix of a job-set id. Ids with different prefixes cannot be compared."""
     prefix, colon, _ = job_set_id.partition(":")
     return prefix if colon and prefix else "v1"
 
 
-def _shown(peer: Peer) -> PeerView:
+def _build_peer_view(peer: Peer) -> PeerView:
     return PeerView(
         host=peer.host,
         status=peer.status,
@@ -514,12 +505,12 @@ def _shown(peer: Peer) -> PeerView:
     )
 
 
-def _named(report: Report) -> frozenset[str]:
+def _list_candidates(report: Report) -> frozenset[str]:
     return report.mutual_agreeing | report.quorate_vouched
 
 
-def _same_news(before: Peer, after: Peer) -> bool:
-    """The peer said what it said before, so that only the time of its evidence is new."""
+def _is_unchanged(before: Peer, after: Peer) -> bool:
+    """Return whether a poll returned the cached report and left the peer's status unchanged."""
     return (
         after.report is not None
         and after.report is before.report

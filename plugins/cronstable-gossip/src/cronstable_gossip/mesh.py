@@ -1,58 +1,54 @@
-"""``cluster.observability`` beside another backend: the same exchange, which elects nobody and gates nothing."""
+"""The observability mesh: gossip that only shares run summaries and node stats, while another backend elects."""
 
 from __future__ import annotations
 
 from types import MappingProxyType
 from typing import Final
 
+import anyio
+
 from cronstable.api import ElectionContext, Host, Seconds, Started
 from cronstable_gossip.backend import GossipElection
-from cronstable_gossip.network import Bounds, TlsNetwork
+from cronstable_gossip.network import Timeouts, TlsNetwork
 from cronstable_gossip.settings import MeshSettings, normalise
 from cronstable_gossip.wire import Transport
 
 NAME = "observability"
 SECTION: Final = f"cluster.{NAME}"
-AGAIN_AFTER: Final[Seconds] = 60.0
-"""Between two attempts to start, as between two passes over the configuration."""
+RETRY_INTERVAL: Final[Seconds] = 60.0
 
 
 def make(settings: MeshSettings, host: Host) -> Mesh:
-    """The factory of the service."""
-    return Mesh(settings, host)
+    """Create the service for ``cluster.observability``."""
+    return Mesh(settings)
 
 
 class Mesh:
-    """Implements ``Service``. Its view of the cluster is shown as the fleet and asked by nobody."""
+    """A ``Service`` that feeds ``GET /fleet``. It has no effect on where jobs run."""
 
-    def __init__(self, settings: MeshSettings, host: Host) -> None:
+    def __init__(self, settings: MeshSettings) -> None:
         self._settings = settings
-        self._host = host
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Answer and ask until cancelled. The jobs do not wait for the first round, whose peers may be down.
-
-        A port that is taken and a certificate that does not load are said once and tried again.
-        """
+        """Serve and poll until cancelled, without delaying jobs. Log a failed start once and retry it every minute."""
         task_status.started()
-        said: str | None = None
+        logged_error: str | None = None
         while True:
             try:
-                await self._mesh(host).run(host, task_status=_Nobody())
+                await self._create_election(host).run(host, task_status=anyio.TASK_STATUS_IGNORED)
             except OSError as error:
-                if str(error) != said:
-                    said = str(error)
-                    host.log.error("%s: cannot start, is tried again each minute; no job waits: %s", NAME, error)
-            await host.clock.sleep(AGAIN_AFTER)
+                if str(error) != logged_error:
+                    logged_error = str(error)
+                    host.log.error("%s: cannot start, retrying every minute; jobs are not affected: %s", NAME, error)
+            await host.clock.sleep(RETRY_INTERVAL)
 
-    def _mesh(self, host: Host) -> GossipElection:
-        """A new one for each attempt: to its peers it is another process."""
+    def _create_election(self, host: Host) -> GossipElection:
         section, name = self._settings.exchange, self._settings.node_name or host.snapshot().node_name
-        bounds = Bounds(self._settings.connect_timeout, section.interval * 2 + self._settings.connect_timeout)
+        timeouts = Timeouts(self._settings.connect_timeout, section.interval * 2 + self._settings.connect_timeout)
         peers = normalise(section.listen, section.peers, name)
 
         def network(instance_id: str) -> Transport:
-            return TlsNetwork(host, section.listen, peers, section.tls, instance_id, bounds, section=SECTION)
+            return TlsNetwork(host, section.listen, peers, section.tls, instance_id, timeouts, section=SECTION)
 
         context = ElectionContext(
             backend=NAME,
@@ -64,11 +60,4 @@ class Mesh:
             elect_leader=False,
             beside=MappingProxyType({NAME: {"shareNodeStats": self._settings.share_node_stats}}),
         )
-        return GossipElection(context, host, section, network, what=NAME)
-
-
-class _Nobody:
-    """Nobody waits for the first round."""
-
-    def started(self, value: None = None) -> None:
-        """It is over."""
+        return GossipElection(context, host, section, network, log_prefix=NAME)

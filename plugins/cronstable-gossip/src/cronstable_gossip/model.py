@@ -1,41 +1,41 @@
-"""What one node knows of itself and of each peer, and how a poll changes it (reference 6.5). Pure: no I/O, no clock."""
+"""A node's knowledge of itself and its peers, and the rules by which a poll updates it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import Json, PeerStatus
 
 NOT_SEEN: Final = frozenset({PeerStatus.UNKNOWN, PeerStatus.UNREACHABLE, PeerStatus.UNTRUSTED})
-"""Statuses of a peer of which there is no fresh observation."""
+"""Statuses of a peer that was never polled, or whose latest poll failed."""
 
 
 class Claim(StrEnum):
-    """What a node says about its own leadership: nothing, that it is about to lead, or that it leads."""
+    """A node's announced role: follower (``NONE``), candidate (``STANDING``) or leader (``LEADING``)."""
 
     NONE = "none"
     STANDING = "standing"
     LEADING = "leading"
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
-    """One line of a node's ``members``: whom it observes, and whether it finds the same job set there."""
+class Member(Struct, frozen=True):
+    """A node that the reporting node can reach. ``agreed`` means that their job sets and settings match."""
 
     node_name: str
     instance_id: str | None
     agreed: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
-    """What a node says of itself (reference 6.2). None where an older build says nothing.
+class Report(Struct, frozen=True):
+    """The state that a node publishes at ``GET /peer``. A field that an older version omits is None or empty.
 
-    ``waiting_for``: whom it has lost and gives time to notice (see ``candidacy``).
-    ``summaries``: run summaries by job, display only; None when there are none worth showing.
+    ``mutual_agreeing``: the peers in mutual agreement with it. ``quorate_vouched``: nodes it knows to have quorum.
+    ``waiting_for``: unreachable nodes that may still be leading. ``summaries``: run summaries by job, for display.
     """
 
     node_name: str
@@ -55,9 +55,8 @@ class Report:
     truncated: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Me:
-    """This node as its peers are told about it."""
+class LocalNode(Struct, frozen=True):
+    """The identity and cluster settings of this node."""
 
     name: str
     instance_id: str
@@ -68,18 +67,16 @@ class Me:
     drift_after: int = 3
 
 
-@dataclass(frozen=True, slots=True)
-class Seen:
-    """A poll that was answered. ``sent``: boot seconds before the request left; ``wall``: now."""
+class PollSuccess(Struct, frozen=True):
+    """A successful poll. ``sent`` is the boot time of the request, and ``wall`` the Unix time of the response."""
 
     report: Report
     sent: float
     wall: float
 
 
-@dataclass(frozen=True, slots=True)
-class Failed:
-    """A poll that was not. ``untrusted``: TLS or the host name did not hold; ``refused``: nobody listens there."""
+class PollFailure(Struct, frozen=True):
+    """A failed poll. ``untrusted`` means that TLS verification failed, and ``refused`` that the port is closed."""
 
     reason: str
     sent: float
@@ -87,24 +84,21 @@ class Failed:
     refused: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Reading:
-    """How loaded a peer said it was. ``at``: boot seconds at which the question left."""
+class StatsSample(Struct, frozen=True):
+    """A peer's CPU and memory usage. ``at`` is the boot time of the poll that fetched it."""
 
     values: Mapping[str, float]
     at: float
 
 
-@dataclass(frozen=True, slots=True)
-class Peer:
-    """One configured peer as last observed.
+class Peer(Struct, frozen=True):
+    """The known state of one configured peer. A failed poll clears ``report`` but keeps identity and summaries.
 
-    ``report``: the fresh observation, None after a failure. ``node_name``, ``instance_id``, ``streak`` and
-    ``summaries`` outlive a failure. ``is_self``: it once proved to be this node. ``sent``: boot seconds at which the
-    last completed poll left, whatever came of it; ``evidence``: the same of the last one that was answered.
-    ``summaries_at``: boot seconds at which the question left that they first answered, from when they count down.
-    ``may_lead``: it led or stood when it was last heard of, or we elected it when we lost it; ``refused``: nobody
-    listens at its address since.
+    ``is_self``: the address leads to this node. ``streak``: consecutive reports with a different job set.
+    ``sent``, ``evidence``: the boot times at which the latest completed poll and the latest successful one were sent.
+    ``summaries_at``: the boot time at which the countdowns in ``summaries`` started.
+    ``may_lead``: it was a leader or candidate in its last report, or this node's choice when it became unreachable.
+    ``refused``: the latest poll found its port closed.
     """
 
     host: str
@@ -124,20 +118,20 @@ class Peer:
     summaries: Mapping[str, Json] | None = None
     summaries_at: float = 0.0
     truncated: bool = False
-    stats: Reading | None = None
+    stats: StatsSample | None = None
 
     @property
     def fresh(self) -> bool:
-        """There is a fresh observation of it."""
+        """Whether the latest poll of this peer succeeded."""
         return self.status not in NOT_SEEN
 
 
-def observe(peer: Peer, outcome: Seen | Failed, me: Me) -> Peer:
-    """``peer`` after one completed poll."""
-    if isinstance(outcome, Failed):
-        return _failed(peer, outcome)
+def observe(peer: Peer, outcome: PollSuccess | PollFailure, me: LocalNode) -> Peer:
+    """Return ``peer`` updated with the outcome of a poll."""
+    if isinstance(outcome, PollFailure):
+        return _record_failure(peer, outcome)
     report = outcome.report
-    status, streak, is_self = _judge(peer, report, me)
+    status, streak, is_self = _classify(peer, report, me)
     return replace(
         peer,
         status=status,
@@ -154,13 +148,13 @@ def observe(peer: Peer, outcome: Seen | Failed, me: Me) -> Peer:
         may_lead=report.claim is not Claim.NONE,
         refused=False,
         summaries=report.summaries,
-        # What is repeated (304) counts down from when it was first said.
+        # After a 304, the countdowns continue from the original response.
         summaries_at=outcome.sent if report.summaries is not peer.summaries else peer.summaries_at,
         truncated=report.truncated,
     )
 
 
-def _judge(peer: Peer, report: Report, me: Me) -> tuple[PeerStatus, int, bool]:
+def _classify(peer: Peer, report: Report, me: LocalNode) -> tuple[PeerStatus, int, bool]:
     if report.node_name == me.name:
         if report.instance_id is not None and report.instance_id != me.instance_id:
             return PeerStatus.CONFLICT, peer.streak, False
@@ -173,8 +167,8 @@ def _judge(peer: Peer, report: Report, me: Me) -> tuple[PeerStatus, int, bool]:
     return (PeerStatus.DRIFTED if streak >= me.drift_after else PeerStatus.SYNCING), streak, False
 
 
-def _failed(peer: Peer, outcome: Failed) -> Peer:
-    """The name, the instance and the streak stay: a peer that flaps must not look new each time."""
+def _record_failure(peer: Peer, outcome: PollFailure) -> Peer:
+    """Record a failed poll. Keep identity and streak, so that a flapping peer does not look new each time."""
     status = PeerStatus.UNTRUSTED if outcome.untrusted else PeerStatus.UNREACHABLE
     return replace(
         peer,

@@ -13,26 +13,26 @@ from msgspec import Struct
 
 from cronstable.api import Host, Seconds
 from cronstable_gossip import decisions
-from cronstable_gossip.certificates import Material, digest, load
+from cronstable_gossip.certificates import TlsContexts, hash_files, load
 from cronstable_gossip.client import PeerClient, Response, read_body
 from cronstable_gossip.listener import Listener
-from cronstable_gossip.payload import BadReport, sane_etag, unzip
+from cronstable_gossip.payload import BadReport, parse_etag, unzip
 from cronstable_gossip.settings import Address, TlsFiles
-from cronstable_gossip.wire import Caller, NotTold, Reply, Responder
+from cronstable_gossip.wire import Caller, Reply, Responder, Unsupported
 
-IO_TIMEOUT: Final[Seconds] = 10.0
-EXPIRY_NOTICE: Final[Seconds] = 14 * 86_400.0
-EXPIRY_REMINDER: Final[Seconds] = 86_400.0
-USE: Final = "gossip"
+CERTIFICATE_READ_TIMEOUT: Final[Seconds] = 10.0
+EXPIRY_WARNING_PERIOD: Final[Seconds] = 14 * 86_400.0
+EXPIRY_WARNING_INTERVAL: Final[Seconds] = 86_400.0
+CERTIFICATE_LABEL: Final = "gossip"
 TLS_RECORD_BYTES: Final = 16_384
 MIN_GZIP_BYTES: Final = 1024
 INSTANCE_HEADER: Final = "X-Cronstable-Instance"
 STATS_HEADER: Final = "X-Cronstable-Node-Stats"
-LANE: Final = "gossip"
+CERTIFICATE_LANE: Final = "gossip"
 DECISIONS_LANE: Final = "gossip-decisions"
 
 
-class Bounds(Struct, frozen=True):
+class Timeouts(Struct, frozen=True):
     """The time limit of one request and the idle time after which a connection is closed, in seconds."""
 
     timeout: Seconds
@@ -49,25 +49,25 @@ class TlsNetwork:
         peers: Sequence[Address],
         tls: TlsFiles,
         instance_id: str,
-        bounds: Bounds,
+        timeouts: Timeouts,
         *,
         section: str = "cluster",
     ) -> None:
         self._host = host
         self._section = section
-        self._what = section.rpartition(".")[2]
+        self._log_prefix = section.rpartition(".")[2]
         self._listen = listen
         self._peers = tuple(peers)
         self._tls = tls
         self._headers = {INSTANCE_HEADER: instance_id, "User-Agent": "cronstable", "Accept-Encoding": "gzip"}
-        self._bounds = bounds
+        self._timeouts = timeouts
         self._listener: Listener | None = None
         self._responder: Responder | None = None
         self._client: PeerClient | None = None
         self._decisions_client: PeerClient | None = None
-        self._material: Material | None = None
-        self._refused: bytes | None = None
-        self._reminded: float = float("-inf")
+        self._contexts: TlsContexts | None = None
+        self._rejected_digest: bytes | None = None
+        self._last_warning: float = float("-inf")
 
     async def rehearse(self) -> None:
         """Check that the certificates load. Raise ``OSError`` if they do not."""
@@ -78,80 +78,86 @@ class TlsNetwork:
         # asyncio allocates 256 KiB per TLS connection, or 12 MiB in a cluster of 25. The setting is process-wide.
         SSLProtocol.max_size = TLS_RECORD_BYTES
         self._responder = responder
-        self._material = await self._load()
-        self._listener = Listener(self._handle, self._material.server, self._bounds.timeout, self._bounds.keepalive)
+        self._contexts = await self._load()
+        self._listener = Listener(self._handle, self._contexts.server, self._timeouts.timeout, self._timeouts.keepalive)
         try:
             await self._listener.open(self._listen, self._section)
         except BaseException:
             await self._listener.close()
             raise
-        self._client = PeerClient(self._peers, self._bounds.keepalive, responder.hung_up)
+        self._client = PeerClient(self._peers, self._timeouts.keepalive, responder.handle_hangup)
         # Decision queries have their own connections and limits, so that they never delay a poll.
-        self._decisions_client = PeerClient(self._peers, self._bounds.keepalive, lambda _: None)
-        self._remind(self._material)
+        self._decisions_client = PeerClient(self._peers, self._timeouts.keepalive, lambda _: None)
+        self._report_expiry(self._contexts)
 
     async def close(self) -> None:
         """Stop listening and close all connections."""
-        self._responder = self._material = None
-        self._host.certificates(USE, ())
+        self._responder = self._contexts = None
+        self._host.certificates(CERTIFICATE_LABEL, ())
         for part in (self._listener, self._client, self._decisions_client):
             if part is not None:
                 await part.close()
 
     async def rotate(self) -> None:
         """Switch to changed certificate files. If they do not load, keep the current ones and warn once."""
-        if self._material is None or self._listener is None:
+        if self._contexts is None or self._listener is None:
             return
         try:
-            found = await self._host.threads.run(lambda: digest(self._tls), timeout=IO_TIMEOUT, lane=LANE)
+            new_digest = await self._host.threads.run(
+                lambda: hash_files(self._tls), timeout=CERTIFICATE_READ_TIMEOUT, lane=CERTIFICATE_LANE
+            )
         except OSError as error:
-            self._keep(b"", error)
+            self._warn_unusable(b"", error)
             return
-        if found == self._material.digest:
-            self._refused = None
-            self._remind(self._material)
+        if new_digest == self._contexts.digest:
+            self._rejected_digest = None
+            self._report_expiry(self._contexts)
             return
         try:
-            material = await self._load()
+            contexts = await self._load()
         except OSError as error:
-            self._keep(found, error)
+            self._warn_unusable(new_digest, error)
             return
-        self._listener.replace_context(material.server)
-        self._material, self._refused = material, None
-        self._reminded = float("-inf")
-        self._host.log.info("%s: the certificates changed and are in use", self._what)
-        self._remind(material)
+        self._listener.replace_context(contexts.server)
+        self._contexts, self._rejected_digest = contexts, None
+        self._last_warning = float("-inf")
+        self._host.log.info("%s: the certificates changed and are in use", self._log_prefix)
+        self._report_expiry(contexts)
 
-    def _keep(self, found: bytes, error: OSError) -> None:
-        if self._refused != found:
-            self._refused = found
+    def _warn_unusable(self, new_digest: bytes, error: OSError) -> None:
+        if self._rejected_digest != new_digest:
+            self._rejected_digest = new_digest
             self._host.log.warning(
-                "%s: the changed certificates cannot be used, the old ones stay: %s", self._what, error
+                "%s: the changed certificates cannot be used, the old ones stay: %s", self._log_prefix, error
             )
 
-    async def _load(self) -> Material:
-        return await self._host.threads.run(lambda: load(self._tls, self._section), timeout=IO_TIMEOUT, lane=LANE)
+    async def _load(self) -> TlsContexts:
+        return await self._host.threads.run(
+            lambda: load(self._tls, self._section), timeout=CERTIFICATE_READ_TIMEOUT, lane=CERTIFICATE_LANE
+        )
 
-    def _remind(self, material: Material) -> None:
-        self._host.certificates(USE, material.expires)
+    def _report_expiry(self, contexts: TlsContexts) -> None:
+        self._host.certificates(CERTIFICATE_LABEL, contexts.expires)
         now = self._host.clock.now()
-        if now.boot - self._reminded < EXPIRY_REMINDER:
+        if now.boot - self._last_warning < EXPIRY_WARNING_INTERVAL:
             return
-        for path, at in material.expires:
-            if at - now.wall < EXPIRY_NOTICE:
-                self._reminded = now.boot
+        for path, at in contexts.expires:
+            if at - now.wall < EXPIRY_WARNING_PERIOD:
+                self._last_warning = now.boot
                 days = (at - now.wall) / 86_400
-                how = f"expires in {days:.1f} days" if days > 0 else "has expired"
-                self._host.log.warning("%s: the certificate in %s %s", self._what, path, how)
+                expiry = f"expires in {days:.1f} days" if days > 0 else "has expired"
+                self._host.log.warning("%s: the certificate in %s %s", self._log_prefix, path, expiry)
 
     # -- client -------------------------------------------------------------------------------------------------------
 
-    async def ask(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
         """Send ``GET /peer`` to peer ``index``."""
         headers = {} if etag is None else {"If-None-Match": etag}
         response = await self._request(self._client, "GET", index, "/peer", headers, timeout=timeout)
         body = None if response.status == 304 else _extract_body(response)
-        return Reply(response.status, sane_etag(response.headers.get("ETag")), body, response.headers.get(STATS_HEADER))
+        return Reply(
+            response.status, parse_etag(response.headers.get("ETag")), body, response.headers.get(STATS_HEADER)
+        )
 
     async def push(self, index: int, body: bytes, timeout: Seconds) -> None:
         """Send ``POST /reboot-ran`` to peer ``index``."""
@@ -160,7 +166,7 @@ class TlsNetwork:
         if response.status != 204:
             raise OSError(f"answered {response.status}")
 
-    async def decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
+    async def fetch_decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
         """Send ``GET /decisions`` to peer ``index``. A user is waiting, so ``timeout`` includes time in the queue."""
         query, headers = {"job": job, "limit": limit}, {"Connection": "close"}
         with anyio.move_on_after(timeout):
@@ -168,17 +174,17 @@ class TlsNetwork:
                 self._decisions_client, "GET", index, "/decisions", headers, params=query, timeout=timeout
             )
             if response.status == 404:
-                raise NotTold("the peer has no /decisions route")
+                raise Unsupported("the peer has no /decisions route")
             return _extract_body(response)
         raise TimeoutError("no answer in time")
 
     async def _request(
         self, client: PeerClient | None, method: str, index: int, path: str, headers: dict[str, str], **options: Any
     ) -> Response:
-        if client is None or self._material is None:
+        if client is None or self._contexts is None:
             raise OSError("closed")
         # aiohttp pools connections by TLS context, so it reuses none from before a rotation.
-        context = self._material.client
+        context = self._contexts.client
         return await client.request(method, index, path, headers=self._headers | headers, ssl=context, **options)
 
     # -- server -------------------------------------------------------------------------------------------------------
@@ -196,8 +202,8 @@ class TlsNetwork:
 
     def _serve_report(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         instance = request.headers.get(INSTANCE_HEADER, "")
-        etag = sane_etag(request.headers.get("If-None-Match"))
-        reply = responder.peer(Caller(etag, instance if len(instance) <= 64 and instance.isalnum() else None))
+        etag = parse_etag(request.headers.get("If-None-Match"))
+        reply = responder.handle_poll(Caller(etag, instance if len(instance) <= 64 and instance.isalnum() else None))
         response = web.Response(status=reply.status) if reply.body is None else _build_response(request, reply.body)
         response.headers["ETag"] = reply.etag or ""
         if reply.stats is not None:
@@ -206,25 +212,25 @@ class TlsNetwork:
 
     async def _serve_decisions(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         job, limit = request.query.get("job", ""), request.query.get("limit", "")
-        if not decisions.askable(job) or not limit.isascii() or not limit.isdigit() or len(limit) > 4:
+        if not decisions.can_query(job) or not limit.isascii() or not limit.isdigit() or len(limit) > 4:
             return web.Response(status=400)
-        encode = responder.decisions(job, min(int(limit), decisions.MOST_DECISIONS))
+        encode = responder.prepare_decisions(job, min(int(limit), decisions.MAX_DECISIONS))
         try:
             return await self._host.threads.run(
-                lambda: _build_response(request, encode()), timeout=self._bounds.timeout, lane=DECISIONS_LANE
+                lambda: _build_response(request, encode()), timeout=self._timeouts.timeout, lane=DECISIONS_LANE
             )
         except TimeoutError:
             return web.Response(status=503)
 
     async def _receive_push(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         try:
-            with anyio.fail_after(self._bounds.timeout):
+            with anyio.fail_after(self._timeouts.timeout):
                 body = await read_body(request.content)
         except (TimeoutError, ConnectionError):
             return web.Response(status=408)
         except BadReport:
             return web.Response(status=413)
-        return web.Response(status=204 if responder.take(body) else 400)
+        return web.Response(status=204 if responder.handle_push(body) else 400)
 
 
 def _extract_body(response: Response) -> bytes:

@@ -1,11 +1,13 @@
-"""The gossip keys of ``cluster``: addresses, the peer list, and what JSON Schema cannot say (reference 3.1 to 3.4)."""
+"""Parses and checks the gossip keys of ``cluster`` and ``cluster.observability``."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import Json, Problem, Seconds, Severity
 
@@ -15,7 +17,7 @@ _WILDCARDS: Final[Mapping[str, tuple[str, ...]]] = {
     "*": ("127.0.0.1", "::1"),
     "": ("127.0.0.1", "::1"),
 }
-"""A listen host that means every interface, and the loopback addresses of its family."""
+"""The loopback addresses that each wildcard listen host covers."""
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 REQUIRED: Final = ("listen", "tls", "peers")
 _TLS_PATHS: Final = ("ca", "cert", "key")
@@ -26,8 +28,7 @@ class BadAddress(ValueError):
     """The text is not ``host:port``; the message says why."""
 
 
-@dataclass(frozen=True, slots=True)
-class Address:
+class Address(Struct, frozen=True):
     """A host without brackets, and a port."""
 
     host: str
@@ -37,8 +38,7 @@ class Address:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
+class TlsFiles(Struct, frozen=True):
     """Paths of PEM files."""
 
     ca: str
@@ -46,9 +46,8 @@ class TlsFiles:
     key: str
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """The section as the election uses it. ``peers``: every other member, once."""
+class Settings(Struct, frozen=True):
+    """The parsed gossip keys. ``peers`` lists each other member once."""
 
     listen: Address
     tls: TlsFiles
@@ -57,9 +56,8 @@ class Settings:
     drift_after: int = 3
 
 
-@dataclass(frozen=True, slots=True)
-class MeshSettings:
-    """``cluster.observability`` beside another backend. ``node_name`` None: that of the node."""
+class MeshSettings(Struct, frozen=True):
+    """The parsed ``cluster.observability`` section. A ``node_name`` of None means the node's own name."""
 
     exchange: Settings
     node_name: str | None
@@ -68,7 +66,7 @@ class MeshSettings:
 
 
 def parse_address(text: str, *, listen: bool = False) -> Address:
-    """``host:port``; an IPv6 address stands in brackets (reference 3.2). ``listen``: the host may be a wildcard."""
+    """Parse ``host:port`` or ``[IPv6 address]:port``. With ``listen``, the host may be empty."""
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or not rest.startswith(":"):
@@ -77,7 +75,7 @@ def parse_address(text: str, *, listen: bool = False) -> Address:
     else:
         host, colon, port = text.rpartition(":")
         if ":" in host:
-            raise BadAddress(f"`{text}`: an IPv6 address stands in brackets, as in [2001:db8::1]:8443")
+            raise BadAddress(f"`{text}`: an IPv6 address must be in brackets, as in [2001:db8::1]:8443")
         if not colon:
             raise BadAddress(f"`{text}` has no port; write host:port")
     if not host and not listen:
@@ -90,44 +88,44 @@ def parse_address(text: str, *, listen: bool = False) -> Address:
 
 
 def normalise(listen: Address, peers: Sequence[Address], node_name: str) -> tuple[Address, ...]:
-    """The other members: duplicates dropped, and this node where that is certain (reference 3.3).
+    """Return ``peers`` without duplicates and without entries that are certainly this node.
 
-    Names are never resolved and never matched in part: to drop a real member would shrink the cluster, and two halves
-    could then both have a majority.
+    Names are not resolved or matched in part. Dropping a real member by mistake would shrink the quorum, and both sides
+    of a partition could then reach it.
     """
-    return tuple(peer for peer in dict.fromkeys(peers) if not _is_me(peer, listen, node_name))
+    return tuple(peer for peer in dict.fromkeys(peers) if not _is_local_node(peer, listen, node_name))
 
 
-def suspicious(listen: Address, peers: Sequence[Address], node_name: str) -> Iterator[Address]:
-    """Members of a cluster of at most two that look like this node but cannot be proven to be it."""
+def find_possible_self(listen: Address, peers: Sequence[Address], node_name: str) -> Iterator[Address]:
+    """Yield the peers that may be this node itself, in a cluster of at most two members."""
     if len(peers) + 1 > 2 or listen.host not in _WILDCARDS:
         return
     label = node_name.partition(".")[0]
     for peer in peers:
-        named = peer.host.partition(".")[0] == label and not _numeric(peer.host)
+        named = peer.host.partition(".")[0] == label and not _is_numeric(peer.host)
         if peer.port == listen.port and (named or peer.host in _LOOPBACK or peer.host.startswith("127.")):
             yield peer
 
 
-def _is_me(peer: Address, listen: Address, node_name: str) -> bool:
+def _is_local_node(peer: Address, listen: Address, node_name: str) -> bool:
     if peer == listen:
         return True
     family = _WILDCARDS.get(listen.host)
     return family is not None and peer.port == listen.port and (peer.host == node_name or peer.host in family)
 
 
-def _numeric(host: str) -> bool:
+def _is_numeric(host: str) -> bool:
     return ":" in host or host.replace(".", "").isdigit()
 
 
-def node_name(section: Mapping[str, Json]) -> str:
-    """The configured name, the host name when it is blank."""
+def get_node_name(section: Mapping[str, Json]) -> str:
+    """Return ``nodeName``, or the host name if it is blank."""
     name = section.get("nodeName")
     return name.strip() if isinstance(name, str) and name.strip() else socket.gethostname()
 
 
 def read(section: Mapping[str, Json], name: str) -> Settings:
-    """Settings of a section that ``problems`` has nothing against; ``name`` is this node's. Raises ``ValueError``."""
+    """Parse a validated section for the node ``name``. Raise ``ValueError`` if it is malformed."""
     tls, peers = section["tls"], section["peers"]
     if not isinstance(tls, dict) or not isinstance(peers, list):
         raise BadAddress("`tls` must be a mapping and `peers` a list")
@@ -144,12 +142,12 @@ def read(section: Mapping[str, Json], name: str) -> Settings:
 
 
 def shares_node_stats(observability: object) -> bool:
-    """Whether peers are told how loaded this node is: when the block is there and does not say otherwise."""
+    """Return whether the ``observability`` section exists and does not disable ``shareNodeStats``."""
     return isinstance(observability, Mapping) and observability.get("shareNodeStats") is not False
 
 
 def parse_mesh(section: Mapping[str, Json]) -> MeshSettings | None:
-    """``cluster.observability`` as a mesh of its own; None with gossip, whose exchange carries it."""
+    """Parse ``cluster.observability``. Return None if it defines no listener, as with ``backend: gossip``."""
     if any(key not in section for key in REQUIRED):
         return None
     name, timeout = section.get("nodeName"), section.get("connectTimeout", 10)
@@ -157,7 +155,7 @@ def parse_mesh(section: Mapping[str, Json]) -> MeshSettings | None:
     try:
         exchange = read(section, own or "")
     except (ValueError, KeyError):
-        # Said by ``mesh_problems``, with its place.
+        # ``check_mesh`` reports the mistake with its location.
         return None
     seconds = float(timeout) if isinstance(timeout, int | float) else 10.0
     return MeshSettings(exchange, own, seconds, shares_node_stats(section))
@@ -166,99 +164,103 @@ def parse_mesh(section: Mapping[str, Json]) -> MeshSettings | None:
 # -- findings ---------------------------------------------------------------------------------------------------------
 
 
-def problems(section: Mapping[str, Json]) -> Iterator[Problem]:
-    """What is wrong, and what is worth saying, with a section of ``backend: gossip``; paths from the root."""
+def check_cluster(section: Mapping[str, Json]) -> Iterator[Problem]:
+    """Yield the errors and advisories for a ``cluster`` section with ``backend: gossip``."""
     missing = [key for key in REQUIRED if key not in section]
     for key in missing:
         yield Problem(("cluster",), f"`backend: gossip` needs `{key}`", hint=_HINTS[key])
-    found = [*_tls(section.get("tls"), missing), *_addresses(section), *_beside_gossip(section.get("observability"))]
+    found = [
+        *_check_tls(section.get("tls"), missing),
+        *_check_addresses(section),
+        *_check_observability(section.get("observability")),
+    ]
     yield from found
     if missing or found:
         return
-    name = node_name(section)
+    name = get_node_name(section)
     settings = read(section, name)
-    yield from _members(settings, name, elects=section.get("electLeader") is True)
+    yield from _check_member_count(settings, name, elects=section.get("electLeader") is True)
 
 
 _HINTS: Final = {
-    "listen": 'the address that peers ask at, such as "0.0.0.0:8443"',
+    "listen": 'the address that peers connect to, such as "0.0.0.0:8443"',
     "tls": "the paths of `ca`, `cert` and `key`; `cronstable certs` makes some for trying out",
     "peers": "every other member, as `- host: NAME:PORT`; an empty list for a cluster of one",
 }
 
 
-def mesh_problems(cluster: Mapping[str, Json]) -> Iterator[Problem]:
-    """What is wrong with ``observability`` beside a backend that is not gossip; paths from the root."""
+def check_mesh(cluster: Mapping[str, Json]) -> Iterator[Problem]:
+    """Yield the errors in ``cluster.observability`` for a backend other than gossip."""
     section = cluster.get("observability")
     if not isinstance(section, dict):
         return
     missing = [key for key in REQUIRED if key not in section]
     for key in missing:
-        hint = f"{_HINTS[key]}; only with `backend: gossip` the nodes ask each other anyway"
+        hint = f"{_HINTS[key]}; required unless the backend is gossip"
         yield Problem(_OBSERVABILITY, f"`observability` needs `{key}`", hint=hint)
-    for problem in (*_tls(section.get("tls"), missing), *_addresses(section)):
+    for problem in (*_check_tls(section.get("tls"), missing), *_check_addresses(section)):
         yield replace(problem, path=(*_OBSERVABILITY, *problem.path[1:]))
 
 
-def _beside_gossip(section: Json) -> Iterator[Problem]:
-    """Under gossip the exchange is there already, and has its keys in ``cluster`` itself (reference 3.6)."""
+def _check_observability(section: Json) -> Iterator[Problem]:
+    """Reject connection keys in ``observability``, because the gossip backend uses those of ``cluster``."""
     for key in section if isinstance(section, dict) else ():
         if key != "shareNodeStats":
             yield Problem(
                 (*_OBSERVABILITY, key),
                 f"`{key}` does not belong here with `backend: gossip`",
                 allowed=("shareNodeStats",),
-                hint=f"the exchange of the election is used, which `cluster.{key}` is for",
+                hint=f"the election's connections are reused; set `cluster.{key}` instead",
             )
 
 
-def _tls(tls: Json, missing: Sequence[str]) -> Iterator[Problem]:
+def _check_tls(tls: Json, missing: Sequence[str]) -> Iterator[Problem]:
     if "tls" in missing or not isinstance(tls, dict):
         return
     for key in _TLS_PATHS:
         path = tls.get(key)
         if path is None:
-            yield Problem(("cluster", "tls"), f"`tls` needs `{key}`", hint="a path; without it nobody is authenticated")
+            yield Problem(("cluster", "tls"), f"`tls` needs `{key}`", hint="give the path of a PEM file")
         elif not isinstance(path, str) or not path.strip():
             yield Problem(("cluster", "tls", key), "the path is blank", hint="is the variable behind it set?")
 
 
-def _addresses(section: Mapping[str, Json]) -> Iterator[Problem]:
+def _check_addresses(section: Mapping[str, Json]) -> Iterator[Problem]:
     listen = section.get("listen")
     if isinstance(listen, str):
-        yield from _address(("cluster", "listen"), listen, listen=True)
+        yield from _check_address(("cluster", "listen"), listen, listen=True)
     peers = section.get("peers")
     for i, peer in enumerate(peers if isinstance(peers, list) else ()):
         host = peer.get("host") if isinstance(peer, dict) else None
         if isinstance(host, str):
-            yield from _address(("cluster", "peers", i, "host"), host, listen=False)
+            yield from _check_address(("cluster", "peers", i, "host"), host, listen=False)
         else:
             yield Problem(("cluster", "peers", i), "a peer needs `host`", hint="as in `- host: cron-b:8443`")
 
 
-def _address(path: tuple[str | int, ...], text: str, *, listen: bool) -> Iterator[Problem]:
+def _check_address(path: tuple[str | int, ...], text: str, *, listen: bool) -> Iterator[Problem]:
     try:
         parse_address(text, listen=listen)
     except BadAddress as error:
         yield Problem(path, str(error))
 
 
-def _members(settings: Settings, name: str, *, elects: bool) -> Iterator[Problem]:
+def _check_member_count(settings: Settings, name: str, *, elects: bool) -> Iterator[Problem]:
     size = len(settings.peers) + 1
     if elects and size == 2:
         yield Problem(
             ("cluster", "peers"),
-            "electing among two is strictly worse than a single replica: when either node is away, nobody leads",
+            "electing among two is strictly worse than a single replica: if either node fails, there is no leader",
             hint="add a third member, or set `electLeader: false`",
         )
     elif elects and size % 2 == 0:
         yield Problem(
             ("cluster", "peers"),
-            f"{size} members bear no more failures than {size - 1}",
+            f"{size} members tolerate no more failures than {size - 1}",
             severity=Severity.ADVISORY,
-            hint="an odd number of members is the better one",
+            hint="use an odd number of members",
         )
-    for peer in suspicious(settings.listen, settings.peers, name):
+    for peer in find_possible_self(settings.listen, settings.peers, name):
         yield Problem(
             ("cluster", "peers"),
             f"`{peer}` looks like this node itself, but that cannot be proven, so it counts as a member",

@@ -1,17 +1,17 @@
-"""What a node tells of its runs, and what it knows of the others': display only, never a decision (reference 7.5)."""
+"""Builds this node's run summaries and the entries of ``GET /fleet``. Both are for display only."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
 
 from cronstable.api import EpochSeconds, Host, HostSnapshot, Json, RunRecord
+from cronstable_gossip.decisions import format_time
 from cronstable_gossip.model import Peer
-from cronstable_gossip.payload import MOST_SUMMARIES, SUMMARY_NAME_BYTES
+from cronstable_gossip.payload import MAX_SUMMARIES, MAX_SUMMARY_NAME_BYTES
 
 
 class Summaries:
-    """This node's run summaries. What does not count down is made anew only when something changed."""
+    """This node's run summaries, cached until the jobs or their runs change."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -20,50 +20,47 @@ class Summaries:
         self.truncated = False
         self.version = 0
 
-    def look(self) -> None:
-        """Take in what changed; then ``version`` is another one."""
+    def update(self) -> None:
+        """Rebuild the summaries and increment ``version`` if the daemon's state has changed."""
         snapshot = self._host.snapshot()
         seen = (snapshot.jobs, snapshot.live, snapshot.last_runs, snapshot.next_fires)
         if len(seen) != len(self._seen) or any(a is not b for a, b in zip(seen, self._seen, strict=True)):
             self._seen = seen
-            self._make(snapshot)
+            self._rebuild(snapshot)
             self.version += 1
 
-    def now(self) -> Mapping[str, Json]:
-        """Summaries by job, as of the last look, counting down to this instant."""
+    def render(self) -> Mapping[str, Json]:
+        """Return the summaries by job, with ``scheduled_in`` counted from now."""
         at = self._host.clock.now().wall
         return {
             name: {**part, "scheduled_in": None if due is None else round(due - at, 3)}
             for name, (part, due) in self._parts.items()
         }
 
-    def _make(self, snapshot: HostSnapshot) -> None:
-        names = [name for name in sorted(snapshot.jobs) if len(name.encode()) <= SUMMARY_NAME_BYTES]
-        self.truncated = len(names) > MOST_SUMMARIES or len(names) < len(snapshot.jobs)
+    def _rebuild(self, snapshot: HostSnapshot) -> None:
+        names = [name for name in sorted(snapshot.jobs) if len(name.encode()) <= MAX_SUMMARY_NAME_BYTES]
+        self.truncated = len(names) > MAX_SUMMARIES or len(names) < len(snapshot.jobs)
         self._parts = {}
-        for name in names[:MOST_SUMMARIES]:
+        for name in names[:MAX_SUMMARIES]:
             last = snapshot.last_runs.get(name)
             part: dict[str, Json] = {
                 "running": len(snapshot.live.get(name, ())),
                 "enabled": snapshot.jobs[name].options.enabled,
-                "last": None if last is None else _last(last.run),
+                "last": None if last is None else _summarize_run(last.run),
             }
             self._parts[name] = (part, snapshot.next_fires.get(name))
 
 
-def fleet(own: Mapping[str, Json], peers: Iterable[Peer], now: float) -> tuple[Mapping[str, Json], ...]:
-    """``own`` and the other nodes, each once; one that is silent keeps what it said last, with the time of then.
-
-    ``now``: boot seconds to which countdowns go on from when they were heard.
-    """
-    found: dict[str, Mapping[str, Json]] = {}
+def build_fleet(own: Mapping[str, Json], peers: Iterable[Peer], now: float) -> tuple[Mapping[str, Json], ...]:
+    """Return the fleet entries at boot time ``now``, with ``own`` first. An unreachable peer keeps its last data."""
+    entries: dict[str, Mapping[str, Json]] = {}
     for peer in peers:
         if not peer.is_self:
-            found.setdefault(peer.instance_id or f"host:{peer.host}", _entry(peer, now))
-    return own, *found.values()
+            entries.setdefault(peer.instance_id or f"host:{peer.host}", _build_peer_entry(peer, now))
+    return own, *entries.values()
 
 
-def own_entry(
+def build_own_entry(
     name: str,
     host: str,
     wall: float,
@@ -72,49 +69,47 @@ def own_entry(
     truncated: bool,
     stats: Mapping[str, float] | None = None,
 ) -> Mapping[str, Json]:
-    """This node's line of GET /fleet."""
+    """Return this node's entry in ``GET /fleet``."""
     return {
         "node_name": name,
         "host": host,
         "self": True,
         "status": "self",
-        "as_of": _iso(wall),
+        "as_of": format_time(wall),
         "jobs": dict(jobs),
         "truncated": truncated,
         "node_stats": None if stats is None else dict(stats),
     }
 
 
-def _entry(peer: Peer, now: float) -> Mapping[str, Json]:
+def _build_peer_entry(peer: Peer, now: float) -> Mapping[str, Json]:
     age = max(0.0, now - peer.summaries_at)
     return {
         "node_name": peer.node_name,
         "host": peer.host,
         "self": False,
         "status": peer.status.value,
-        "as_of": None if peer.last_seen is None else _iso(peer.last_seen),
-        "jobs": None if peer.summaries is None else {name: _aged(said, age) for name, said in peer.summaries.items()},
+        "as_of": format_time(peer.last_seen),
+        "jobs": None
+        if peer.summaries is None
+        else {name: _advance_countdown(summary, age) for name, summary in peer.summaries.items()},
         "truncated": peer.truncated,
         "node_stats": None if peer.stats is None else dict(peer.stats.values),
     }
 
 
-def _aged(said: Json, age: float) -> Json:
-    """What a peer said of a job ``age`` seconds ago, counting down to now and no further."""
-    if not isinstance(said, Mapping):
-        return said
-    due = said.get("scheduled_in")
-    return {**said, "scheduled_in": round(max(0.0, due - age), 3)} if isinstance(due, int | float) else said
+def _advance_countdown(summary: Json, age: float) -> Json:
+    """Subtract ``age`` seconds from a summary's countdown, stopping at zero."""
+    if not isinstance(summary, Mapping):
+        return summary
+    due = summary.get("scheduled_in")
+    return {**summary, "scheduled_in": round(max(0.0, due - age), 3)} if isinstance(due, int | float) else summary
 
 
-def _last(record: RunRecord) -> Json:
+def _summarize_run(record: RunRecord) -> Json:
     return {
         "outcome": record.outcome.value,
-        "finished_at": None if record.finished_at is None else _iso(record.finished_at),
+        "finished_at": format_time(record.finished_at),
         "duration": record.duration,
         "exit_code": record.exit_code,
     }
-
-
-def _iso(wall: float) -> str:
-    return datetime.fromtimestamp(wall, UTC).isoformat()

@@ -1,25 +1,25 @@
-"""What the exchange asks of a network: one question, one push, and somebody to answer. No sockets here."""
+"""The interface between the election and the network."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec import Struct
 
 from cronstable.api import Seconds
 
 
 class Untrusted(OSError):
-    """The other side did not prove who it is, or did not believe us."""
+    """TLS verification failed on either side of a connection."""
 
 
-class NotTold(OSError):
-    """The other side does not know the question: it is of an older version."""
+class Unsupported(OSError):
+    """The peer runs an older version that lacks the requested route."""
 
 
-@dataclass(frozen=True, slots=True)
-class Reply:
-    """An answer to ``GET /peer``. ``body``: decompressed; None for 304. ``stats``: the node stats header."""
+class Reply(Struct, frozen=True):
+    """A response to ``GET /peer``. ``body`` is decompressed, or None for a 304. ``stats`` is the stats header."""
 
     status: int
     etag: str | None
@@ -27,68 +27,64 @@ class Reply:
     stats: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Caller:
-    """A question that came in. ``etag``: what it already has; ``instance_id``: which process asks, if it says so."""
+class Caller(Struct, frozen=True):
+    """The sender of a ``GET /peer``: the ETag it has cached and its instance id, if it sent them."""
 
     etag: str | None
     instance_id: str | None
 
 
 class Responder(Protocol):
-    """Who answers what comes in. All are called on the loop and none waits."""
+    """The receiver of incoming requests. Its methods run on the event loop and must not block."""
 
-    def peer(self, caller: Caller) -> Reply:
-        """The answer to ``GET /peer``."""
+    def handle_poll(self, caller: Caller) -> Reply:
+        """Return the response to ``GET /peer``."""
         ...
 
-    def take(self, body: bytes) -> bool:
-        """Take in a ``POST /reboot-ran``; False when it is malformed."""
+    def handle_push(self, body: bytes) -> bool:
+        """Process a ``POST /reboot-ran``. Return False if it is malformed."""
         ...
 
-    def decisions(self, job: str, limit: int) -> Callable[[], bytes]:
-        """The answer to ``GET /decisions``, as of now: what is returned writes it, and may be called in any thread."""
+    def prepare_decisions(self, job: str, limit: int) -> Callable[[], bytes]:
+        """Capture the decisions for ``GET /decisions``, and return a thread-safe function that encodes them."""
         ...
 
-    def hung_up(self, index: int) -> None:
-        """Peer ``index`` ended the connection on which it was asked last, unasked: it may have ended itself."""
+    def handle_hangup(self, index: int) -> None:
+        """React to peer ``index`` closing an idle connection, which may mean that it has stopped."""
         ...
 
 
 class Transport(Protocol):
-    """A node's way to its peers, and theirs to it."""
+    """A node's network connections. Requests raise ``BadReport`` for an invalid body, and otherwise ``OSError``."""
 
     async def rehearse(self) -> None:
-        """Load the certificates, and nothing else. Raises ``OSError`` when they do not load."""
+        """Check that the certificates load. Raise ``OSError`` if they do not."""
         ...
 
     async def open(self, responder: Responder) -> None:
-        """Begin to answer. Raises ``OSError`` when that is impossible."""
+        """Start serving requests. Raise ``OSError`` on failure."""
         ...
 
     async def close(self) -> None:
-        """Answer nobody any more, at once."""
+        """Stop serving requests immediately."""
         ...
 
-    async def ask(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
-        """``GET /peer`` of peer ``index``. Raises ``Untrusted``, ``BadReport`` or another ``OSError``."""
+    async def poll(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
+        """Send ``GET /peer``. Raise ``Untrusted`` for a TLS failure, ``ConnectionRefusedError`` for a closed port."""
         ...
 
     async def push(self, index: int, body: bytes, timeout: Seconds) -> None:
-        """``POST /reboot-ran`` to peer ``index``. Raises ``OSError``."""
+        """Send ``POST /reboot-ran`` to peer ``index``."""
         ...
 
-    async def decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
-        """``GET /decisions`` of peer ``index``. Raises ``NotTold``, ``BadReport`` or another ``OSError``.
-
-        It does not stand in the way of ``ask``.
-        """
+    async def fetch_decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
+        """Send ``GET /decisions`` without delaying polls. Raise ``Unsupported`` if the peer is too old."""
         ...
 
     async def rotate(self) -> None:
-        """Look whether the certificates changed, and use the new ones if they load."""
+        """Switch to changed certificate files, if they load."""
         ...
 
 
 MakeTransport = Callable[[str], Transport]
-"""Called with our instance id."""
+"""A function that creates the transport for this node's instance id."""
