@@ -1,4 +1,4 @@
-"""Real daemons, and the real Chromium of this machine with a page that must not complain, nor ask anybody else."""
+"""Fixtures: real daemons and Chromium pages. A page must log no errors and contact no other host."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, Request, Viewport
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 DEADLINE = 60.0
 WAIT = 30_000
-"""Milliseconds that the page gets for anything."""
+"""Timeout for browser actions, in milliseconds."""
 expect.set_options(timeout=WAIT)
 
 
@@ -69,7 +69,7 @@ class Daemon:
             select.select([], [], [], 0.05)
 
     def get(self, path: str) -> Any:
-        """What the API says; None when it does not answer."""
+        """Return the API's response, or None if the request fails."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=10.0)
         try:
             connection.request("GET", f"/{path}", headers=self.headers)
@@ -101,7 +101,7 @@ class Daemon:
 def daemons(
     tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]
 ) -> Iterator[Callable[..., Daemon]]:
-    """Start a daemon with these jobs and sections; it lives as long as the session."""
+    """Start a daemon with these jobs and sections. It runs until the last test ends."""
     running: list[Daemon] = []
 
     def start(*jobs: dict[str, Any], name: str = "node-a", web: dict[str, Any] | None = None, **more: Any) -> Daemon:
@@ -139,14 +139,15 @@ JOBS: tuple[dict[str, Any], ...] = (
 
 
 @pytest.fixture
-def springs() -> list[datetime]:
-    """When the job "spring" is due the next ten times, in UTC."""
+def spring_occurrences() -> list[datetime]:
+    """Return the next ten occurrences of the job "spring", in UTC."""
     now, found = datetime.now(UTC), []
     for year in range(now.year, now.year + 11):
         wall = datetime(year, 3, 28, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
         due = wall.astimezone(UTC)
         if due.astimezone(wall.tzinfo).hour != wall.hour:
-            # No such time in a year in which this is the last Sunday of March: it is due when the clocks go forward.
+            # If this is the last Sunday of March, the time does not exist, and the job is due when the clocks go
+            # forward.
             due = due.replace(hour=1, minute=0)
         found.append(due)
     return [due for due in found if due > now][:10]
@@ -162,15 +163,15 @@ def node(daemons: Callable[..., Daemon]) -> Daemon:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """Of a module, not of the session: its event loop stands in the way of tests that have their own."""
+    """A browser per module. A longer scope would make its event loop conflict with async tests."""
     with sync_playwright() as playwright:
         one = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         yield one
         one.close()
 
 
-class Complaints:
-    """What a page said against itself, and whom it asked besides its own node."""
+class PageErrors:
+    """The errors that a page logged and its requests to other hosts."""
 
     def __init__(self) -> None:
         self.heard: list[str] = []
@@ -191,13 +192,13 @@ class Complaints:
 
 
 @pytest.fixture
-def complaints() -> Complaints:
-    return Complaints()
+def page_errors() -> PageErrors:
+    return PageErrors()
 
 
 @pytest.fixture
-def fulfilled() -> Callable[[Page, str, Any], None]:
-    """Let a page believe that the node says this value at this path, whatever is asked of it there."""
+def mock_response() -> Callable[[Page, str, Any], None]:
+    """Mock the response for a path, ignoring the query."""
 
     def fulfil(page: Page, path: str, value: Any) -> None:
         body = json.dumps(value)
@@ -210,8 +211,8 @@ def fulfilled() -> Callable[[Page, str, Any], None]:
 
 
 @pytest.fixture
-def open_page(browser: Browser, complaints: Complaints) -> Iterator[Callable[..., Page]]:
-    """Open a page in a window of its own; at the end it has neither complained nor asked another host."""
+def open_page(browser: Browser, page_errors: PageErrors) -> Iterator[Callable[..., Page]]:
+    """Open a page in its own window. Teardown checks for errors and requests to other hosts."""
     pages: list[Page] = []
 
     def opened(url: str, *, size: tuple[int, int] = (1280, 800), zone: str = "Europe/Berlin", **options: Any) -> Page:
@@ -219,9 +220,9 @@ def open_page(browser: Browser, complaints: Complaints) -> Iterator[Callable[...
         context = browser.new_context(viewport=viewport, timezone_id=zone, locale="en-GB", **options)
         context.set_default_timeout(WAIT)
         page = context.new_page()
-        page.on("console", complaints.console)
-        page.on("pageerror", lambda error: complaints.heard.append(f"exception: {error}"))
-        page.on("request", complaints.request)
+        page.on("console", page_errors.console)
+        page.on("pageerror", lambda error: page_errors.heard.append(f"exception: {error}"))
+        page.on("request", page_errors.request)
         pages.append(page)
         page.goto(url)
         return page
@@ -229,5 +230,5 @@ def open_page(browser: Browser, complaints: Complaints) -> Iterator[Callable[...
     yield opened
     for page in pages:
         page.context.close()
-    assert complaints.unexpected == []
-    assert len(complaints.hosts) <= 1
+    assert page_errors.unexpected == []
+    assert len(page_errors.hosts) <= 1

@@ -1,4 +1,4 @@
-"""The table of jobs and the drawer of one, in a real browser on a real daemon."""
+"""The job table, the job drawer, and the incidents and schedule views in a real browser."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ def row(page: Page, name: str) -> Any:
     return page.locator(f'[role=row][data-job="{name}"]')
 
 
-def test_a_node_without_jobs_says_so(node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_a_node_without_jobs_shows_an_empty_state(node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank")
-    fulfilled(page, "jobs", [])
+    mock_response(page, "jobs", [])
     page.goto(node.url)
     expect(page.get_by_text("This node has no jobs yet.")).to_be_visible()
     expect(page.locator("#link")).to_have_text("live")
     expect(page.locator("#lead")).to_have_text("single node")
 
 
-def test_a_page_that_has_not_heard_of_the_jobs_yet_does_not_say_that_there_are_none(node: Any, open_page: Any) -> None:
+def test_the_empty_state_is_not_shown_while_jobs_load(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     held: list[Route] = []
     holds = True
@@ -97,13 +97,13 @@ def test_a_job_is_paused_with_a_note_and_resumed_by_keyboard_alone(node: Any, op
     expect(row(page, "a")).to_contain_text("paused")
     expect(row(page, "a")).to_contain_text("disk is full")
     assert node.get("jobs/a")["paused"]["note"] == "disk is full"
-    expect(row(page, "a").locator(".name")).to_be_focused()  # where the keyboard was before
+    expect(row(page, "a").locator(".name")).to_be_focused()  # the focus is restored
     page.keyboard.press("p")
     expect(row(page, "a")).not_to_contain_text("paused")
     assert node.get("jobs/a")["paused"] is None
 
 
-def test_the_log_goes_on_with_the_next_run_that_the_schedule_starts(node: Any, open_page: Any) -> None:
+def test_the_log_follows_the_next_scheduled_run(node: Any, open_page: Any) -> None:
     page = open_page(f"{node.url}#/jobs/job/ticker/log")
     expect(page.locator(".lines")).to_contain_text("tick")
     expect(page.locator(".s-note").first).to_contain_text("run ")
@@ -111,14 +111,16 @@ def test_the_log_goes_on_with_the_next_run_that_the_schedule_starts(node: Any, o
     expect(page.locator("#panel .windows")).to_contain_text("1 h")
     newest = page.locator("#panel .scroll tbody tr").first
     expect(newest).to_contain_text("schedule")
-    # The rows move down as the job goes on: what is clicked is the run whose name was read, wherever it stands by then.
+    # New runs shift the rows, so click the run by its id.
     run = newest.locator("button").inner_text()
     page.locator("#panel .scroll tbody").get_by_role("button", name=run, exact=True).click()
     expect(page.locator(".which")).to_have_text(f"Run {run}: the output is complete.")
     expect(page.locator(".lines .what")).to_have_text(["tick"])
 
 
-def test_the_drawer_tells_history_schedule_and_why(node: Any, open_page: Any, springs: list[datetime]) -> None:
+def test_the_drawer_shows_history_schedule_and_decisions(
+    node: Any, open_page: Any, spring_occurrences: list[datetime]
+) -> None:
     page = open_page(f"{node.url}#/jobs/job/spring/details")
     panel = page.get_by_role("tabpanel")
     expect(panel).to_contain_text("Europe/Berlin")
@@ -130,7 +132,7 @@ def test_the_drawer_tells_history_schedule_and_why(node: Any, open_page: Any, sp
     expect(panel).to_contain_text("at 02:30 on day 28 of the month in March")
     expect(panel.locator("tbody tr")).to_have_count(10)
     # In this year it is the last Sunday of March, and there is no 02:30. Until 2038 one of the next ten is such a year.
-    gap = next(due for due in springs if due.strftime("%H:%M") == "01:00")
+    gap = next(due for due in spring_occurrences if due.strftime("%H:%M") == "01:00")
     moved = panel.locator("tbody tr").filter(has_text=f"{gap:%Y}-03-28 01:00:00 UTC")
     expect(moved).to_contain_text(f"{gap:%Y}-03-28 03:00:00 CEST")
     expect(moved).to_contain_text("DST clocks go forward")
@@ -142,7 +144,7 @@ def test_the_drawer_tells_history_schedule_and_why(node: Any, open_page: Any, sp
     expect(page.locator("#drawer")).to_be_hidden()
 
 
-def test_why_shows_what_each_node_decided_and_who_did_not_answer(node: Any, open_page: Any) -> None:
+def test_the_why_tab_shows_decisions_and_unanswered_nodes(node: Any, open_page: Any) -> None:
     row = {
         "scheduled_at": "2027-01-15T08:00:00+00:00",
         "decided_at": "2027-01-15T08:00:00.250000+00:00",
@@ -199,7 +201,7 @@ def test_the_keyboard_filters_searches_and_moves(node: Any, open_page: Any) -> N
 
 
 @pytest.mark.parametrize("count", [1_000, 10_000])
-def test_of_many_jobs_only_those_in_sight_are_drawn_and_all_are_found(count: int, node: Any, open_page: Any) -> None:
+def test_only_visible_rows_are_drawn_but_search_covers_all_jobs(count: int, node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     page.add_init_script(f"({MANY})({json.dumps(node.get('jobs/idle'))}, {count})")
     page.goto(node.url)
@@ -213,13 +215,13 @@ def test_of_many_jobs_only_those_in_sight_are_drawn_and_all_are_found(count: int
     expect(row(page, last)).to_be_in_viewport()
     assert rows(page).count() < 60
     page.get_by_role("columnheader", name="Job").get_by_role("button").click()
-    expect(row(page, last)).to_be_in_viewport()  # the other way round it is the first
+    expect(row(page, last)).to_be_in_viewport()  # it is first in descending order
     page.locator("#search").fill(str(count - 7))
     expect(rows(page)).to_have_count(1)
     expect(page.get_by_text(f"1 of {count} jobs")).to_be_attached()
 
 
-def test_a_column_sorts_both_ways_and_says_so(node: Any, open_page: Any) -> None:
+def test_a_column_sorts_both_ways_and_shows_its_direction(node: Any, open_page: Any) -> None:
     page = open_page(node.url)
     heading = page.get_by_role("columnheader", name="Next")
     heading.get_by_role("button").click()
@@ -249,7 +251,7 @@ def test_a_reload_that_fails_is_a_banner_with_file_and_line_until_one_succeeds(n
     expect(row(page, "idle")).to_be_visible()
 
 
-# -- what fails, what comes, what it takes ----------------------------------------------------------------------------
+# -- incidents, schedule and resources --
 
 
 def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemons: Any, open_page: Any) -> None:
@@ -276,7 +278,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     assert text.startswith("**2 jobs fail, all with exit 3, since ")
     assert "| one\\|two | exit 3 | " in text
     assert text.count("`tick` | pipe") == 2
-    # One of them is mended, and the page says so without being asked.
+    # One job recovers, and the page updates on its own.
     incidents.first.get_by_role("button", name="bad").click()
     node.write(jobs=[{"name": "bad", "command": "true", "schedule": "@yearly"}], web={"listen": [node.url]})
     node.signal(signal.SIGHUP)
@@ -285,10 +287,10 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     expect(page.get_by_text("Nothing fails.")).to_be_visible()
 
 
-def test_an_incident_that_cannot_be_looked_into_is_not_called_fine(
-    daemons: Any, open_page: Any, complaints: Any
+def test_an_incident_is_reported_even_if_its_details_fail_to_load(
+    daemons: Any, open_page: Any, page_errors: Any
 ) -> None:
-    complaints.expected = ("ERR_FAILED",)
+    page_errors.expected = ("ERR_FAILED",)
     node = daemons({"name": "bad", "command": "exit 3"}, name="dark")
     node.wait_until_ready()
     page = open_page(node.url)
@@ -302,7 +304,7 @@ def test_an_incident_that_cannot_be_looked_into_is_not_called_fine(
     expect(page.locator("#main .big")).to_have_text(re.compile(r"^bad fails, with exit 3, since "))
 
 
-def test_the_schedule_shows_what_comes_how_full_it_is_and_the_week(daemons: Any, open_page: Any) -> None:
+def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_page: Any) -> None:
     hourly, name = {"schedule": "17 * * * *"}, 'a, "b"; c\\d'
     node = daemons(
         {"name": name, **hourly}, {"name": "also", **hourly}, {"name": "beat", "schedule": "* * * * *"}, name="plan"
@@ -353,7 +355,7 @@ def test_a_week_has_seven_days_also_when_clocks_change(
     assert days[-1] == last
 
 
-def test_what_a_run_took_is_drawn(daemons: Any, open_page: Any) -> None:
+def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     node = daemons(
         {"name": "busy", "command": "sleep 1", "monitorResources": {"interval": 0.1}},
         {"name": "other"},

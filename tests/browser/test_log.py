@@ -1,4 +1,4 @@
-"""The log of a job in the drawer, in a real browser on a real daemon: across lost connections and zones."""
+"""The log tab in a real browser: reconnects and time zones."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def drop_once(page: Page, path: str, *lines: str, run: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def talker(daemons: Any) -> Any:
-    """A daemon whose one job has said three lines and says no more."""
+def node_with_output(daemons: Any) -> Any:
+    """A daemon whose only job has printed three lines."""
     one = daemons(
         {"name": "talker", "schedule": "@reboot", "command": "seq 3; sleep 300", "captureStdout": True}, name="talker"
     )
@@ -38,19 +38,17 @@ def talker(daemons: Any) -> Any:
     return one
 
 
-def test_a_log_whose_connection_was_lost_goes_on_and_says_so(talker: Any, open_page: Any) -> None:
-    page = open_page(talker.url)
+def test_the_log_resumes_after_a_lost_connection(node_with_output: Any, open_page: Any) -> None:
+    page = open_page(node_with_output.url)
     expect(page.locator('[data-job="talker"]')).to_contain_text("running")
-    [decision] = talker.get("jobs/talker/decisions")["decisions"]
+    [decision] = node_with_output.get("jobs/talker/decisions")["decisions"]
     drop_once(page, "jobs/talker/logs", "1", run=decision["run_id"])
     page.locator('[data-job="talker"]').get_by_role("button", name="Log of talker").click()
     expect(page.locator(".lines .what")).to_have_text(["1", "2", "3"])  # the first connection had one of them
     expect(page.locator(".which")).to_have_text(f"Run {decision['run_id']}: live")
 
 
-def test_a_log_that_comes_back_to_a_run_that_is_forgotten_does_not_say_that_it_is_complete(
-    node: Any, open_page: Any
-) -> None:
+def test_a_forgotten_run_is_not_shown_as_complete(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     drop_once(page, "jobs/idle/logs", "the first of many", run="gone")
     page.goto(f"{node.url}#/jobs/job/idle/log")
@@ -58,8 +56,8 @@ def test_a_log_that_comes_back_to_a_run_that_is_forgotten_does_not_say_that_it_i
     expect(page.locator(".lines .what")).to_have_text(["the first of many"])
 
 
-def test_the_drawer_shows_all_its_times_in_the_zone_that_is_chosen(talker: Any, open_page: Any) -> None:
-    page = open_page(f"{talker.url}#/jobs/job/talker/log", zone="Asia/Tokyo")
+def test_the_drawer_uses_the_selected_time_zone(node_with_output: Any, open_page: Any) -> None:
+    page = open_page(f"{node_with_output.url}#/jobs/job/talker/log", zone="Asia/Tokyo")
     line = page.locator(".lines .line").first
     expect(line.locator(".n")).to_have_attribute("title", re.compile("UTC$"))
     hour, _, rest = line.locator(".t").inner_text().partition(":")

@@ -1,4 +1,4 @@
-"""What holds for the whole page: who may see it, what it survives, who can use it, and that text stays text."""
+"""The whole dashboard: escaping, access control, recovery and accessibility."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 HOSTILE = '<img src=x onerror="window.pwned=1">'
-STILL = """() => Promise.all(document.getAnimations()
+ANIMATIONS_DONE = """() => Promise.all(document.getAnimations()
     .filter((one) => one.effect.getTiming().iterations !== Infinity).map((one) => one.finished.catch(() => null)))"""
 TOO_TALL = """() => [...document.querySelectorAll('.rows > .row')]
     .filter((row) => row.scrollHeight > row.clientHeight + 1).map((row) => row.dataset.job)"""
@@ -110,7 +110,7 @@ def injected(page: Page) -> Any:
     )
 
 
-# -- text stays text --------------------------------------------------------------------------------------------------
+# -- escaping --
 
 
 def test_hostile_names_and_output_are_shown_and_do_nothing(node: Any, open_page: Any) -> None:
@@ -129,7 +129,7 @@ def test_hostile_names_and_output_are_shown_and_do_nothing(node: Any, open_page:
     assert injected(page) == [None, 0]
 
 
-def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank")
     peer = {
         **PEER,
@@ -140,15 +140,15 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
         "job_set_id": HOSTILE,
     }
     bad = {**CLUSTER, "leader": HOSTILE, "peers": [peer], "conflict": True, "conflict_names": [HOSTILE]}
-    fulfilled(page, "cluster", {**bad, "conflicting_policies": [HOSTILE]})
+    mock_response(page, "cluster", {**bad, "conflicting_policies": [HOSTILE]})
     there = {
         **NODE,
         "node_name": HOSTILE,
         "status": HOSTILE,
         "jobs": {HOSTILE: {**RUN, "last": {**LAST, "outcome": HOSTILE}}},
     }
-    fulfilled(page, "fleet", {**FLEET, "nodes": [there]})
-    fulfilled(
+    mock_response(page, "fleet", {**FLEET, "nodes": [there]})
+    mock_response(
         page,
         "activity",
         {"jobs": {}, "days": {HOSTILE: {"since": HOSTILE, "quarters": [[HOSTILE, 1, 1, 1, 1, 1], [1, HOSTILE]]}}},
@@ -163,10 +163,8 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
     assert injected(page) == [None, 0]
 
 
-def test_the_browser_refuses_markup_and_scripts_that_are_not_the_pages_own(
-    node: Any, open_page: Any, complaints: Any
-) -> None:
-    complaints.expected = ("Content Security Policy", "TrustedHTML", "trusted-types", "Trusted Type")
+def test_the_browser_refuses_injected_markup_and_scripts(node: Any, open_page: Any, page_errors: Any) -> None:
+    page_errors.expected = ("Content Security Policy", "TrustedHTML", "trusted-types", "Trusted Type")
     page = open_page(node.url)
     assert (
         page.evaluate("try { document.body.innerHTML = '<b>x</b>'; 'done' } catch (error) { error.name }")
@@ -176,17 +174,17 @@ def test_the_browser_refuses_markup_and_scripts_that_are_not_the_pages_own(
         "document.head.append(Object.assign(document.createElement('style'), { textContent: 'body { color: red }' }))"
     )
     assert page.evaluate("fetch('http://127.0.0.2:1/').catch((error) => error.name)") == "TypeError"
-    assert len(complaints.heard) >= 2
-    complaints.hosts.discard("127.0.0.2:1")
+    assert len(page_errors.heard) >= 2
+    page_errors.hosts.discard("127.0.0.2:1")
 
 
-# -- who may see and do what ------------------------------------------------------------------------------------------
+# -- access control --
 
 
 def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
-    daemons: Any, open_page: Any, complaints: Any
+    daemons: Any, open_page: Any, page_errors: Any
 ) -> None:
-    complaints.expected = ("401",)
+    page_errors.expected = ("401",)
     tokens = [
         {"value": "look", "scopes": ["view"], "label": "wall"},
         {"value": "act", "scopes": ["control"], "label": "ops"},
@@ -225,13 +223,13 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     expect(page.locator('[data-job="a"]')).to_contain_text("ok in")
 
 
-# -- what the page survives -------------------------------------------------------------------------------------------
+# -- recovery --
 
 
 def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
-    daemons: Any, open_page: Any, complaints: Any, tmp_path: Path
+    daemons: Any, open_page: Any, page_errors: Any, tmp_path: Path
 ) -> None:
-    complaints.expected = (
+    page_errors.expected = (
         "ERR_CONNECTION_REFUSED",
         "ERR_CONNECTION_RESET",
         "ERR_INCOMPLETE_CHUNKED",
@@ -246,20 +244,20 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     second = daemons(job, name="second", cluster={**shared, "nodeName": "second"})
     second.wait_until_ready()
     page = open_page(f"{second.url}#/cluster")
-    complaints.hosts.discard(first.url.split("/")[2])
+    page_errors.hosts.discard(first.url.split("/")[2])
     expect(page.locator("#lead")).to_have_text("first leads")
-    # A log that is new starts nothing for five seconds (claims rule 8), and what nobody would have started is not made
-    # up for. One write opens the term, the second is a claim.
+    # A new claim log starts no runs for five seconds, and those occurrences are not caught up. The first append opens
+    # the term, and the second is a claim.
     expect(page_of_first.get_by_label("Cluster")).to_contain_text(re.compile(r"Won([2-9]|\d\d)"))
     page.evaluate("window.same = true")
-    # Frozen for a few seconds, it leaves something to be made up for, and the lead: it is not dead.
+    # A short freeze makes the leader miss occurrences without losing its lease.
     first.signal(signal.SIGSTOP)
     for _ in range(3):
         expect(page.locator("#zone")).not_to_have_text(page.locator("#zone").inner_text())
     expect(page.locator("#lead")).to_have_text("first leads")
     first.signal(signal.SIGKILL)
     first.process.wait(30)
-    # Long before the ttl is over: the end of its process is proven (ADR 0042).
+    # Takeover comes long before the ttl ends, because the process lock proves that the leader is dead.
     expect(page.locator("#lead")).to_have_text("this node leads", timeout=15_000)
     expect(page.get_by_label("Cluster")).to_contain_text("second leads")
     expect(page.get_by_label("Cluster")).to_contain_text("a: started late")
@@ -267,7 +265,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     assert page.evaluate("window.same") is True
     expect(page_of_first.locator(".banner")).to_contain_text("No contact with first")
     expect(page_of_first.locator("#link")).to_have_text("no contact")
-    # It stays so for as long as the node is away: the page has looked again when its clock went on a few times.
+    # The banner must stay while the node is down. A few clock ticks cover several polls.
     page_of_first.evaluate(BANNERS_GONE)
     for _ in range(3):
         expect(page_of_first.locator("#zone")).not_to_have_text(page_of_first.locator("#zone").inner_text())
@@ -276,9 +274,9 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     expect(page_of_first.locator(".banner")).to_have_count(0)
     expect(page_of_first.locator("#lead")).to_have_text("second leads")
     expect(page_of_first.locator("#link")).to_have_text("live")
-    # It asks for as long as it is open.
+    # The page keeps polling until it is closed.
     page_of_first.close()
-    complaints.hosts.discard(first.url.split("/")[2])
+    page_errors.hosts.discard(first.url.split("/")[2])
 
 
 def test_it_works_below_a_prefix(node: Any, open_page: Any) -> None:
@@ -294,8 +292,8 @@ def test_it_works_below_a_prefix(node: Any, open_page: Any) -> None:
     expect(bad).to_contain_text("exit 3")
 
 
-def test_without_events_the_page_goes_on_by_asking(node: Any, open_page: Any, complaints: Any) -> None:
-    complaints.expected = ("ERR_FAILED",)
+def test_the_page_polls_when_events_are_unavailable(node: Any, open_page: Any, page_errors: Any) -> None:
+    page_errors.expected = ("ERR_FAILED",)
     page = open_page("about:blank")
     page.route("**/events*", lambda route: route.abort())
     page.goto(node.url)
@@ -305,7 +303,7 @@ def test_without_events_the_page_goes_on_by_asking(node: Any, open_page: Any, co
     expect(ticker.locator("time").first).not_to_have_attribute("title", str(before))
 
 
-def test_a_page_that_nobody_sees_gives_its_connection_back(node: Any, open_page: Any) -> None:
+def test_a_hidden_page_closes_its_event_stream(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     page.add_init_script("Object.defineProperty(document, 'hidden', { get: () => window.unseen === true })")
     page.goto(node.url)
@@ -317,9 +315,9 @@ def test_a_page_that_nobody_sees_gives_its_connection_back(node: Any, open_page:
 
 
 def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(
-    node: Any, open_page: Any, springs: list[datetime]
+    node: Any, open_page: Any, spring_occurrences: list[datetime]
 ) -> None:
-    due = springs[0]
+    due = spring_occurrences[0]
     shown = "%m-%d %H:%M:%S" if due - datetime.now(UTC) > timedelta(hours=20) else "%H:%M:%S"
     page = open_page(f"{node.url}#/jobs/job/bad/why", zone="Asia/Tokyo")
     expect(page.locator("#zone")).to_contain_text("UTC")
@@ -329,24 +327,24 @@ def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(
     expect(page.locator('[data-job="spring"] .at')).to_have_text(due.astimezone(ZoneInfo("Asia/Tokyo")).strftime(shown))
 
 
-# -- who can use it ---------------------------------------------------------------------------------------------------
+# -- accessibility --
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_view_has_names_roles_and_contrast(scheme: Any, node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_every_view_has_names_roles_and_contrast(scheme: Any, node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank", color_scheme=scheme)
-    fulfilled(page, "cluster", {**CLUSTER, "conflict": True, "conflict_names": ["node-b"]})
-    fulfilled(page, "fleet", FLEET)
+    mock_response(page, "cluster", {**CLUSTER, "conflict": True, "conflict_names": ["node-b"]})
+    mock_response(page, "fleet", FLEET)
     for view in VIEWS:
         page.goto(f"{node.url}#/{view}")
         expect(page.locator(".banner")).to_contain_text("Conflict")
         expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
         expect(page.locator("text=Looking… >> visible=true")).to_have_count(0)
-        page.evaluate(STILL)
+        page.evaluate(ANIMATIONS_DONE)
         assert page.evaluate(CHECKS) == [], view
 
 
-def test_the_checks_find_what_is_wrong(node: Any, open_page: Any) -> None:
+def test_the_accessibility_checks_detect_violations(node: Any, open_page: Any) -> None:
     page = open_page(node.url)
     expect(page.locator('[data-job="bad"]')).to_be_visible()
     page.evaluate("document.querySelector('.brand h1').style.color = 'rgb(160, 160, 160)'")
@@ -365,10 +363,10 @@ def test_the_checks_find_what_is_wrong(node: Any, open_page: Any) -> None:
         assert kind in found
 
 
-def test_at_the_width_of_a_telephone_nothing_sticks_out(node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_nothing_overflows_at_phone_width(node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank", size=(360, 740))
-    fulfilled(page, "cluster", CLUSTER)
-    fulfilled(page, "fleet", FLEET)
+    mock_response(page, "cluster", CLUSTER)
+    mock_response(page, "fleet", FLEET)
     for view in VIEWS:
         page.goto(f"{node.url}#/{view}")
         expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
@@ -379,16 +377,16 @@ def test_at_the_width_of_a_telephone_nothing_sticks_out(node: Any, open_page: An
     expect(page.locator('[data-job="bad"]').get_by_role("button", name="Run bad")).to_be_in_viewport()
 
 
-def test_nothing_moves_for_who_wants_it_still(node: Any, open_page: Any) -> None:
+def test_reduced_motion_disables_animations(node: Any, open_page: Any) -> None:
     page = open_page(f"{node.url}#/jobs/job/bad/history", reduced_motion="reduce")
     expect(page.locator("#panel")).not_to_be_empty()
     assert page.evaluate("document.getAnimations().length") == 0
 
 
-def test_the_matrix_says_who_ran_what_and_which_node_is_silent(node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_the_fleet_matrix_shows_runs_and_silent_nodes(node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank")
-    fulfilled(page, "cluster", CLUSTER)
-    fulfilled(page, "fleet", FLEET)
+    mock_response(page, "cluster", CLUSTER)
+    mock_response(page, "fleet", FLEET)
     page.goto(f"{node.url}#/fleet")
     table = page.get_by_role("table", name="Jobs by nodes")
     expect(table.get_by_role("columnheader").nth(2)).to_contain_text("node-b")
@@ -408,12 +406,12 @@ def test_the_timeline_shows_where_the_failures_are(node: Any, open_page: Any) ->
         "aria-label", re.compile(r"ticker: \d+ since .*, 0 failed")
     )
     expect(page.locator('[data-job="ticker"] .strip .o-ok')).not_to_have_count(0)
-    # The node was started by this test: of the day before it knows nothing, and says so.
+    # This test started the node, so the earlier hours are shown as unknown.
     expect(page.locator('[data-job="ticker"] .strip .not-known')).not_to_have_count(0)
     expect(page.get_by_text("complete since")).to_be_visible()
 
 
-def test_the_timeline_is_drawn_from_what_was_counted_all_day_long(node: Any, open_page: Any, fulfilled: Any) -> None:
+def test_the_timeline_uses_the_daily_counts(node: Any, open_page: Any, mock_response: Any) -> None:
     page = open_page("about:blank")
     quarter = 900
     last = int(datetime.fromisoformat(node.get("summary")["generated_at"]).timestamp()) // quarter * quarter
@@ -424,7 +422,7 @@ def test_the_timeline_is_drawn_from_what_was_counted_all_day_long(node: Any, ope
         "whole": {"since": "2020-01-01T00:00:00+00:00", "quarters": at_night},
         "late": {"since": since, "quarters": [[last - quarter, 0, 0, 0, 0, 7]]},
     }
-    fulfilled(page, "activity", {"jobs": {}, "days": days})
+    mock_response(page, "activity", {"jobs": {}, "days": days})
     page.goto(f"{node.url}#/timeline")
     whole, late = page.locator('[data-job="whole"] .strip'), page.locator('[data-job="late"] .strip')
     expect(whole).to_have_attribute("aria-label", re.compile(r"^whole: 14(25|40) in 24 hours, 1 failed$"))

@@ -70,19 +70,19 @@ def port(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], l
 
 
 def keys(value: Any) -> Any:
-    """The names in a document, without what stands under them.
+    """Return the key structure of a JSON document, without its values.
 
-    The facts of a decision differ from reason to reason, as the page says: which ones the newest has is not its shape.
+    The keys of ``evidence`` are ignored, because they depend on the decision's reason.
     """
     if isinstance(value, dict):
         return {name: None if name == "evidence" else keys(inside) for name, inside in value.items()}
     if isinstance(value, list):
-        # A list of words is long or empty as the machine has it; a list of documents shows what one looks like.
+        # The length of a list varies, so only the structure of its first element is compared.
         return [keys(value[0])] if value and isinstance(value[0], dict | list) else []
     return None
 
 
-# The fleet takes more than one node: tests/live/test_gossip.py asks it.
+# /fleet needs several nodes and is covered by tests/live/test_gossip.py.
 @pytest.mark.parametrize(("path", "text"), [pytest.param(p, t, id=p) for p, t in ANSWERS if p != "/fleet"])
 def test_a_documented_answer_has_the_keys_of_a_real_one(port: int, path: str, text: str) -> None:
     status, body = get(port, path.replace("{name}", "refresh-cache"))
@@ -108,8 +108,8 @@ def test_a_daemon_without_a_token_refuses_to_be_shut_down_over_http(port: int) -
     assert f"`{body}`" in PAGE.read_text(encoding="utf-8")
 
 
-def test_the_facts_of_a_claimed_run_are_the_documented_ones(port: int) -> None:
-    """``keys`` leaves evidence out, because it differs by reason: here is the documented reason's own."""
+def test_a_claimed_run_has_the_documented_evidence(port: int) -> None:
+    """``keys`` ignores evidence, so this test checks it for the documented reason."""
     (documented,) = [json.loads(text)["decisions"][0] for path, text in ANSWERS if path == "/jobs/{name}/decisions"]
     deadline = time.monotonic() + DEADLINE
     same: list[dict[str, Any]] = []

@@ -1,4 +1,4 @@
-"""The HTTP control API as a builtin plugin: hooks only. aiohttp is imported when the service is made."""
+"""Registers the HTTP API as a builtin plugin. aiohttp is imported only when the service is created."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from cronstable.builtin.web.settings import parse
 
 
 def schema() -> JsonSchema:
-    """The JSON Schema of the section ``web``, read from ``schema.json`` beside this module."""
-    found: dict[str, Json] = json.loads(Path(__file__).with_name("schema.json").read_text("utf-8"))
-    return found
+    """Return the JSON Schema of the ``web`` section."""
+    document: dict[str, Json] = json.loads(Path(__file__).with_name("schema.json").read_text("utf-8"))
+    return document
 
 
 @hookimpl
 def cronstable_services() -> Iterable[ServiceProvider]:
-    """The service behind the top-level key ``web``."""
+    """Provide the service that the ``web`` section configures."""
     yield ServiceProvider(
         name="web", section="web", factory="cronstable.builtin.web.service:make", schema=schema(), parse=parse
     )

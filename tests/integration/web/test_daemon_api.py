@@ -1,4 +1,4 @@
-"""The control API of a real daemon: the web cases, and stopping it."""
+"""The HTTP API of a real daemon: commands, shutdown and memory use."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Daemon:
         self.process.stderr.close()
 
     def until(self, condition: Callable[[], Any], within: float = 20) -> Any:
-        """What ``condition`` gives once it is true; every look is a request, so nothing spins."""
+        """Poll ``condition`` and return its first true result. Each poll waits for a request."""
         deadline = time.monotonic() + within
         while not (found := condition()):
             assert time.monotonic() < deadline, self.log
@@ -76,8 +76,8 @@ def daemon(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[C
         return running[-1]
 
     yield start
-    for one in running:
-        one.stop()
+    for node in running:
+        node.stop()
 
 
 @pytest.fixture
@@ -91,49 +91,49 @@ def case(repo: Path) -> Callable[[str], dict[str, Any]]:
 
 def test_a_second_start_of_a_forbid_job_is_refused_and_cancel_ends_the_first(daemon: Any, case: Any) -> None:
     wanted = case("start-forbidden-overlap")
-    one = daemon({"command": "sleep 60", "schedule": "@yearly", **wanted["input"]["job"]})
-    first, second = one.http.post("/jobs/a/start"), one.http.post("/jobs/a/start")
+    node = daemon({"command": "sleep 60", "schedule": "@yearly", **wanted["input"]["job"]})
+    first, second = node.http.post("/jobs/a/start"), node.http.post("/jobs/a/start")
     assert first.status_code == 200
     assert second.status_code == wanted["expected"]["second"]["status"]
     assert set(second.json()) == {"error"}
-    assert one.http.get("/status", headers={"Accept": "application/json"}).json()[0]["status"] == "running"
-    assert one.http.post("/jobs/a/cancel").json() == {"cancelled": "a", "instances": 1}
-    one.until(lambda: "cancelled" in [run["outcome"] for run in one.http.get("/jobs/a/runs").json()["runs"]])
-    assert one.http.get("/jobs/a").json()["running"] is False
+    assert node.http.get("/status", headers={"Accept": "application/json"}).json()[0]["status"] == "running"
+    assert node.http.post("/jobs/a/cancel").json() == {"cancelled": "a", "instances": 1}
+    node.until(lambda: "cancelled" in [run["outcome"] for run in node.http.get("/jobs/a/runs").json()["runs"]])
+    assert node.http.get("/jobs/a").json()["running"] is False
 
 
 def test_a_page_of_another_site_starts_nothing(daemon: Any, case: Any) -> None:
     wanted = case("cross-origin-post-refused")
-    one = daemon({"command": "true", "schedule": "@yearly"})
+    node = daemon({"command": "true", "schedule": "@yearly"})
     request, origin = wanted["input"]["request"].split(" with Origin: ")
     method, target = request.split()
-    reply = one.http.request(method, target, headers={"Origin": origin})
+    reply = node.http.request(method, target, headers={"Origin": origin})
     assert reply.status_code == wanted["expected"]["status"]
-    assert one.http.get("/jobs/a/runs").json()["runs"] == []
+    assert node.http.get("/jobs/a/runs").json()["runs"] == []
 
 
 def test_a_request_without_accept_is_answered(daemon: Any, case: Any) -> None:
     wanted = case("no-accept-header")
-    one = daemon({"command": "true", "schedule": "@yearly"})
-    request = one.http.build_request("GET", "/status")
+    node = daemon({"command": "true", "schedule": "@yearly"})
+    request = node.http.build_request("GET", "/status")
     del request.headers["Accept"]
-    assert one.http.send(request).status_code == wanted["expected"]["status"]
+    assert node.http.send(request).status_code == wanted["expected"]["status"]
 
 
-def test_the_next_run_shown_is_the_instant_of_the_run_and_looking_does_not_move_it(daemon: Any, case: Any) -> None:
+def test_reading_the_next_run_time_does_not_change_it(daemon: Any, case: Any) -> None:
     zone = case("one-zone-everywhere")["input"]["job"]["timezone"]
     assert case("reading-does-not-move-next-run")["expected"]["actual_fire_unchanged"]
-    one = daemon(
+    node = daemon(
         {"command": "true", "schedule": "*/3 * * * * * *", "timezone": zone},
         {"name": "far", "command": "true", "schedule": "@yearly"},
     )
-    shown = one.http.get("/summary").json()
+    shown = node.http.get("/summary").json()
     promised = datetime.fromisoformat(shown["next_fire"]["at"])
-    waits = [one.http.get("/jobs").json()[1]["scheduled_in"] for _ in range(50)]
-    (run,) = one.until(
+    waits = [node.http.get("/jobs").json()[1]["scheduled_in"] for _ in range(50)]
+    (run,) = node.until(
         lambda: [
             run
-            for run in one.http.get("/jobs/a/runs").json()["runs"]
+            for run in node.http.get("/jobs/a/runs").json()["runs"]
             if datetime.fromisoformat(run["scheduled_at"]) == promised
         ]
     )
@@ -141,65 +141,65 @@ def test_the_next_run_shown_is_the_instant_of_the_run_and_looking_does_not_move_
     assert started >= promised
     assert promised.utcoffset() == started.utcoffset() == timedelta(0)
     assert waits == sorted(waits, reverse=True)
-    assert json.loads(one.http.get("/jobs/a").text)["timezone"] == zone
+    assert json.loads(node.http.get("/jobs/a").text)["timezone"] == zone
 
 
 def test_shutdown_over_the_api_ends_the_daemon_with_success(daemon: Any) -> None:
-    one = daemon({"command": "true", "schedule": "@yearly"})
-    assert one.http.post("/shutdown", headers={"Authorization": "Bearer wrong"}).status_code == 401
-    assert one.http.post("/shutdown").json() == {"shuttingDown": True}
-    assert one.process.wait(20) == 0
+    node = daemon({"command": "true", "schedule": "@yearly"})
+    assert node.http.post("/shutdown", headers={"Authorization": "Bearer wrong"}).status_code == 401
+    assert node.http.post("/shutdown").json() == {"shuttingDown": True}
+    assert node.process.wait(20) == 0
 
 
 def test_sigterm_ends_the_daemon_at_once_although_a_client_holds_its_connection(daemon: Any) -> None:
-    one = daemon({"command": "true", "schedule": "@yearly"})
-    assert one.http.get("/version").status_code == 200
-    one.process.terminate()
-    assert one.process.wait(20) == 0
-    assert not [line for line in one.log if "did not stop" in line or "Traceback" in line]
+    node = daemon({"command": "true", "schedule": "@yearly"})
+    assert node.http.get("/version").status_code == 200
+    node.process.terminate()
+    assert node.process.wait(20) == 0
+    assert not [line for line in node.log if "did not stop" in line or "Traceback" in line]
 
 
 READERS = 200
 WRITTEN = 3_000_000
 MOST_EACH = 512 * 1024
-"""Bytes of memory that a reader may cost: what waits for it, what is being sent, and what Python adds to both."""
+"""Bytes of memory allowed per stream, including buffers and Python's overhead."""
 
 
-def peak(daemon: Daemon) -> int:
-    """Bytes of memory that the daemon ever had."""
+def read_peak_memory(daemon: Daemon) -> int:
+    """Return the daemon's peak memory in bytes."""
     status = Path(f"/proc/{daemon.process.pid}/status").read_text("ascii")
     return 1024 * int(status.partition("VmHWM:")[2].split()[0])
 
 
 def drain(reader: socket.socket, told: bytearray) -> None:
-    """Take in what a stream says until it ends."""
+    """Read a stream to its end."""
     while b"event: end" not in told[-200:] and (got := reader.recv(1 << 16)):
         told += got
 
 
-def test_two_hundred_readers_who_take_nothing_cost_a_bounded_amount_of_memory(daemon: Callable[..., Daemon]) -> None:
+def test_two_hundred_stalled_readers_use_bounded_memory(daemon: Callable[..., Daemon]) -> None:
     line = "a line of a job that writes a lot for all of those who read along"
-    one = daemon({"schedule": "@yearly", "captureStdout": True, "command": f"yes '{line}' | head -c {WRITTEN}"})
-    first = one.http.post("/jobs/a/start").json()["run_id"]  # what the output itself costs is no reader's
-    one.until(lambda: one.http.get("/jobs/a/runs").json()["runs"], within=60)
-    before = peak(one)
+    node = daemon({"schedule": "@yearly", "captureStdout": True, "command": f"yes '{line}' | head -c {WRITTEN}"})
+    first = node.http.post("/jobs/a/start").json()["run_id"]  # measure the cost of the output without readers
+    node.until(lambda: node.http.get("/jobs/a/runs").json()["runs"], within=60)
+    before = read_peak_memory(node)
     with ExitStack() as open_now:
-        address = (one.http.base_url.host, one.http.base_url.port)
+        address = (node.http.base_url.host, node.http.base_url.port)
         readers = [open_now.enter_context(socket.create_connection(address, 30)) for _ in range(READERS)]
-        second = one.http.post("/jobs/a/start").json()["run_id"]
+        second = node.http.post("/jobs/a/start").json()["run_id"]
         head = f"GET /jobs/a/logs?run={second} HTTP/1.1\r\nHost: x\r\nAuthorization: {TOKEN['Authorization']}\r\n\r\n"
         for reader in readers:
             reader.sendall(head.encode())
         for reader in readers:
             assert reader.recv(12) == b"HTTP/1.1 200"
         told = bytearray()
-        # Who takes nothing is let go after a while: one more reads along, and it alone knows the end for certain.
+        # Stalled readers are dropped, so one active reader is needed to see the end of the run.
         taker = open_now.enter_context(socket.create_connection(address, 30))
         taker.sendall(head.encode())
         reading = threading.Thread(target=drain, args=(taker, told))
         reading.start()
-        one.until(lambda: len(one.http.get("/jobs/a/runs").json()["runs"]) == 2, within=60)
-        grown = peak(one) - before
+        node.until(lambda: len(node.http.get("/jobs/a/runs").json()["runs"]) == 2, within=60)
+        grown = read_peak_memory(node) - before
         reading.join(60)
     print(f"{READERS} readers: {grown / READERS / 1024:.0f} KiB each, of {WRITTEN / 1024:.0f} KiB written")
     assert first != second

@@ -1,4 +1,4 @@
-"""The description of the API holds for a running daemon, whatever is asked of it within it and outside."""
+"""A running daemon conforms to its OpenAPI document, for valid and invalid requests."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.integration
 
 DEADLINE = 60.0
 ENDLESS = ("/jobs/{name}/logs", "/events")
-"""Streams: a request for one ends when its reader goes."""
+"""Streaming endpoints, whose responses never end on their own."""
 EXAMPLES = 5
 CHECKS = (
     not_a_server_error,
@@ -43,7 +43,7 @@ CHECKS = (
 
 
 class Site:
-    """A daemon with one job that ran, and what it says of itself."""
+    """A daemon with one finished run, and its OpenAPI document."""
 
     def __init__(self, directory: Path, port: int) -> None:
         config = directory / "cronstable.yaml"
@@ -62,7 +62,7 @@ class Site:
         self.address = f"http://127.0.0.1:{port}"
         self.http = httpx.Client(base_url=self.address, trust_env=False, timeout=DEADLINE)
         self.until(self.is_ready)
-        # A fresh leader waits for a term before it starts what is due; a manual start waits for nobody.
+        # A new leader delays scheduled runs, but not manual ones.
         assert self.http.post("/jobs/a/start").status_code == 200
         self.until(lambda: bool(self.http.get("/jobs/a/runs").json()["runs"]))
         self.document: dict[str, Any] = self.http.get("/openapi.json").json()
@@ -105,7 +105,7 @@ def resolver(document: Mapping[str, Any], answer: Mapping[str, Any]) -> jsonsche
     return jsonschema.Draft202012Validator({**answer, "components": document["components"]})
 
 
-def test_every_answer_of_a_running_daemon_is_as_described_and_has_no_other_field(site: Site) -> None:
+def test_every_response_matches_its_schema_exactly(site: Site) -> None:
     seen = []
     for path, operations in site.document["paths"].items():
         answers = operations.get("get", {}).get("responses", {}).get("200", {}).get("content", {})
@@ -120,7 +120,7 @@ def test_every_answer_of_a_running_daemon_is_as_described_and_has_no_other_field
     assert len(seen) > 20
 
 
-def test_every_endpoint_of_the_page_is_described_and_no_other(site: Site) -> None:
+def test_openapi_lists_exactly_the_documented_endpoints(site: Site) -> None:
     page = (Path(__file__).parents[3] / "docs/http-api.md").read_text("utf-8")
     documented = {
         (method.lower(), path) for method, path in re.findall(r"^\| (GET|POST) `([^`]+)`", page, re.MULTILINE)
@@ -130,7 +130,7 @@ def test_every_endpoint_of_the_page_is_described_and_no_other(site: Site) -> Non
 
 
 def closed_values(schema: Mapping[str, Any]) -> tuple[list[Any], list[Any]]:
-    """Values that a parameter says it takes, its bounds among them, and some that it says it does not."""
+    """Return valid values for a parameter, including its bounds, and some invalid values."""
     match schema:
         case {"type": "integer", "minimum": low, "maximum": high}:
             return [low, high], [low - 1, high + 1, "x"]
@@ -142,12 +142,12 @@ def closed_values(schema: Mapping[str, Any]) -> tuple[list[Any], list[Any]]:
 
 
 def is_closed(operation: Mapping[str, Any]) -> bool:
-    """Whether the description says all of what is taken. Of a text it does not: a time zone has to exist."""
+    """Return True if the schema fully defines the valid values. For free text such as a time zone it does not."""
     queries = [one["schema"] for one in operation.get("parameters", ()) if one["in"] == "query"]
     return "requestBody" not in operation and all(any(closed_values(schema)) for schema in queries)
 
 
-def test_every_value_that_a_parameter_says_it_takes_is_taken_and_none_beside_them(site: Site) -> None:
+def test_parameters_accept_exactly_their_described_values(site: Site) -> None:
     seen = []
     for path, operations in site.document["paths"].items():
         for parameter in operations.get("get", {}).get("parameters", ()):
@@ -162,7 +162,7 @@ def test_every_value_that_a_parameter_says_it_takes_is_taken_and_none_beside_the
     assert len(set(seen)) >= 10
 
 
-def test_the_description_is_one_by_its_own_standard(site: Site) -> None:
+def test_the_document_is_valid_openapi(site: Site) -> None:
     identities = [found["operationId"] for one in site.document["paths"].values() for found in one.values()]
     assert len(set(identities)) == len(identities)
     text = json.dumps(site.document)
@@ -172,7 +172,7 @@ def test_the_description_is_one_by_its_own_standard(site: Site) -> None:
         jsonschema.Draft202012Validator.check_schema(shape)
 
 
-def test_no_request_within_the_description_or_beside_it_gets_another_answer(site: Site) -> None:
+def test_generated_requests_get_only_described_responses(site: Site) -> None:
     schema = schemathesis.openapi.from_dict(site.document)
     tried: list[str] = []
     limits = settings(

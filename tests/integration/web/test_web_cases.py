@@ -1,4 +1,4 @@
-"""The web cases on one daemon, behind a proxy that serves it below a path: requests, zones, and the tail of a log."""
+"""Runs the web cases against one daemon behind a proxy with a path prefix."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ PREFIX = "/tools/cron"
 DEADLINE = 60.0
 
 
-class Below(BaseRequestHandler):
-    """Takes the prefix off the first line and passes everything else on, as it comes."""
+class PrefixProxy(BaseRequestHandler):
+    """A proxy that strips the path prefix and forwards everything else unbuffered."""
 
     target = 0
 
@@ -59,7 +59,7 @@ class Deployment:
         jobs = [{"name": case["id"], **case["input"]["job"]} for case in SENT if "job" in case["input"]]
         look = {"command": "true", "schedule": "*/3 * * * * * *"}
         zones = [{"name": case["id"], **look, **case["input"].get("job", {})} for case in SEEN]
-        # Lines come in two halves with a wait between that the test ends, so that a reader is there for some of them.
+        # The job waits for the test halfway through its output, so that a reader sees some lines live.
         tails = [
             {
                 "name": case["id"],
@@ -77,7 +77,7 @@ class Deployment:
         self.log = (directory / "log").open("w+b")
         command = [sys.executable, "-m", "cronstable", "-c", str(config)]
         self.process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
-        self.proxy = ThreadingTCPServer(("127.0.0.1", 0), type("To", (Below,), {"target": self.port}))
+        self.proxy = ThreadingTCPServer(("127.0.0.1", 0), type("To", (PrefixProxy,), {"target": self.port}))
         self.proxy.daemon_threads = True
         threading.Thread(target=self.proxy.serve_forever, daemon=True).start()
         self.http = httpx.Client(base_url=f"http://127.0.0.1:{self.port}", trust_env=False, timeout=DEADLINE)
@@ -138,8 +138,8 @@ def test_a_request_is_answered_as_its_case_says(case: dict[str, Any], site: Depl
             assert json.loads(body)[key] == (case["id"] if value == "JOB" else value)
 
 
-def lines_of(site: Deployment, address: str, job: str, last: str, most: int) -> tuple[list[str], str, bool]:
-    """At most so many lines of a tail, the id of the last one, and whether the end came."""
+def read_lines(site: Deployment, address: str, job: str, last: str, most: int) -> tuple[list[str], str, bool]:
+    """Read a limited number of log lines. Return them, the last id, and whether the stream ended."""
     lines: list[str] = []
     with site.http.stream("GET", f"{address}/jobs/{job}/logs", headers={"Last-Event-ID": last}) as answer:
         assert answer.headers["content-type"] == "text/event-stream"
@@ -162,7 +162,7 @@ def lines_of(site: Deployment, address: str, job: str, last: str, most: int) -> 
 
 @pytest.mark.parametrize("proxied", [False, True], ids=["direct", "below-a-path"])
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["id"]) for case in TAILED])
-def test_a_tail_that_is_dropped_goes_on_where_it_was(case: dict[str, Any], site: Deployment, proxied: bool) -> None:
+def test_an_interrupted_log_stream_resumes(case: dict[str, Any], site: Deployment, proxied: bool) -> None:
     assert case["expected"] == {"no_line_lost_or_doubled": True, "works_behind_path_prefix_proxy": True}
     job, drop_after = case["id"], case["input"].get("drop_after", 10)
     address = site.below if proxied else ""
@@ -170,7 +170,7 @@ def test_a_tail_that_is_dropped_goes_on_where_it_was(case: dict[str, Any], site:
     gate.unlink(missing_ok=True)
     run = site.http.post(f"/jobs/{job}/start").json()["run_id"]
     site.until(lambda: site.http.get(f"/jobs/{job}").json()["running"])
-    lines, last, over = lines_of(site, address, job, "", drop_after)
+    lines, last, over = read_lines(site, address, job, "", drop_after)
     assert last.startswith(f"{run}:")
     gate.touch()
     if case["input"].get("next_run"):
@@ -179,19 +179,19 @@ def test_a_tail_that_is_dropped_goes_on_where_it_was(case: dict[str, Any], site:
         site.http.post(f"/jobs/{job}/start")
         site.until(lambda: site.http.get(f"/jobs/{job}").json()["running"])
     while not over:
-        more, last, over = lines_of(site, address, job, last, drop_after)
+        more, last, over = read_lines(site, address, job, last, drop_after)
         lines += more
     gate.touch()
     assert lines == [str(n) for n in range(1, 2 * half(case) + 1)]
     site.until(lambda: not site.http.get(f"/jobs/{job}").json()["running"])
 
 
-def test_looking_moves_no_slot_and_every_time_has_its_offset(site: Deployment) -> None:
+def test_reads_do_not_move_occurrences_and_times_have_offsets(site: Deployment) -> None:
     for case in SEEN:
         job = case["id"]
         for path in case["input"].get("paths", ["/jobs"]) * 3:
             site.http.get(path.replace("JOB", job))
-            # Later than the next slot it would have been moved. Negative: due, and not started yet.
+            # A larger value would mean that the occurrence moved. A negative one is due but not started yet.
             assert site.http.get(f"/jobs/{job}").json()["scheduled_in"] <= 3.0
     for case in SEEN:
         runs = site.until(partial(two_runs, site, case["id"]))

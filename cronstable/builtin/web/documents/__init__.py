@@ -1,1 +1,1 @@
-"""What the web API tells, made from the host's snapshot."""
+"""Builds the response bodies of the HTTP API from host snapshots."""

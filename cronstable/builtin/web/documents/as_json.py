@@ -1,8 +1,7 @@
-"""The JSON documents of the API, from a snapshot: pure functions (reference 7.2 to 7.4)."""
+"""Pure functions that build the API's JSON documents from a host snapshot."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 import math
 import shlex
@@ -11,7 +10,6 @@ from datetime import UTC, datetime
 
 from cronstable.api import (
     ClusterPolicy,
-    ClusterView,
     Decided,
     DecisionRecord,
     Event,
@@ -34,20 +32,21 @@ from cronstable.api import (
     RunStarted,
     Tally,
     describe,
+    hrw_owner,
 )
 
 SPREAD = "spread"
 
 
 def dumps(value: Json) -> bytes:
-    """Compact JSON as UTF-8. Text that is not valid Unicode (undecodable output) is written as escapes."""
+    """Encode ``value`` as compact ASCII JSON. Lone surrogates from undecodable output become escapes."""
     return json.dumps(value, separators=(",", ":"), allow_nan=False).encode("ascii")
 
 
-def iso(wall: float | None) -> str | None:
-    """Wall seconds as ISO 8601 in UTC with its offset; None stays None.
+def format_time(wall: float | None) -> str | None:
+    """Format a Unix time as ISO 8601 in UTC.
 
-    None too for what no calendar holds: the expiry in a lease comes from a file that anybody may have edited.
+    Returns None for None and for a time that is out of range, such as the expiry in a damaged lease file.
     """
     try:
         return None if wall is None else datetime.fromtimestamp(wall, UTC).isoformat()
@@ -55,14 +54,14 @@ def iso(wall: float | None) -> str | None:
         return None
 
 
-def countdown(snapshot: HostSnapshot, name: str, wall: float) -> float | None:
-    """Seconds from ``wall`` to the next occurrence (negative when it is due and not started yet), None for never."""
+def _compute_countdown(snapshot: HostSnapshot, name: str, wall: float) -> float | None:
+    """Return the seconds until a job's next occurrence (negative if overdue), or None if it has none."""
     due = snapshot.next_fires.get(name)
     return None if due is None else round(due - wall, 6)
 
 
-def never_fires(snapshot: HostSnapshot, job: Job) -> bool:
-    """True when no occurrence lies ahead of an enabled job with a time schedule, or of a disabled one's schedule."""
+def _has_no_future_run(snapshot: HostSnapshot, job: Job) -> bool:
+    """Return True if the job's schedule has no future occurrence. An ``@reboot`` job returns False."""
     if job.schedule.reboot:
         return False
     if job.name in snapshot.next_fires:
@@ -70,75 +69,75 @@ def never_fires(snapshot: HostSnapshot, job: Job) -> bool:
     return job.schedule.never_fires
 
 
-def run_entry(record: RunRecord) -> dict[str, Json]:
-    """One finished run or skip."""
+def describe_run(record: RunRecord) -> dict[str, Json]:
+    """Return the JSON object for a finished run or a skip."""
     return {
         "outcome": record.outcome.value,
         "exit_code": record.exit_code,
-        "started_at": iso(record.started_at),
-        "finished_at": iso(record.finished_at),
-        "duration": _seconds(record.duration),
+        "started_at": format_time(record.started_at),
+        "finished_at": format_time(record.finished_at),
+        "duration": _round(record.duration),
         "fail_reason": record.fail_reason,
         "skip_reason": record.skip_reason,
-        "resources": resources_entry(record.resources),
-        "ranAt": iso(record.finished_at),
+        "resources": _describe_usage(record.resources),
+        "ranAt": format_time(record.finished_at),
     }
 
 
-def resources_entry(used: Resources | None) -> Json:
-    """What a run used, null when nothing was sampled."""
+def _describe_usage(used: Resources | None) -> Json:
+    """Return a run's CPU and memory use as JSON, or None if it was not sampled."""
     if used is None:
         return None
     return {
-        "cpu_user_seconds": _seconds(used.cpu_user),
-        "cpu_system_seconds": _seconds(used.cpu_system),
-        "cpu_total_seconds": _seconds(used.cpu),
+        "cpu_user_seconds": _round(used.cpu_user),
+        "cpu_system_seconds": _round(used.cpu_system),
+        "cpu_total_seconds": _round(used.cpu),
         "max_rss_bytes": used.max_rss,
         "samples": used.taken,
     }
 
 
-def running_resources(running: Sequence[Resources]) -> Json:
-    """What the living runs of a job use now, together."""
+def sum_resources(running: Sequence[Resources]) -> dict[str, Json]:
+    """Return the combined CPU and memory use of a job's active runs."""
     return {
-        "cpu_percent": _seconds(sum(used.cpu_percent for used in running)),
-        "cpu_seconds": _seconds(sum(used.cpu for used in running)),
+        "cpu_percent": _round(sum(used.cpu_percent for used in running)),
+        "cpu_seconds": _round(sum(used.cpu for used in running)),
         "rss_bytes": sum(used.rss for used in running),
         "instances": len(running),
     }
 
 
-def runs_document(name: str, records: Sequence[RunRecord], node: str) -> dict[str, Json]:
-    """GET /jobs/{name}/runs: newest first, with figures over those runs; of ``node`` where a record does not say."""
+def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> dict[str, Json]:
+    """Return the body of GET /jobs/{name}/runs. ``node`` is used for records without a node name."""
     return {
         "name": name,
-        "runs": [{**run_entry(r), **_which(r), "node": r.node or node} for r in reversed(records)],
-        "stats": stats_of(records),
+        "runs": [{**describe_run(r), **_identify_run(r), "node": r.node or node} for r in reversed(records)],
+        "stats": compute_stats(records),
     }
 
 
-def _which(record: RunRecord) -> dict[str, Json]:
-    """Which attempt at which occurrence a row is about; of a skip there is no more than its scheduled time."""
+def _identify_run(record: RunRecord) -> dict[str, Json]:
+    """Return the fields that identify a run. A skip has only its scheduled time."""
     if record.key.run_id:
-        return _key(record.key)
-    return {"run_id": None, "scheduled_at": iso(record.key.scheduled_at), "attempt": None, "trigger": None}
+        return _describe_key(record.key)
+    return {"run_id": None, "scheduled_at": format_time(record.key.scheduled_at), "attempt": None, "trigger": None}
 
 
-def decisions_body(name: str, records: Sequence[DecisionRecord]) -> bytes:
-    """GET /jobs/{name}/decisions, in the order given.
+def encode_decisions(name: str, records: Sequence[DecisionRecord]) -> bytes:
+    """Return the encoded body of GET /jobs/{name}/decisions.
 
-    Entry by entry: one call of the encoder for ten thousand of them would hold every other thread up until it is done.
+    Entries are encoded one by one, because a single large ``dumps`` call would block all other threads.
     """
-    return b'{"job":%b,"decisions":[%b]}' % (dumps(name), b",".join(dumps(decision_entry(r)) for r in records))
+    return b'{"job":%b,"decisions":[%b]}' % (dumps(name), b",".join(dumps(describe_decision(r)) for r in records))
 
 
-def decision_entry(record: DecisionRecord) -> dict[str, Json]:
-    """Why a job ran, was skipped or waits, once. JSON has no infinity: such a figure is sent as text."""
+def describe_decision(record: DecisionRecord) -> dict[str, Json]:
+    """Return the JSON object for a decision. Infinity and NaN become strings, because JSON lacks them."""
     decision = record.decision
     return {
         "node": record.node,
-        "scheduled_at": iso(record.scheduled_at),
-        "decided_at": iso(record.decided_at),
+        "scheduled_at": format_time(record.scheduled_at),
+        "decided_at": format_time(record.decided_at),
         "verdict": decision.verdict.value,
         "reason": decision.reason.value,
         "evidence": {
@@ -150,10 +149,12 @@ def decision_entry(record: DecisionRecord) -> dict[str, Json]:
     }
 
 
-def job_parts(snapshot: HostSnapshot, job: Job, *, words: bool = True) -> tuple[dict[str, Json], dict[str, Json]]:
-    """What a job's entry says before and after ``scheduled_in``, the only field that changes all the time.
+def describe_job_parts(
+    snapshot: HostSnapshot, job: Job, *, words: bool = True
+) -> tuple[dict[str, Json], dict[str, Json]]:
+    """Return a job's JSON fields before and after ``scheduled_in``, the only field that changes constantly.
 
-    ``words``: with its schedule in words, which are a fifth of most entries.
+    ``words`` adds the field ``schedule_words``.
     """
     options = job.options
     live = snapshot.live.get(job.name, ())
@@ -173,63 +174,68 @@ def job_parts(snapshot: HostSnapshot, job: Job, *, words: bool = True) -> tuple[
         "pids": [run.pid for run in live],
     }
     after: dict[str, Json] = {
-        "never_fires": never_fires(snapshot, job),
-        "schedule_findings": schedule_findings(job),
-        "last_run": run_entry(history[-1]) if history else None,
-        "failing": failing(snapshot, job),
-        "history": [{"outcome": r.outcome.value, "duration": _seconds(r.duration)} for r in history],
-        "paused": None if paused is None else pause_entry(paused),
-        **_conditional(snapshot, job),
+        "never_fires": _has_no_future_run(snapshot, job),
+        "schedule_findings": [{"message": text} for text in job.schedule.findings()],
+        "last_run": describe_run(history[-1]) if history else None,
+        "failing": _is_failing(snapshot, job),
+        "history": [{"outcome": r.outcome.value, "duration": _round(r.duration)} for r in history],
+        "paused": None if paused is None else describe_pause(paused),
+        **_describe_optional_fields(snapshot, job),
     }
     return before, after
 
 
-def pause_entry(pause: Pause) -> dict[str, Json]:
-    """A pause: since when and until when, and who asked for it."""
+def describe_pause(pause: Pause) -> dict[str, Json]:
+    """Return the JSON object for a job's pause."""
     return {
-        "since": iso(pause.since),
-        "until": iso(pause.until),
+        "since": format_time(pause.since),
+        "until": format_time(pause.until),
         "note": pause.note,
         "by": pause.by,
         "channel": pause.channel,
     }
 
 
-def event_data(event: Event) -> dict[str, Json]:
-    """What GET /events says of an event."""
+def describe_event(event: Event) -> dict[str, Json]:
+    """Return the ``data`` of an event in GET /events."""
     match event:
         case RunStarted(run):
-            return {"job": run.key.job, **_key(run.key), "pid": run.pid, "started_at": iso(run.started_at)}
+            return {
+                "job": run.key.job,
+                **_describe_key(run.key),
+                "pid": run.pid,
+                "started_at": format_time(run.started_at),
+            }
         case RunFinished(record):
-            return {"job": record.key.job, **_which(record), **run_entry(record)}
+            return {"job": record.key.job, **_identify_run(record), **describe_run(record)}
         case Decided(decided):
-            return {"job": decided.job, **decision_entry(decided)}
+            return {"job": decided.job, **describe_decision(decided)}
         case LeaderChanged():
-            who: dict[str, Json] = {"node": event.node, "is_leader": event.is_leader, "leader": event.leader}
-            return {**who, "reason": event.reason, "at": iso(event.at)}
+            leadership: dict[str, Json] = {"node": event.node, "is_leader": event.is_leader, "leader": event.leader}
+            return {**leadership, "reason": event.reason, "at": format_time(event.at)}
         case QuorumChanged():
-            return {"node": event.node, "quorate": event.quorate, "reason": event.reason, "at": iso(event.at)}
+            return {"node": event.node, "quorate": event.quorate, "reason": event.reason, "at": format_time(event.at)}
         case Reloaded():
-            return {"ok": event.ok, "error": event.error, "job_set_id": event.job_set_id, "at": iso(event.at)}
+            return {"ok": event.ok, "error": event.error, "job_set_id": event.job_set_id, "at": format_time(event.at)}
 
 
-def _key(key: RunKey) -> dict[str, Json]:
+def _describe_key(key: RunKey) -> dict[str, Json]:
     return {
         "run_id": key.run_id,
-        "scheduled_at": iso(key.scheduled_at),
+        "scheduled_at": format_time(key.scheduled_at),
         "attempt": key.attempt,
         "trigger": key.trigger.value,
     }
 
 
-def job_entry(snapshot: HostSnapshot, job: Job, wall: float) -> dict[str, Json]:
-    """One entry of GET /jobs (reference 7.3)."""
-    before, after = job_parts(snapshot, job)
-    return {**before, "scheduled_in": countdown(snapshot, job.name, wall), **after}
+def describe_job(snapshot: HostSnapshot, job: Job, wall: float) -> dict[str, Json]:
+    """Return the body of GET /jobs/{name}."""
+    before, after = describe_job_parts(snapshot, job)
+    return {**before, "scheduled_in": _compute_countdown(snapshot, job.name, wall), **after}
 
 
-def status_entries(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]]:
-    """GET /status as JSON."""
+def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]]:
+    """Return the JSON entries of GET /status."""
     entries: list[dict[str, Json]] = []
     for job in snapshot.jobs.values():
         entry: dict[str, Json] = {"job": job.name}
@@ -240,20 +246,20 @@ def status_entries(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]]
         elif job.schedule.reboot:
             entry |= {"status": "scheduled", "scheduled_in": "@reboot"}
         else:
-            entry |= {"status": "scheduled", "scheduled_in": countdown(snapshot, job.name, wall)}
-            if never_fires(snapshot, job):
+            entry |= {"status": "scheduled", "scheduled_in": _compute_countdown(snapshot, job.name, wall)}
+            if _has_no_future_run(snapshot, job):
                 entry["never_fires"] = True
         entries.append(entry)
     return entries
 
 
-def status_text(entries: Iterable[dict[str, Json]]) -> str:
-    """GET /status as lines, one a job; a line break in a name is shown escaped."""
-    return "\n".join(f"{_one_line(str(entry['job']))}: {_status_words(entry)}" for entry in entries)
+def format_status(entries: Iterable[dict[str, Json]]) -> str:
+    """Format the entries of GET /status as one line per job. Line breaks in names are escaped."""
+    return "\n".join(f"{_escape_name(str(entry['job']))}: {_format_job_status(entry)}" for entry in entries)
 
 
-def summary(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
-    """GET /summary."""
+def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
+    """Return the body of GET /summary."""
     jobs = snapshot.jobs.values()
     enabled = [job for job in jobs if job.options.enabled]
     due = [(t, job.name) for job in enabled if (t := snapshot.next_fires.get(job.name)) is not None]
@@ -261,31 +267,31 @@ def summary(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
     return {
         "version": snapshot.version,
         "node_name": snapshot.node_name,
-        "generated_at": iso(wall),
+        "generated_at": format_time(wall),
         "jobs": {
             "total": len(jobs),
             "enabled": len(enabled),
             "disabled": len(jobs) - len(enabled),
             "running": sum(1 for job in jobs if snapshot.live.get(job.name)),
             "paused": sum(1 for job in jobs if job.name in snapshot.paused),
-            "failing": sum(1 for job in enabled if failing(snapshot, job)),
-            "never_fires": sum(1 for job in enabled if never_fires(snapshot, job)),
+            "failing": sum(1 for job in enabled if _is_failing(snapshot, job)),
+            "never_fires": sum(1 for job in enabled if _has_no_future_run(snapshot, job)),
         },
         "next_fire": None
         if soonest is None
-        else {"job": soonest[1], "in": round(soonest[0] - wall, 6), "at": iso(soonest[0])},
+        else {"job": soonest[1], "in": round(soonest[0] - wall, 6), "at": format_time(soonest[0])},
         "reload": {
             "ok": snapshot.reload.ok,
-            "at": iso(snapshot.reload.at),
-            "last_success": iso(snapshot.reload.last_success),
+            "at": format_time(snapshot.reload.at),
+            "last_success": format_time(snapshot.reload.last_success),
             "error": snapshot.reload.error,
         },
-        "cluster": _cluster_summary(snapshot),
+        "cluster": _summarize_cluster(snapshot),
     }
 
 
-def cluster_document(snapshot: HostSnapshot) -> dict[str, Json]:
-    """GET /cluster (reference 7.4): no section, a section that does not work, or the view."""
+def describe_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the body of GET /cluster."""
     view = snapshot.cluster
     if not snapshot.cluster_configured:
         return {"enabled": False, "peers": []}
@@ -315,35 +321,35 @@ def cluster_document(snapshot: HostSnapshot) -> dict[str, Json]:
         "quorate": view.quorate,
         "leader": None if view.distribution == SPREAD else view.leader,
         "is_leader": view.is_leader and view.distribution != SPREAD,
-        "peers": [] if lease else [peer_entry(peer) for peer in view.peers],
+        "peers": [] if lease else [_describe_peer(peer) for peer in view.peers],
     }
     if view.lease is not None:
-        document["lease"] = lease_entry(view.lease)
-        document["claims"] = claims_entry(snapshot.tally)
+        document["lease"] = _describe_lease(view.lease)
+        document["claims"] = _describe_claims(snapshot.tally)
         document["fleet"] = snapshot.fleet is not None
     else:
-        document["node_stats"] = _own_stats(snapshot.fleet)
+        document["node_stats"] = _find_own_stats(snapshot.fleet)
     return document
 
 
-def _own_stats(fleet: FleetReport | None) -> Json:
-    """How loaded this node tells its peers that it is; None when it does not tell them."""
+def _find_own_stats(fleet: FleetReport | None) -> Json:
+    """Return the load figures that this node shares with its peers, or None if it shares none."""
     own = next((node for node in fleet.nodes if node.get("self")), None) if fleet is not None else None
     return None if own is None else own.get("node_stats")
 
 
-def claims_entry(tally: Tally) -> dict[str, Json]:
-    """How this node's writes to the claim log were answered since its start, and what it started late."""
-    won = tally.claims.get("won", 0)
-    return {"won": won, "other": sum(tally.claims.values()) - won, "catch_ups": tally.catch_ups}
+def _describe_claims(counters: Tally) -> dict[str, Json]:
+    """Return this node's counts of claim log appends and catch-up runs since its start."""
+    won = counters.claims.get("won", 0)
+    return {"won": won, "other": sum(counters.claims.values()) - won, "catch_ups": counters.catch_ups}
 
 
-def fleet_document(snapshot: HostSnapshot) -> dict[str, Json]:
-    """GET /fleet (reference 7.5): the runs of every node, where nodes tell each other; display only."""
+def describe_fleet(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the body of GET /fleet."""
     view, fleet = snapshot.cluster, snapshot.fleet
     if fleet is None:
         return {"enabled": False, "nodes": []}
-    # Nodes also tell each other when the election beside them could not start.
+    # Nodes exchange their status even if the election backend failed to start.
     return {
         "enabled": True,
         "backend": fleet.source if view is None else view.backend,
@@ -355,8 +361,8 @@ def fleet_document(snapshot: HostSnapshot) -> dict[str, Json]:
     }
 
 
-def lease_entry(lease: LeaseView) -> dict[str, Json]:
-    """The ``lease`` block: the backend's own entries, then who holds it; ``fence`` where the backend has one."""
+def _describe_lease(lease: LeaseView) -> dict[str, Json]:
+    """Return the ``lease`` object of GET /cluster, including the backend's own fields."""
     fields = dict(lease.fields)
     entry: dict[str, Json] = {key: value for key, value in fields.items() if key != "leaseId"}
     entry |= {"identity": lease.identity, "holder": lease.holder}
@@ -364,26 +370,26 @@ def lease_entry(lease: LeaseView) -> dict[str, Json]:
         entry["leaseId"] = fields["leaseId"]
     if lease.fence is not None:
         entry["fence"] = lease.fence
-    entry["expiry"] = iso(lease.expiry)
+    entry["expiry"] = format_time(lease.expiry)
     return entry
 
 
-def peer_entry(peer: PeerView) -> dict[str, Json]:
-    """One of ``peers``."""
+def _describe_peer(peer: PeerView) -> dict[str, Json]:
+    """Return one entry of ``peers`` in GET /cluster."""
     return {
         "host": peer.host,
         "status": peer.status.value,
         "node_name": peer.node_name,
         "job_set_id": peer.job_set_id,
-        "last_seen": iso(peer.last_seen),
+        "last_seen": format_time(peer.last_seen),
         "last_error": peer.last_error,
         "mismatch_streak": peer.mismatch_streak,
         "node_stats": None if peer.node_stats is None else dict(peer.node_stats),
     }
 
 
-def not_ready(snapshot: HostSnapshot) -> str | None:
-    """Why this node is not ready, None when it is (GET /readyz). Says nothing that needs a token."""
+def explain_not_ready(snapshot: HostSnapshot) -> str | None:
+    """Return why this node is not ready, or None if it is. The text is public, so it holds no details."""
     if snapshot.stopping:
         return "shutting down"
     if snapshot.reload.last_success <= 0:
@@ -395,49 +401,27 @@ def not_ready(snapshot: HostSnapshot) -> str | None:
     return None
 
 
-def schedule_findings(job: Job) -> list[Json]:
-    """What the linter says about a job's schedule."""
-    return [{"message": text} for text in job.schedule.findings()]
-
-
-def owner(job: str, nodes: Iterable[str]) -> str | None:
-    """The node that rendezvous hashing gives ``job`` to, None without nodes (reference, 'Conventions')."""
-
-    def weight(node: str) -> tuple[int, str]:
-        return int.from_bytes(hashlib.sha256(f"{job}\0{node}".encode()).digest()[:8], "big"), node
-
-    return max(nodes, key=weight, default=None)
-
-
-def cluster_owner(view: ClusterView, job: Job) -> str | None:
-    """Who runs ``job`` under spread; None when nobody does (a Leader job without quorum)."""
-    prefer = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
-    return owner(job.name, view.available_owners if prefer else view.owners)
-
-
-def _conditional(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
+def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
     options = job.options
     live = snapshot.live.get(job.name, ())
     entry: dict[str, Json] = {}
     schedule = job.schedule
-    if schedule.resolved != schedule.text and not schedule.text.startswith(
-        "@"
-    ):  # nicknames resolve too, to no surprise
+    if schedule.resolved != schedule.text and not schedule.text.startswith("@"):
         entry["schedule_resolved"] = schedule.resolved
     if running := [snapshot.resources[run.key.run_id] for run in live if run.key.run_id in snapshot.resources]:
-        entry["running_resources"] = running_resources(running)
+        entry["running_resources"] = sum_resources(running)
     if job.name in snapshot.reboot_pending:
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
         entry["queued"] = True
     if isinstance(limits := options.raw.get("sla"), dict):
-        entry["sla"] = _sla(limits, snapshot.late.get(job.name, ()))
+        entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
     if (retry := snapshot.retries.get(job.name)) is not None:
         entry["retry"] = {
             "attempt": retry.attempt,
             "maxAttempts": retry.maximum,
-            "nextRetryAt": iso(retry.at),
-            "delaySeconds": _seconds(retry.delay),
+            "nextRetryAt": format_time(retry.at),
+            "delaySeconds": _round(retry.delay),
         }
     if options.raw.get("concurrencyScope") == "cluster":
         slot = snapshot.slots.get(job.name)
@@ -454,27 +438,28 @@ def _conditional(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
         view = snapshot.cluster
         spread = view is not None and view.distribution == SPREAD
         if view is not None and spread and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
-            entry["clusterOwner"] = cluster_owner(view, job)
+            prefer = options.cluster_policy is ClusterPolicy.PREFER_LEADER
+            entry["clusterOwner"] = hrw_owner(job.name, view.available_owners if prefer else view.owners)
     return entry
 
 
-def _sla(limits: dict[str, Json], late: Sequence[Lateness]) -> Json:
+def _describe_sla(limits: dict[str, Json], late: Sequence[Lateness]) -> Json:
     return {
         "thresholds": limits,
         "state": "late" if late else "ok",
         "breaches": [
             {
-                "check": one.check,
-                "since": iso(one.since),
-                "observed_seconds": _seconds(one.observed),
-                "threshold_seconds": one.threshold,
+                "check": breach.check,
+                "since": format_time(breach.since),
+                "observed_seconds": _round(breach.observed),
+                "threshold_seconds": breach.threshold,
             }
-            for one in late
+            for breach in late
         ],
     }
 
 
-def _cluster_summary(snapshot: HostSnapshot) -> dict[str, Json]:
+def _summarize_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
     view = snapshot.cluster
     if not snapshot.cluster_configured:
         return {"enabled": False}
@@ -490,51 +475,51 @@ def _cluster_summary(snapshot: HostSnapshot) -> dict[str, Json]:
     }
 
 
-def failing(snapshot: HostSnapshot, job: Job) -> bool:
-    """Whether an enabled job's last run that came to a verdict failed; skips and cancelled runs say nothing."""
+def _is_failing(snapshot: HostSnapshot, job: Job) -> bool:
+    """Return True if the job is enabled and its last run failed. Skips and cancelled runs are ignored."""
     last = snapshot.last_runs.get(job.name)
     return job.options.enabled and last is not None and last.failing
 
 
-def stats_of(records: Sequence[RunRecord]) -> dict[str, Json]:
-    """Figures over runs; skips are no runs, and cancelled ones do not count towards the success rate."""
+def compute_stats(records: Sequence[RunRecord]) -> dict[str, Json]:
+    """Return run statistics. Skips are ignored, and cancelled runs do not count towards the success rate."""
     runs = [r for r in records if r.outcome is not Outcome.SKIPPED]
     count = {outcome: sum(1 for r in runs if r.outcome is outcome) for outcome in Outcome}
     durations = [r.duration for r in runs if r.duration is not None]
-    judged = len(runs) - count[Outcome.CANCELLED]
+    rated = len(runs) - count[Outcome.CANCELLED]
     return {
         "total": len(runs),
         "success": count[Outcome.SUCCESS],
         "failure": count[Outcome.FAILURE],
         "cancelled": count[Outcome.CANCELLED],
         "unknown": count[Outcome.UNKNOWN],
-        "success_rate": round(count[Outcome.SUCCESS] / judged, 6) if judged else None,
-        "avg_duration": _seconds(sum(durations) / len(durations)) if durations else None,
-        "min_duration": _seconds(min(durations, default=None)),
-        "max_duration": _seconds(max(durations, default=None)),
-        "last_duration": _seconds(durations[-1]) if durations else None,
-        **_figures("cpu_seconds", [r.resources.cpu for r in runs if r.resources is not None]),
-        **_figures("rss_bytes", [r.resources.max_rss for r in runs if r.resources is not None]),
+        "success_rate": round(count[Outcome.SUCCESS] / rated, 6) if rated else None,
+        "avg_duration": _round(sum(durations) / len(durations)) if durations else None,
+        "min_duration": _round(min(durations, default=None)),
+        "max_duration": _round(max(durations, default=None)),
+        "last_duration": _round(durations[-1]) if durations else None,
+        **_summarize_values("cpu_seconds", [r.resources.cpu for r in runs if r.resources is not None]),
+        **_summarize_values("rss_bytes", [r.resources.max_rss for r in runs if r.resources is not None]),
     }
 
 
-def _figures(what: str, values: Sequence[float]) -> dict[str, Json]:
+def _summarize_values(name: str, values: Sequence[float]) -> dict[str, Json]:
     return {
-        f"avg_{what}": _seconds(sum(values) / len(values)) if values else None,
-        f"max_{what}": _seconds(max(values, default=None)),
-        f"last_{what}": _seconds(values[-1]) if values else None,
+        f"avg_{name}": _round(sum(values) / len(values)) if values else None,
+        f"max_{name}": _round(max(values, default=None)),
+        f"last_{name}": _round(values[-1]) if values else None,
     }
 
 
-def _seconds(value: float | None) -> float | None:
+def _round(value: float | None) -> float | None:
     return None if value is None else round(value, 6)
 
 
-def _one_line(name: str) -> str:
+def _escape_name(name: str) -> str:
     return name if name.isprintable() else json.dumps(name, ensure_ascii=False)[1:-1]
 
 
-def _status_words(entry: dict[str, Json]) -> str:
+def _format_job_status(entry: dict[str, Json]) -> str:
     pids = entry.get("pid")
     wait = entry.get("scheduled_in")
     if isinstance(pids, list):
@@ -544,12 +529,12 @@ def _status_words(entry: dict[str, Json]) -> str:
     if entry.get("never_fires"):
         return "no future runs (check the schedule)"
     if isinstance(wait, int | float):
-        return f"scheduled (in {_span(wait)})"
+        return f"scheduled (in {_format_duration(wait)})"
     return "scheduled (@reboot)" if wait == "@reboot" else "scheduled"
 
 
-def _span(seconds: float) -> str:
-    """A duration in its largest whole unit: ``3 hours``."""
+def _format_duration(seconds: float) -> str:
+    """Format a duration in its largest whole unit, such as ``3 hours``."""
     for size, unit in ((86_400, "day"), (3_600, "hour"), (60, "minute")):
         if seconds >= size:
             count = int(seconds // size)

@@ -1,226 +1,122 @@
-"""Documents that are polled, kept as bytes between changes: GET /jobs and GET /cluster."""
+"""Caches the bodies of GET /jobs and GET /status, which are large and often polled."""
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Callable, Hashable, Sequence
+import asyncio
+from collections.abc import Callable
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
-import anyio
 import anyio.lowlevel
 from msgspec import Struct
 
-from cronstable.api import EpochSeconds, HostSnapshot, Job, LastRun, LiveRun, Pause, RunRecord, Seconds
-from cronstable.builtin.web.documents.as_json import cluster_document, dumps, job_parts
-from cronstable.builtin.web.server.cached_responses import CachedBody
+from cronstable.api import HostSnapshot, Job, Json, Seconds
+from cronstable.builtin.web.documents.as_json import describe_job_parts, describe_status, dumps
+from cronstable.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable.builtin.web.server.routes import JSON
 
-FRESH: Final[Seconds] = 0.2
-"""A rendered list whose facts have not changed is sent again for this long; its countdowns are that old at most."""
+MAX_COUNTDOWN_AGE: Final[Seconds] = 0.2
+"""Seconds for which a body is reused if only its countdowns have changed."""
+ENTRIES_PER_TURN: Final = 20
+"""Number of job entries encoded in a row before the event loop runs other work."""
 
-AT_ONCE: Final = 20
-"""Entries made in a row before others on the event loop get a turn: some milliseconds."""
-
-_JobFacts: TypeAlias = tuple[
-    Job, tuple[LiveRun, ...], tuple[RunRecord, ...], LastRun | None, Pause | None, bool, bool, bool, Hashable, object
-]  # a tuple: comparing two of them a thousand times in a poll has to cost nothing
-
-
-class Rendered(Struct, frozen=True):
-    """A list and the weak entity tag of what it says, countdowns aside."""
-
-    kept: CachedBody
-    etag: str
+# Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
+_get_status_inputs = attrgetter("next_fires", "live")
+_get_run_inputs = attrgetter(
+    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources"
+)
+_get_cluster_inputs = attrgetter("election_configured", "cluster", "slots")
 
 
 class _Entry(Struct, frozen=True):
-    """A job's entry around its countdown, and all that it was made of."""
+    """A job's encoded JSON before and after its countdown, and the inputs that it was built from."""
 
-    facts: _JobFacts
+    inputs: object
     before: bytes
     after: bytes
 
 
 class JobsDocument:
-    """GET /jobs. An entry is made again only when something about its job changed.
+    """The body of GET /jobs. A job's entry is encoded again only when the job changes.
 
-    The entity tag leaves the countdowns out: a 304 says that the list a client has is right but for the time that
-    passed since its ``Date``. (With them in, no two answers would ever be equal.)
+    The entity tag ignores the countdowns. Otherwise it would differ in every response.
     """
 
     def __init__(self, *, words: bool) -> None:
-        """``words``: with the schedules in words."""
         self._words = words
         self._entries: dict[str, _Entry] = {}
-        self._fires: tuple[EpochSeconds | None, ...] = ()
-        self._seen: HostSnapshot | None = None
+        self._jobs: object = None
+        self._inputs: object = None
         self._etag = ""
-        self._rendered: Rendered | None = None
+        self._cached: CachedBody | None = None
         self._rendered_at = 0.0
-        self._busy = anyio.Lock()
+        self._lock = asyncio.Lock()
 
-    async def render(self, snapshot: HostSnapshot, wall: float) -> Rendered:
-        """The list as of ``wall``. Lets others run while many entries have to be made."""
-        if (kept := self.fresh(snapshot, wall)) is not None:
-            return kept
-        async with self._busy:
-            if (kept := self.fresh(snapshot, wall)) is not None:
-                return kept
-            await self._refresh(snapshot)
-            body = CachedBody(self._body(wall), JSON, {"ETag": self._etag, "Vary": "Accept-Encoding"})
-            self._rendered, self._rendered_at = Rendered(body, self._etag), wall
-            return self._rendered
+    async def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
+        """Return the job list with countdowns from the Unix time ``wall``."""
+        inputs = _get_status_inputs(snapshot), _get_run_inputs(snapshot), _get_cluster_inputs(snapshot)
+        async with self._lock:
+            # Jobs are compared by identity, because equal mappings can differ in order.
+            if snapshot.jobs is not self._jobs or inputs != self._inputs:
+                await self._update_entries(snapshot)
+                self._etag = compute_etag(self._join_entries(snapshot, wall=0))
+                self._jobs, self._inputs, self._cached = snapshot.jobs, inputs, None
+            if self._cached is None or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+                headers = {"Content-Type": JSON, "ETag": self._etag, "Vary": "Accept-Encoding"}
+                self._cached, self._rendered_at = CachedBody(self._join_entries(snapshot, wall), headers), wall
+            return self._cached
 
-    def fresh(self, snapshot: HostSnapshot, wall: float) -> Rendered | None:
-        """What was rendered a moment ago, when nothing changed since."""
-        if self._seen is None or not 0 <= wall - self._rendered_at < FRESH:
-            return None
-        if self._seen is not snapshot and not _same_parts(self._seen, snapshot):
-            return None
-        return self._rendered
-
-    def _body(self, wall: float) -> bytes:
-        left: dict[EpochSeconds | None, bytes] = {None: b"null"}
+    def _join_entries(self, snapshot: HostSnapshot, wall: float) -> bytes:
         pieces: list[bytes] = []
-        for entry, due in zip(self._entries.values(), self._fires, strict=True):
-            if due is not None and due not in left:
-                left[due] = repr(round(due - wall, 6)).encode()
-            pieces += (b",", entry.before, left[due], entry.after)
+        for name, entry in self._entries.items():
+            due = snapshot.next_fires.get(name)
+            pieces += (b",", entry.before, b"null" if due is None else b"%r" % round(due - wall, 6), entry.after)
         return b"[%b]" % b"".join(pieces[1:])
 
-    async def _refresh(self, snapshot: HostSnapshot) -> None:
-        """Bring the entries and the tag up to date."""
-        if self._seen is not None and _same_parts(self._seen, snapshot):
-            return
+    async def _update_entries(self, snapshot: HostSnapshot) -> None:
         entries: dict[str, _Entry] = {}
-        made = 0
-        for name, facts in _facts(snapshot).items():
-            kept = self._entries.get(name)
-            if kept is None or kept.facts != facts:
-                made += 1
-                if made % AT_ONCE == 0:
+        encoded = 0
+        for name, job in snapshot.jobs.items():
+            entry, inputs = self._entries.get(name), _collect_inputs(snapshot, job)
+            if entry is None or entry.inputs != inputs:
+                encoded += 1
+                if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
-                before, after = job_parts(snapshot, facts[0], words=self._words)
-                kept = _Entry(facts, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
-            entries[name] = kept
-        fires = tuple(snapshot.next_fires.get(name) for name in entries)
-        same = not made and fires == self._fires and list(entries) == list(self._entries) and self._etag != ""
-        self._entries, self._fires, self._seen = entries, fires, snapshot
-        if same:
-            return
-        digest = hashlib.blake2b(digest_size=12)
-        for entry, due in zip(entries.values(), fires, strict=True):
-            digest.update(b"%b%b%b" % (entry.before, str(due).encode(), entry.after))
-        self._etag = f'W/"{digest.hexdigest()}"'
+                before, after = describe_job_parts(snapshot, job, words=self._words)
+                entry = _Entry(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
+            entries[name] = entry
+        self._entries = entries
 
 
 class StatusDocument:
-    """GET /status in one of its two forms, made again when a job changed or its countdowns are too old."""
+    """The body of GET /status in one format, cached until a job changes or the countdowns are too old."""
 
-    def __init__(self, make: Callable[[HostSnapshot, float], bytes], content_type: str) -> None:
-        self._make = make
-        self._type = content_type
-        self._seen: HostSnapshot | None = None
-        self._kept = CachedBody(b"", content_type)
-        self._made_at = 0.0
+    def __init__(self, encode: Callable[[list[dict[str, Json]]], bytes]) -> None:
+        self._encode = encode
+        self._inputs: object = None
+        self._body = b""
+        self._rendered_at = 0.0
 
-    def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
-        """The document as of ``wall``."""
-        fresh = 0 <= wall - self._made_at < FRESH
-        if not fresh or self._seen is None or not same_in(_STATUS_PARTS, self._seen, snapshot):
-            self._kept = CachedBody(self._make(snapshot, wall), self._type)
-            self._seen, self._made_at = snapshot, wall
-        return self._kept
-
-
-class ClusterDocument:
-    """GET /cluster, made again when the view changed."""
-
-    def __init__(self) -> None:
-        self._seen: HostSnapshot | None = None
-        self._kept = CachedBody(b"", JSON)
-
-    def render(self, snapshot: HostSnapshot) -> CachedBody:
-        """The document now."""
-        if self._seen is None or not same_in(_CLUSTER_PARTS, self._seen, snapshot):
-            self._kept, self._seen = CachedBody(dumps(cluster_document(snapshot)), JSON), snapshot
-        return self._kept
+    def render(self, snapshot: HostSnapshot, wall: float) -> bytes:
+        """Return the status of all jobs with countdowns from the Unix time ``wall``."""
+        inputs = snapshot.jobs, _get_status_inputs(snapshot)
+        if inputs != self._inputs or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+            self._body = self._encode(describe_status(snapshot, wall))
+            self._inputs, self._rendered_at = inputs, wall
+        return self._body
 
 
-_PARTS: Final = (
-    attrgetter("jobs"),
-    attrgetter("next_fires"),
-    attrgetter("live"),
-    attrgetter("history"),
-    attrgetter("last_runs"),
-    attrgetter("paused"),
-    attrgetter("reboot_pending"),
-    attrgetter("election_configured"),
-    attrgetter("cluster"),
-    attrgetter("retries"),
-    attrgetter("late"),
-    attrgetter("queued"),
-    attrgetter("resources"),
-    attrgetter("slots"),
-)
-"""All parts of a snapshot that the list is made of."""
-
-
-_STATUS_PARTS: Final = (attrgetter("jobs"), attrgetter("next_fires"), attrgetter("live"))
-
-_CLUSTER_PARTS: Final = (
-    attrgetter("cluster_configured"),
-    attrgetter("cluster"),
-    attrgetter("cluster_error"),
-    attrgetter("fleet"),
-    attrgetter("tally.claims"),
-    attrgetter("tally.catch_ups"),
-)
-
-
-def _same_parts(old: HostSnapshot, new: HostSnapshot) -> bool:
-    """True when both snapshots say the same about all that the list is made of.
-
-    What did not change is the same object, which is looked at first: comparing a thousand entries costs as much as
-    the rest of an answer.
-    """
-    return same_in(_PARTS, old, new) and (old.jobs is new.jobs or list(old.jobs) == list(new.jobs))
-
-
-def same_in(parts: Sequence[Callable[[HostSnapshot], object]], old: HostSnapshot, new: HostSnapshot) -> bool:
-    """True when both snapshots say the same about all ``parts``."""
-    for part in parts:
-        before, after = part(old), part(new)
-        if before is not after and before != after:
-            return False
-    return True
-
-
-def _facts(snapshot: HostSnapshot) -> dict[str, _JobFacts]:
-    """All that each job's entry is made of, but its countdown."""
-    view = snapshot.cluster if snapshot.election_configured else None
-    owners = None if view is None else (view.distribution, view.owners, view.available_owners)
-    return {
-        name: (
-            job,
-            snapshot.live.get(name, ()),
-            snapshot.history.get(name, ()),
-            snapshot.last_runs.get(name),
-            snapshot.paused.get(name),
-            name in snapshot.reboot_pending,
-            snapshot.next_fires.get(name, 0) is None,
-            snapshot.election_configured,
-            owners,
-            _passing(snapshot, name),
-        )
-        for name, job in snapshot.jobs.items()
-    }
-
-
-def _passing(snapshot: HostSnapshot, name: str) -> object:
-    """What is said about a job for a while only; None for most jobs at most times."""
-    used = [snapshot.resources.get(run.key.run_id) for run in snapshot.live.get(name, ())] if snapshot.resources else []
-    waits, slot = name in snapshot.queued, snapshot.slots.get(name)
-    passing = (snapshot.retries.get(name), snapshot.late.get(name), waits, slot, *used)
-    return passing if any(passing) else None
+def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
+    """Return every value that a job's entry in GET /jobs depends on, except its countdown."""
+    name, view = job.name, snapshot.cluster
+    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.retries, snapshot.late, snapshot.slots)
+    return (
+        job,
+        *[values.get(name) for values in by_job],
+        *[(run, snapshot.resources.get(run.key.run_id)) for run in snapshot.live.get(name, ())],
+        name in snapshot.reboot_pending,
+        name in snapshot.queued,
+        snapshot.next_fires.get(name, 0) is None,
+        snapshot.election_configured,
+        None if view is None else (view.distribution, view.owners, view.available_owners),
+    )

@@ -1,4 +1,4 @@
-"""The samples of GET /metrics, from a snapshot: pure functions (reference 8)."""
+"""Pure functions that collect metric samples from a host snapshot."""
 
 from __future__ import annotations
 
@@ -7,32 +7,22 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import (
-    Histogram,
-    HostSnapshot,
-    Job,
-    JobTally,
-    Lateness,
-    Outcome,
-    PeerStatus,
-    Resources,
-    RunRecord,
-)
+from cronstable.api import Histogram, HostSnapshot, Job, JobTally, Lateness, Outcome, PeerStatus, RunRecord
 from cronstable.builtin.web.documents import metric_families as f
+from cronstable.builtin.web.documents.as_json import SPREAD
 from cronstable.builtin.web.documents.metric_families import Family
 
 Sample: TypeAlias = tuple[Family, tuple[str, ...], float | Histogram]
-"""A family, the values of its labels, and what was measured."""
+"""A metric sample: its family, its label values and its value."""
 
-DROPS: Final = ("run-record", "checkpoint", "retry", "reboot-marker", "inflight", "counters", "manifest")
-SPREAD: Final = "spread"
+DROPPED_WRITE_KINDS: Final = ("run-record", "checkpoint", "retry", "reboot-marker", "inflight", "counters", "manifest")
 
 
 class JobFacts(Struct, frozen=True):
-    """All that the samples of one job are made of: while it is equal, they are."""
+    """The inputs of one job's samples. Equal facts produce equal samples."""
 
     job: Job
-    tally: JobTally | None
+    counters: JobTally | None
     running: int
     paused: bool
     due: int | None
@@ -41,8 +31,8 @@ class JobFacts(Struct, frozen=True):
     bounds: tuple[float, ...]
 
 
-def facts_of(snapshot: HostSnapshot) -> Iterator[JobFacts]:
-    """The facts of every configured job, in order."""
+def collect_job_facts(snapshot: HostSnapshot) -> Iterator[JobFacts]:
+    """Yield the metric inputs of every configured job."""
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
         yield JobFacts(
@@ -57,49 +47,47 @@ def facts_of(snapshot: HostSnapshot) -> Iterator[JobFacts]:
         )
 
 
-def job_samples(facts: JobFacts) -> Iterator[Sample]:
-    """The samples of one job, families in the order of ``families.OF_JOBS``."""
+def collect_job(facts: JobFacts) -> Iterator[Sample]:
+    """Yield the metric samples of one job."""
     job, name = facts.job, (facts.job.name,)
-    tally = facts.tally or JobTally()
+    counters = facts.counters or JobTally()
     for status in (Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, Outcome.SKIPPED, Outcome.UNKNOWN):
-        count: int = getattr(tally, status.value)
+        count: int = getattr(counters, status.value)
         if count or status is not Outcome.UNKNOWN:
             yield f.RUNS, (job.name, status.value), count
-    yield f.DURATION, name, tally.duration or Histogram.empty(facts.bounds)
-    yield f.RETRIES, name, tally.retries
-    yield f.PERMANENT, name, tally.permanent_failures
-    yield f.START_FAILURES, name, tally.start_failures
-    if tally.last_success is not None:
-        yield f.LAST_SUCCESS, name, tally.last_success
-    if tally.last_failure is not None:
-        yield f.LAST_FAILURE, name, tally.last_failure
+    yield f.DURATION, name, counters.duration or Histogram.empty(facts.bounds)
+    yield f.RETRIES, name, counters.retries
+    yield f.PERMANENT, name, counters.permanent_failures
+    yield f.START_FAILURES, name, counters.start_failures
+    if counters.last_success is not None:
+        yield f.LAST_SUCCESS, name, counters.last_success
+    if counters.last_failure is not None:
+        yield f.LAST_FAILURE, name, counters.last_failure
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
     yield f.ENABLED, name, job.options.enabled
     yield f.RUNNING, name, facts.running
     yield f.PAUSED, name, facts.paused
     if facts.due is not None:
         yield f.NEXT_RUN, name, facts.due
-    yield from _last_run(facts)
-    late = {one.check for one in facts.late}
-    for check in _checks(job):
+    yield from _collect_last_run(facts)
+    late = {breach.check for breach in facts.late}
+    for check in _list_sla_checks(job):
         yield f.LATE, (job.name, check), check in late
-    for check in _checks(job):
-        yield f.BREACHES, (job.name, check), tally.breaches.get(check, 0)
-    if tally.peak_rss:
-        yield f.CPU, (job.name, "user"), tally.cpu_user
-        yield f.CPU, (job.name, "system"), tally.cpu_system
-        yield f.PEAK_RSS, name, tally.peak_rss
-    yield from _last_resources(job.name, facts.last.resources if facts.last is not None else None)
+        yield f.BREACHES, (job.name, check), counters.breaches.get(check, 0)
+    if counters.peak_rss:
+        yield f.CPU, (job.name, "user"), counters.cpu_user
+        yield f.CPU, (job.name, "system"), counters.cpu_system
+        yield f.PEAK_RSS, name, counters.peak_rss
 
 
-def _checks(job: Job) -> list[str]:
-    """The limits that the job has, under the names that reports call them by: without the unit."""
+def _list_sla_checks(job: Job) -> list[str]:
+    """Return the names of the job's SLA checks, without the ``Seconds`` suffix."""
     limits = job.options.raw.get("sla")
     given = limits.items() if isinstance(limits, dict) else ()
     return [key.removesuffix("Seconds") for key, value in given if value is not None]
 
 
-def _last_run(facts: JobFacts) -> Iterator[Sample]:
+def _collect_last_run(facts: JobFacts) -> Iterator[Sample]:
     last, name = facts.last, (facts.job.name,)
     if last is None:
         return
@@ -109,16 +97,13 @@ def _last_run(facts: JobFacts) -> Iterator[Sample]:
     if last.exit_code is not None:
         yield f.LAST_EXIT, name, last.exit_code
     yield f.LAST_OK, name, last.outcome is Outcome.SUCCESS
+    if last.resources is not None:
+        yield f.LAST_CPU, name, last.resources.cpu
+        yield f.LAST_RSS, name, last.resources.max_rss
 
 
-def _last_resources(job: str, used: Resources | None) -> Iterator[Sample]:
-    if used is not None:
-        yield f.LAST_CPU, (job,), used.cpu
-        yield f.LAST_RSS, (job,), used.max_rss
-
-
-def daemon_samples(snapshot: HostSnapshot) -> Iterator[Sample]:
-    """The daemon and its configuration."""
+def collect_daemon(snapshot: HostSnapshot) -> Iterator[Sample]:
+    """Yield the samples about the daemon and its configuration."""
     enabled = sum(1 for job in snapshot.jobs.values() if job.options.enabled)
     yield f.INFO, (snapshot.version,), 1
     yield f.START_TIME, (), snapshot.started_at
@@ -129,56 +114,58 @@ def daemon_samples(snapshot: HostSnapshot) -> Iterator[Sample]:
     yield f.RELOAD_AT, (), snapshot.reload.last_success
 
 
-def work_samples(snapshot: HostSnapshot) -> Iterator[Sample]:
-    """What the daemon decided, claimed and told, and how late it was."""
-    tally = snapshot.tally
-    for (verdict, reason, final), count in sorted(tally.decisions.items()):
+def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:
+    """Yield the samples about decisions, claims, notifications and event loop lag."""
+    counters = snapshot.tally
+    for (verdict, reason, final), count in sorted(counters.decisions.items()):
         yield f.DECISIONS, (verdict, reason, "true" if final else "false"), count
-    yield f.DECISION_DELAY, (), tally.decision_delay
-    yield f.CATCH_UPS, (), tally.catch_ups
-    for answer, count in sorted(tally.claims.items()):
+    yield f.DECISION_DELAY, (), counters.decision_delay
+    yield f.CATCH_UPS, (), counters.catch_ups
+    for answer, count in sorted(counters.claims.items()):
         yield f.CLAIMS, (answer,), count
-    yield f.CLAIM_DELAY, (), tally.claim_delay
-    yield f.LOOP_LAG, (), tally.loop_lag[0]
-    yield f.LOOP_LAG_MAX, (), tally.loop_lag[1]
-    for notifier, told in sorted(tally.notifiers.items()):
-        for result, count in (("sent", told.sent), ("failed", told.failed), ("dropped", told.dropped)):
+    yield f.CLAIM_DELAY, (), counters.claim_delay
+    yield f.LOOP_LAG, (), counters.loop_lag[0]
+    yield f.LOOP_LAG_MAX, (), counters.loop_lag[1]
+    for notifier, deliveries in sorted(counters.notifiers.items()):
+        for result, count in (
+            ("sent", deliveries.sent),
+            ("failed", deliveries.failed),
+            ("dropped", deliveries.dropped),
+        ):
             yield f.MESSAGES, (notifier, result), count
 
 
-def web_samples(snapshot: HostSnapshot, streams: int, own: Mapping[tuple[str, str], float]) -> Iterator[Sample]:
-    """This service, and the certificates of all; ``own``: use and file of its own to the end, in wall seconds."""
+def collect_web(snapshot: HostSnapshot, streams: int, own: Mapping[tuple[str, str], float]) -> Iterator[Sample]:
+    """Yield the stream count and all certificate expiry times. ``own`` holds those of the web service."""
     yield f.STREAMS, (), streams
-    for labels, ends in {**snapshot.certificates, **own}.items():
-        yield f.CERTIFICATE, labels, ends
+    for labels, expiry in {**snapshot.certificates, **own}.items():
+        yield f.CERTIFICATE, labels, expiry
 
 
-def state_samples(snapshot: HostSnapshot) -> Iterator[Sample]:
-    """The durable state, where there is a section for it."""
+def collect_state(snapshot: HostSnapshot) -> Iterator[Sample]:
+    """Yield the samples about the state store, if one is configured."""
     state = snapshot.state
     if state is None:
         return
     yield f.STATE_INFO, (state.backend, state.info.topology.value if state.info is not None else "unknown"), 1
-    for op, one in sorted(state.operations.items()):
-        yield f.STATE_OPS, (op,), one.count
-    for op, one in sorted(state.operations.items()):
-        yield f.STATE_ERRORS, (op,), one.errors
-    for op, one in sorted(state.operations.items()):
-        yield f.STATE_SECONDS, (op,), one.seconds
+    for op, totals in sorted(state.operations.items()):
+        yield f.STATE_OPS, (op,), totals.count
+        yield f.STATE_ERRORS, (op,), totals.errors
+        yield f.STATE_SECONDS, (op,), totals.seconds
     yield f.STATE_THROTTLED, (), state.throttled
     yield f.STATE_WAITED, (), state.throttle_wait
     if state.locks is not None:
         yield f.STATE_LOCKS, (), state.locks.acquisitions
         yield f.STATE_LOCK_WAIT, (), state.locks.waited
-    for kind in dict.fromkeys((*DROPS, *state.dropped)):
+    for kind in dict.fromkeys((*DROPPED_WRITE_KINDS, *state.dropped)):
         yield f.STATE_DROPPED, (kind,), state.dropped.get(kind, 0)
     yield f.STATE_CAPACITY, (), state.workers
     yield f.STATE_INFLIGHT, (), state.inflight
     yield f.STATE_PEAK, (), state.peak
 
 
-def cluster_samples(snapshot: HostSnapshot) -> Iterator[Sample]:
-    """What this node believes about its cluster."""
+def collect_cluster(snapshot: HostSnapshot) -> Iterator[Sample]:
+    """Yield the samples about this node's view of the cluster."""
     view = snapshot.cluster
     yield f.CLUSTER, (), view is not None
     if view is not None:

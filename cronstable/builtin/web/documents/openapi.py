@@ -1,4 +1,4 @@
-"""GET /openapi.json: the API for programs, from the table of routes and ``components.json`` (OpenAPI 3.1)."""
+"""Builds the OpenAPI 3.1 document from the routes and the schemas in ``components.json``."""
 
 from __future__ import annotations
 
@@ -10,87 +10,80 @@ from pathlib import Path
 from cronstable.api import Json
 from cronstable.builtin.web.server.routes import JSON, Route
 
-TITLE = "cronstable"
-_OPEN: list[Json] = [{}]
 
-
-def components() -> dict[str, Json]:
-    """The shapes of documents and bodies, by name; JSON Schema."""
-    found: dict[str, Json] = json.loads(Path(__file__).parents[1].joinpath("components.json").read_text("utf-8"))
-    return found
-
-
-def document(routes: Iterable[Route], version: str, *, tokens: bool) -> dict[str, Json]:
-    """The whole description. ``tokens``: whether this service asks for any."""
+def build_document(routes: Iterable[Route], version: str, *, tokens: bool) -> dict[str, Json]:
+    """Return the OpenAPI document. ``tokens`` is True if the service requires bearer tokens."""
     paths: dict[str, dict[str, Json]] = {}
     for route in routes:
-        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
+        paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route)
     security: list[Json] = [{"token": []}] if tokens else [{}]
     return {
         "openapi": "3.1.0",
         "info": {
-            "title": TITLE,
+            "title": "cronstable",
             "version": version,
-            "description": "What a node of cronstable tells, and what it can be told to do.",
+            "description": "Inspect and control one cronstable node.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "security": security,
         "paths": {path: {**operations} for path, operations in paths.items()},
         "components": {
-            "schemas": components(),
-            "responses": {"Error": {"description": "Why not.", "content": _content((JSON,), "Error")}},
+            "schemas": json.loads(Path(__file__).parents[1].joinpath("components.json").read_text("utf-8")),
+            "responses": {
+                "Error": {"description": "The request failed.", "content": _describe_content((JSON,), "Error")}
+            },
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
 
 
-def _operation(route: Route) -> dict[str, Json]:
+def _describe_operation(route: Route) -> dict[str, Json]:
     operation: dict[str, Json] = {
-        "operationId": _identity(route),
-        "summary": route.about,
-        "responses": {**dict(_answers(route)), "default": {"$ref": "#/components/responses/Error"}},
+        "operationId": _build_operation_id(route),
+        "summary": route.description,
+        "responses": {**dict(_describe_responses(route)), "default": {"$ref": "#/components/responses/Error"}},
     }
-    if parameters := list(_parameters(route)):
+    if parameters := list(_describe_parameters(route)):
         operation["parameters"] = parameters
     if route.body:
-        operation["requestBody"] = {"required": False, "content": _content((JSON,), route.body)}
-    if route.open:
-        operation["security"] = _OPEN
+        operation["requestBody"] = {"required": False, "content": _describe_content((JSON,), route.body)}
+    if route.public:
+        operation["security"] = [{}]
     return operation
 
 
-def _identity(route: Route) -> str:
-    """``post-jobs-name-start``: one word for each part of the path."""
+def _build_operation_id(route: Route) -> str:
+    """Return an operation id such as ``post-jobs-name-start``."""
     parts = [part.strip("{}").replace(".", "-") for part in route.path.split("/") if part]
     return "-".join([route.method.lower(), *parts])
 
 
-def _parameters(route: Route) -> Iterator[Json]:
+def _describe_parameters(route: Route) -> Iterator[Json]:
     if "{name}" in route.path:
         name: Json = {"type": "string", "minLength": 1}
-        yield {"name": "name", "in": "path", "required": True, "description": "the name of a job", "schema": name}
+        yield {"name": "name", "in": "path", "required": True, "description": "A job name", "schema": name}
     for query in route.query:
         yield {
             "name": query.name,
             "in": "query",
             "required": query.required,
-            "description": query.about,
+            "description": query.description,
             "schema": dict(query.schema),
         }
 
 
-def _answers(route: Route) -> Iterator[tuple[str, Json]]:
+def _describe_responses(route: Route) -> Iterator[tuple[str, Json]]:
     for code in route.codes:
-        words = HTTPStatus(code).phrase
+        phrase = HTTPStatus(code).phrase
         if code == HTTPStatus.OK:
-            yield str(code), {"description": words, "content": _content(route.media, route.answer)}
+            yield str(code), {"description": phrase, "content": _describe_content(route.media, route.response)}
         elif code < HTTPStatus.BAD_REQUEST:
-            yield str(code), {"description": words}
+            yield str(code), {"description": phrase}
         else:
             yield str(code), {"$ref": "#/components/responses/Error"}
 
 
-def _content(media: tuple[str, ...], answer: str) -> dict[str, Json]:
-    shape: Json = {"$ref": f"#/components/schemas/{answer}"}
+def _describe_content(media: tuple[str, ...], schema_name: str) -> dict[str, Json]:
+    reference: Json = {"$ref": f"#/components/schemas/{schema_name}"}
     text: Json = {"type": "string"}
-    return {kind: {"schema": shape if kind == JSON else text} for kind in media}
+    return {kind: {"schema": reference if kind == JSON else text} for kind in media}

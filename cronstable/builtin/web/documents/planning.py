@@ -1,4 +1,4 @@
-"""Tools that look at schedules: what comes, how crowded it is, who is the same, where there is room. Pure functions."""
+"""Pure functions for the /schedule endpoints: previews, starts per minute, duplicates and free slots."""
 
 from __future__ import annotations
 
@@ -9,21 +9,20 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.api import Job, Json, Schedule, describe
-from cronstable.builtin.web.documents.as_json import iso
+from cronstable.builtin.web.documents.as_json import format_time
 
 DAY: Final = 86_400
-MINUTES: Final = 1_440
-LOOKS: Final = 50_000
-"""Occurrences that are looked at for one picture of the next day; a schedule more and it says that it is not whole."""
-SHOWN: Final = 10
-"""Jobs that are named for one minute."""
+MINUTES_PER_DAY: Final = 1_440
+MAX_OCCURRENCES: Final = 50_000
+"""Number of occurrences after which the count of starts per minute stops and is marked incomplete."""
+MAX_NAMES_PER_MINUTE: Final = 10
 _COLUMNS: Final = ("second", "minute", "hour", "dayOfMonth", "month", "dayOfWeek", "year")
 
 
 class Pressure(Struct, frozen=True):
-    """How many jobs start in each of the ``MINUTES`` after ``start`` (whole minutes), and which.
+    """The number and names of the jobs that start in each minute of the 24 hours from ``start``.
 
-    ``whole``: False when the schedules were too many to look at all of them.
+    ``whole`` is False if there were too many schedules to count them all.
     """
 
     start: int
@@ -32,156 +31,160 @@ class Pressure(Struct, frozen=True):
     whole: bool
 
 
-_Times: TypeAlias = tuple[str, str, str]
-"""What makes two schedules the same: columns, zone, and how days match."""
+_ScheduleKey: TypeAlias = tuple[str, str, str]
+"""The identity of a schedule: its resolved expression, time zone and day matching mode."""
 
 
-def zone_name(schedule: Schedule) -> str:
-    """The zone as a person writes it."""
+def get_zone_name(schedule: Schedule) -> str:
+    """Return the name of the schedule's time zone, such as ``Europe/Berlin``."""
     return str(getattr(schedule.zone, "key", None) or schedule.zone)
 
 
 def preview(schedule: Schedule, after: int, count: int) -> dict[str, Json]:
-    """What an expression means, what is remarkable about it, and its next times."""
+    """Return the body of GET /schedule/preview: a description, lint findings and the next occurrences."""
     return {
         "expression": schedule.text,
         "resolved": schedule.resolved,
-        "timezone": zone_name(schedule),
+        "timezone": get_zone_name(schedule),
         "dayMatch": schedule.day_match,
         "words": describe(schedule),
         "findings": [{"message": text} for text in schedule.findings(after)],
         "never_fires": schedule.never_fires,
         "uses_seconds": schedule.uses_seconds,
-        "next": [occurrence(schedule, t) for t in _next(schedule, after, count)],
+        "next": [_describe_occurrence(schedule, t) for t in _list_next(schedule, after, count)],
     }
 
 
-def occurrence(schedule: Schedule, t: int) -> dict[str, Json]:
-    """One time in UTC and in the zone of its schedule, and what a clock change has to do with it."""
-    return {"at": iso(t), "local": local(t, schedule.zone), "mark": schedule.mark_at(t).value}
+def _describe_occurrence(schedule: Schedule, t: int) -> dict[str, Json]:
+    """Return an occurrence in UTC and local time, marked if a daylight saving change affects it."""
+    return {"at": format_time(t), "local": _format_local(t, schedule.zone), "mark": schedule.mark_at(t).value}
 
 
-def local(t: int, zone: tzinfo) -> str:
-    """ISO 8601 in ``zone``, with the offset of then."""
+def _format_local(t: int, zone: tzinfo) -> str:
     return datetime.fromtimestamp(t, zone).isoformat()
 
 
-def pressure(jobs: Iterable[Job], now: int) -> Pressure:
-    """How the next day fills up. A job counts once a minute, however often it starts in it."""
+def compute_pressure(jobs: Iterable[Job], now: int) -> Pressure:
+    """Count the jobs that start in each minute of the next 24 hours. A job counts at most once per minute."""
     start = now - now % 60
-    names: dict[_Times, list[str]] = {}
-    plans: dict[_Times, Schedule] = {}
+    names: dict[_ScheduleKey, list[str]] = {}
+    schedules: dict[_ScheduleKey, Schedule] = {}
     for job in jobs:
         schedule = job.schedule
         if job.options.enabled and not schedule.reboot:
-            key = _times(schedule)
+            key = _identify_schedule(schedule)
             names.setdefault(key, []).append(job.name)
-            plans.setdefault(key, schedule)
-    counts, who, looks = [0] * MINUTES, dict[int, list[str]](), 0
-    for key, schedule in plans.items():
-        if looks >= LOOKS:
-            return Pressure(start, counts, who, whole=False)
-        for minute in _minutes(schedule, start):
-            looks += 1
+            schedules.setdefault(key, schedule)
+    counts, jobs_by_minute, counted = [0] * MINUTES_PER_DAY, dict[int, list[str]](), 0
+    for key, schedule in schedules.items():
+        if counted >= MAX_OCCURRENCES:
+            return Pressure(start, counts, jobs_by_minute, whole=False)
+        for minute in _list_due_minutes(schedule, start):
+            counted += 1
             counts[minute] += len(names[key])
-            named = who.setdefault(minute, [])
-            named += names[key][: max(0, SHOWN - len(named))]
-    return Pressure(start, counts, who, whole=True)
+            named = jobs_by_minute.setdefault(minute, [])
+            named += names[key][: max(0, MAX_NAMES_PER_MINUTE - len(named))]
+    return Pressure(start, counts, jobs_by_minute, whole=True)
 
 
-def pressure_document(found: Pressure, busiest: int) -> dict[str, Json]:
-    """GET /schedule/pressure: a number for each minute, and the fullest ones with their jobs."""
-    full = sorted((m for m in range(MINUTES) if found.counts[m]), key=lambda m: (-found.counts[m], m))[:busiest]
+def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> dict[str, Json]:
+    """Return the body of GET /schedule/pressure, with job names for the ``busiest`` minutes."""
+    pressure = compute_pressure(jobs, now)
+    full = sorted((m for m in range(MINUTES_PER_DAY) if pressure.counts[m]), key=lambda m: (-pressure.counts[m], m))[
+        :busiest
+    ]
     return {
-        "from": iso(found.start),
-        "until": iso(found.start + DAY),
-        "whole": found.whole,
-        "minutes": [*found.counts],
+        "from": format_time(pressure.start),
+        "until": format_time(pressure.start + DAY),
+        "whole": pressure.whole,
+        "minutes": [*pressure.counts],
         "busiest": [
-            {"at": iso(found.start + 60 * m), "count": found.counts[m], "jobs": [*found.jobs[m]]} for m in full
+            {"at": format_time(pressure.start + 60 * m), "count": pressure.counts[m], "jobs": [*pressure.jobs[m]]}
+            for m in full
         ],
     }
 
 
-def suggestions(found: Pressure, every: str, zone: tzinfo, count: int) -> dict[str, Json]:
-    """GET /schedule/suggest: the emptiest slots for a job that runs every ``hour`` or ``day``, in ``zone``."""
-    offset = int((datetime.fromtimestamp(found.start, zone).utcoffset() or timedelta()).total_seconds()) // 60
-    first = found.start // 60 + offset
+def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count: int) -> dict[str, Json]:
+    """Return the body of GET /schedule/suggest: the least busy times for an hourly or daily job."""
+    pressure = compute_pressure(jobs, now)
+    offset = int((datetime.fromtimestamp(pressure.start, zone).utcoffset() or timedelta()).total_seconds()) // 60
+    first = pressure.start // 60 + offset
     load: dict[int, int] = {}
-    period = 60 if every == "hour" else MINUTES
-    for m, number in enumerate(found.counts):
+    period = 60 if every == "hour" else MINUTES_PER_DAY
+    for m, number in enumerate(pressure.counts):
         slot = (first + m) % period
         load[slot] = load.get(slot, 0) + number
 
-    def crowd(slot: int) -> tuple[int, int, int]:
+    def rank(slot: int) -> tuple[int, int, int]:
         near = sum(load[(slot + d) % period] for d in (-2, -1, 1, 2))
         return load[slot], near, slot
 
     best: list[Json] = []
-    for slot in sorted(load, key=crowd)[:count]:
+    for slot in sorted(load, key=rank)[:count]:
         text = f"{slot} * * * *" if every == "hour" else f"{slot % 60} {slot // 60} * * *"
         best.append({"schedule": text, "load": load[slot]})
     name = str(getattr(zone, "key", None) or zone)
-    return {"every": every, "timezone": name, "whole": found.whole, "suggestions": best}
+    return {"every": every, "timezone": name, "whole": pressure.whole, "suggestions": best}
 
 
-def duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
-    """GET /schedule/duplicates: enabled jobs that run the same command, and those that also do it at the same times."""
+def find_duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
+    """Return the body of GET /schedule/duplicates: groups of enabled jobs with the same command."""
     commands: dict[str | tuple[str, ...], list[Job]] = {}
     for job in jobs:
         if job.options.enabled:
             commands.setdefault(job.command, []).append(job)
     groups: list[Json] = []
-    for same in commands.values():
-        if len(same) > 1:
-            times = {_times(job.schedule) for job in same}
-            command = same[0].command if isinstance(same[0].command, str) else " ".join(same[0].command)
-            groups.append({"command": command, "jobs": [job.name for job in same], "same_schedule": len(times) == 1})
+    for group in commands.values():
+        if len(group) > 1:
+            times = {_identify_schedule(job.schedule) for job in group}
+            command = group[0].command if isinstance(group[0].command, str) else " ".join(group[0].command)
+            groups.append({"command": command, "jobs": [job.name for job in group], "same_schedule": len(times) == 1})
     return {"groups": groups}
 
 
-def why_not(job: Job, t: int) -> dict[str, Json]:
-    """GET /schedule/why: whether the schedule of ``job`` has ``t``, column by column, and what is around it."""
+def explain_time(job: Job, t: int) -> dict[str, Json]:
+    """Return the body of GET /schedule/why: which schedule fields match ``t``, and the nearest occurrences."""
     schedule = job.schedule
     before = schedule.prev_before(t)
     return {
         "job": job.name,
         "schedule": schedule.text,
         "words": describe(schedule),
-        "timezone": zone_name(schedule),
-        "at": iso(t),
-        "local": local(t, schedule.zone),
+        "timezone": get_zone_name(schedule),
+        "at": format_time(t),
+        "local": _format_local(t, schedule.zone),
         "fires": schedule.next_after(t - 1) == t,
         "mark": schedule.mark_at(t).value if schedule.next_after(t - 1) == t else "none",
-        "columns": dict(_columns(schedule, t)),
-        "previous": None if before is None else occurrence(schedule, before),
-        "next": next((occurrence(schedule, n) for n in _next(schedule, t, 1)), None),
+        "columns": dict(_match_columns(schedule, t)),
+        "previous": None if before is None else _describe_occurrence(schedule, before),
+        "next": next((_describe_occurrence(schedule, n) for n in _list_next(schedule, t, 1)), None),
     }
 
 
-def _times(schedule: Schedule) -> _Times:
-    return schedule.resolved, zone_name(schedule), schedule.day_match
+def _identify_schedule(schedule: Schedule) -> _ScheduleKey:
+    return schedule.resolved, get_zone_name(schedule), schedule.day_match
 
 
-def _columns(schedule: Schedule, t: int) -> Iterator[tuple[str, Json]]:
-    """Each column by itself: does the time have what it asks for? The two of days are one question."""
+def _match_columns(schedule: Schedule, t: int) -> Iterator[tuple[str, Json]]:
+    """Yield whether ``t`` matches each schedule field. The two day fields are checked together."""
     columns = schedule.columns
     if not columns:
         return
     for i, name in enumerate(_COLUMNS):
         if name == "dayOfWeek":
             continue
-        alone = ["*"] * 7
-        alone[i] = columns[i]
+        fields = ["*"] * 7
+        fields[i] = columns[i]
         if name == "dayOfMonth":
-            alone[5] = columns[5]
+            fields[5] = columns[5]
             name = "day"
-        single = Schedule.parse(" ".join(alone), job_name="", zone=schedule.zone, day_match=schedule.day_match)
+        single = Schedule.parse(" ".join(fields), job_name="", zone=schedule.zone, day_match=schedule.day_match)
         yield name, single.next_after(t - 1) == t
 
 
-def _minutes(schedule: Schedule, start: int) -> Iterator[int]:
-    """The minutes of the day after ``start`` in which it is due."""
+def _list_due_minutes(schedule: Schedule, start: int) -> Iterator[int]:
+    """Yield the minutes after ``start`` in which the schedule is due, for 24 hours."""
     t = schedule.next_after(start - 1)
     while t is not None and t < start + DAY:
         minute = (t - start) // 60
@@ -189,7 +192,7 @@ def _minutes(schedule: Schedule, start: int) -> Iterator[int]:
         t = schedule.next_after(start + 60 * minute + 59)
 
 
-def _next(schedule: Schedule, after: int, count: int) -> Iterator[int]:
+def _list_next(schedule: Schedule, after: int, count: int) -> Iterator[int]:
     t = None if schedule.reboot else schedule.next_after(after)
     while t is not None and count > 0:
         yield t

@@ -1,12 +1,12 @@
-"""GET /state: what the durable state is, how it does, and what was lost of it; never what it contains."""
+"""GET /state: the status of the state store, without its contents."""
 
 from __future__ import annotations
 
 from cronstable.api import Json, StateStatus
 
 
-def state_document(state: StateStatus) -> dict[str, Json]:
-    """The state store and its counters since the daemon's start."""
+def describe_state(state: StateStatus) -> dict[str, Json]:
+    """Return the state store's status and its counters since the daemon started."""
     info = state.info
     return {
         "backend": state.backend,
@@ -18,8 +18,8 @@ def state_document(state: StateStatus) -> dict[str, Json]:
         "pending_writes": state.pending,
         "dropped_writes": dict(state.dropped),
         "operations": {
-            name: {"count": one.count, "errors": one.errors, "seconds": round(one.seconds, 6)}
-            for name, one in state.operations.items()
+            name: {"count": totals.count, "errors": totals.errors, "seconds": round(totals.seconds, 6)}
+            for name, totals in state.operations.items()
         },
         "throttled": {"count": state.throttled, "seconds": round(state.throttle_wait, 6)},
         "workers": {"capacity": state.workers, "inflight": state.inflight, "peak": state.peak},

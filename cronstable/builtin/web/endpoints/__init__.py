@@ -1,1 +1,1 @@
-"""The routes of the web API and what answers them."""
+"""The routes of the HTTP API and their handlers."""

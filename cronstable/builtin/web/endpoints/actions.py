@@ -1,9 +1,9 @@
-"""The endpoints that change something: start, cancel, pause, resume, stop."""
+"""The POST endpoints: start, cancel, pause, resume and shutdown."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Final
 
@@ -14,7 +14,6 @@ from cronstable.api import (
     CancelRun,
     ConcurrencyPolicy,
     Decided,
-    Decision,
     Job,
     Json,
     Pause,
@@ -28,65 +27,47 @@ from cronstable.api import (
 from cronstable.builtin.web.documents import as_json
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
-from cronstable.builtin.web.server.responses import fail, json_answer
-from cronstable.builtin.web.server.routes import Route
+from cronstable.builtin.web.server.responses import fail, respond_json
+from cronstable.builtin.web.server.routes import post
 
-PAUSE_SECONDS: Final = 3600
-"""How long a pause lasts when nothing else is asked for (reference 7.2)."""
-SLOT_ANSWER: Final = 5.0
-"""Seconds that a start waits for the store to say whether another node runs the job; then it answers without that."""
-LONGEST_PAUSE: Final = 2_592_000
-LONGEST_NOTE: Final = 500
-LONGEST_NAME: Final = 100
+DEFAULT_PAUSE_SECONDS: Final = 3600
+SLOT_TIMEOUT: Final = 5.0
+"""Seconds that a manual start waits to learn from the state store whether another node runs the job."""
+MAX_PAUSE_SECONDS: Final = 2_592_000
+MAX_NOTE_LENGTH: Final = 500
+MAX_NAME_LENGTH: Final = 100
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
 
 
 class ActionEndpoints:
-    """Handlers of POST."""
+    """Handlers that run commands on the host."""
 
-    def __init__(self, site: ApiContext, events: EventLog) -> None:
-        self._site = site
+    def __init__(self, context: ApiContext, events: EventLog) -> None:
+        self._context = context
         self._events = events
-        self._turns: dict[str, anyio.Lock] = {}
+        self._start_locks: dict[str, anyio.Lock] = {}
 
-    def routes(self) -> Iterable[Route]:
-        """Every endpoint of this module."""
-        of_job = (200, 404, 409)
-        yield Route("POST", "/jobs/{name}/start", self.start, "Start a job here and now", of_job, "Started")
-        yield Route("POST", "/jobs/{name}/cancel", self.cancel, "End the living runs of a job", of_job, "Cancelled")
-        yield Route(
-            "POST",
-            "/jobs/{name}/pause",
-            self.pause,
-            "Skip scheduled runs of a job",
-            (200, 400, 404),
-            "Paused",
-            body="Pause",
-        )
-        yield Route("POST", "/jobs/{name}/resume", self.resume, "End the pause of a job", (200, 404), "Paused")
-        yield Route("POST", "/shutdown", self.shutdown, "Stop the daemon as on SIGTERM", (200,), "ShuttingDown")
-
-    async def start(self, request: web.Request) -> web.Response:
-        """POST /jobs/{name}/start. Where other nodes have to be asked first, with what came of that."""
+    @post("/jobs/{name}/start", "Start a job on this node now", "Started", 404, 409)
+    async def _start(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        snapshot = self._site.host.snapshot()
+        snapshot = self._context.host.snapshot()
         job = snapshot.jobs.get(name)
-        if job is None or snapshot.state is None or not _shared(job):
-            done = await self._site.do(request, StartRun(name))
-            return json_answer({"started": name, "run_id": done.detail})
-        # One start at a time: a refusal does not say of which run it is.
-        async with self._turns.setdefault(name, anyio.Lock()):
-            before = self._events.last
-            done = await self._site.do(request, StartRun(name))
-            refused = await self._refusal(name, done.detail, before)
+        if job is None or snapshot.state is None or not _needs_cluster_slot(job):
+            done = await self._context.run_command(request, StartRun(name))
+            return respond_json({"started": name, "run_id": done.detail})
+        # Start one run of a job at a time, because a refusal event has no run id.
+        async with self._start_locks.setdefault(name, anyio.Lock()):
+            last_event = self._events.last
+            done = await self._context.run_command(request, StartRun(name))
+            refused = await self._wait_for_refusal(name, done.detail, last_event)
         if refused is not None:
             fail(409, refused)
-        return json_answer({"started": name, "run_id": done.detail})
+        return respond_json({"started": name, "run_id": done.detail})
 
-    async def _refusal(self, job: str, run_id: object, before: int) -> str | None:
-        """Why a run that was asked for is not started, None when it is, or nobody can tell within ``SLOT_ANSWER``."""
-        with anyio.move_on_after(SLOT_ANSWER):
-            async for event in self._events.since(before):
+    async def _wait_for_refusal(self, job: str, run_id: object, last_event: int) -> str | None:
+        """Return the reason why the run was refused, or None if it started or the wait timed out."""
+        with anyio.move_on_after(SLOT_TIMEOUT):
+            async for event in self._events.follow(last_event):
                 if isinstance(event, RunFinished) and event.record.key.run_id == run_id:
                     return None
                 if not isinstance(event, Decided) or event.record.job != job:
@@ -95,68 +76,65 @@ class ActionEndpoints:
                 if decision.verdict is Verdict.RUN and event.record.run_id == run_id:
                     return None
                 if decision.verdict is Verdict.SKIP and event.record.scheduled_at is None:
-                    holder = decision.evidence.get("holder")
-                    return f"{holder} runs the job, and its concurrencyScope is cluster" if holder else _words(decision)
+                    if holder := decision.evidence.get("holder"):
+                        return f"{holder} runs the job, and its concurrencyScope is cluster"
+                    return f"not started: {because(decision.reason.value)}"
         return None
 
-    async def cancel(self, request: web.Request) -> web.Response:
-        """POST /jobs/{name}/cancel."""
+    @post("/jobs/{name}/cancel", "Cancel the active runs of a job", "Cancelled", 404, 409)
+    async def _cancel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        done = await self._site.do(request, CancelRun(name))
-        return json_answer({"cancelled": name, "instances": done.detail})
+        done = await self._context.run_command(request, CancelRun(name))
+        return respond_json({"cancelled": name, "instances": done.detail})
 
-    async def pause(self, request: web.Request) -> web.Response:
-        """POST /jobs/{name}/pause, with an optional object as its body (reference 7.2)."""
+    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", "Paused", 400, 404, body="Pause")
+    async def _pause(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        self._site.find(request)
-        now = self._site.wall()
-        wanted = pause_of(name, await _object(request), now, self._site.caller(request).label)
-        await self._site.do(request, wanted)
-        return json_answer({"paused": as_json.pause_entry(wanted)})
+        self._context.find_job(request)
+        now = self._context.wall
+        pause = _parse_pause(name, await _read_json_object(request), now, self._context.identify_caller(request).label)
+        await self._context.run_command(request, pause)
+        return respond_json({"paused": as_json.describe_pause(pause)})
 
-    async def resume(self, request: web.Request) -> web.Response:
-        """POST /jobs/{name}/resume: also for a job that is not paused."""
-        await self._site.do(request, Resume(request.match_info["name"]))
-        return json_answer({"paused": None})
+    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", "Paused", 404)
+    async def _resume(self, request: web.Request) -> web.Response:
+        await self._context.run_command(request, Resume(request.match_info["name"]))
+        return respond_json({"paused": None})
 
-    async def shutdown(self, request: web.Request) -> web.Response:
-        """POST /shutdown: as on SIGTERM."""
-        await self._site.do(request, Shutdown())
-        return json_answer({"shuttingDown": True})
-
-
-def _shared(job: Job) -> bool:
-    """True when runs of ``job`` on other nodes count: whether one may start is known once the store was asked."""
-    asks = job.options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
-    return asks and job.options.raw.get("concurrencyScope") == "cluster"
+    @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
+    async def _shut_down(self, request: web.Request) -> web.Response:
+        await self._context.run_command(request, Shutdown())
+        return respond_json({"shuttingDown": True})
 
 
-def _words(decision: Decision) -> str:
-    return f"not started: {because(decision.reason.value)}"
+def _needs_cluster_slot(job: Job) -> bool:
+    """Return True if a run on another node can keep ``job`` from starting."""
+    exclusive = job.options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
+    return exclusive and job.options.raw.get("concurrencyScope") == "cluster"
 
 
-def pause_of(job: str, body: Mapping[str, Json], now: float, label: str) -> Pause:
-    """The pause that a request asks for, or 400 with what is wrong with it. ``label``: who asks, if it does not say."""
+def _parse_pause(job: str, body: Mapping[str, Json], now: float, label: str) -> Pause:
+    """Return the pause that a request body describes, or fail with 400. ``label`` is the default for ``by``."""
     unknown = sorted(set(body) - set(_PAUSE_KEYS))
     if unknown:
         fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(_PAUSE_KEYS)}")
-    given, moment = body.get("durationSeconds"), body.get("until")
-    if given is not None and moment is not None:
+    duration, moment = body.get("durationSeconds"), body.get("until")
+    if duration is not None and moment is not None:
         fail(400, "durationSeconds and until exclude each other")
-    until = now + _duration(given) if moment is None else _moment(moment, now)
-    by = _text(body, "by", LONGEST_NAME) or label
-    return Pause(job, until, _text(body, "note", LONGEST_NOTE), since=now, by=by, channel="api")
+    until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
+    by = _parse_text(body, "by", MAX_NAME_LENGTH) or label
+    return Pause(job, until, _parse_text(body, "note", MAX_NOTE_LENGTH), since=now, by=by, channel="api")
 
 
-def _duration(value: Json) -> float:
+def _parse_duration(value: Json) -> float:
     if value is None:
-        return PAUSE_SECONDS
-    if isinstance(value, bool) or not isinstance(value, int | float) or not 1 <= value <= LONGEST_PAUSE:
-        fail(400, f"durationSeconds must be a number from 1 to {LONGEST_PAUSE}")
+        return DEFAULT_PAUSE_SECONDS
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 1 <= value <= MAX_PAUSE_SECONDS:
+        fail(400, f"durationSeconds must be a number from 1 to {MAX_PAUSE_SECONDS}")
     return value
 
 
-def _moment(value: Json, now: float) -> float:
+def _parse_until(value: Json, now: float) -> float:
     try:
         moment = datetime.fromisoformat(value) if isinstance(value, str) else None
     except ValueError:
@@ -164,29 +142,29 @@ def _moment(value: Json, now: float) -> float:
     if moment is None or moment.tzinfo is None:
         fail(400, "until must be a time with its offset, such as 2026-01-01T00:00:00Z")
     until = moment.timestamp()
-    if not 1 <= until - now <= LONGEST_PAUSE:
-        fail(400, f"until must lie ahead, by at most {LONGEST_PAUSE} seconds")
+    if not 1 <= until - now <= MAX_PAUSE_SECONDS:
+        fail(400, f"until must lie ahead, by at most {MAX_PAUSE_SECONDS} seconds")
     return until
 
 
-def _text(body: Mapping[str, Json], key: str, longest: int) -> str:
+def _parse_text(body: Mapping[str, Json], key: str, max_length: int) -> str:
     value = body.get(key)
     if value is None:
         return ""
-    if not isinstance(value, str) or len(value) > longest:
-        fail(400, f"{key} must be text of at most {longest} characters")
+    if not isinstance(value, str) or len(value) > max_length:
+        fail(400, f"{key} must be text of at most {max_length} characters")
     return value
 
 
-async def _object(request: web.Request) -> dict[str, Json]:
-    """The body as a JSON object; nothing at all is an empty one."""
+async def _read_json_object(request: web.Request) -> dict[str, Json]:
+    """Return the request body as a JSON object, or fail with 400. An empty body counts as ``{}``."""
     raw = await request.read()
     if not raw.strip():
         return {}
     try:
-        found = json.loads(raw)
+        body = json.loads(raw)
     except (ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict):
+        body = None
+    if not isinstance(body, dict):
         fail(400, "the body must be a JSON object")
-    return found
+    return body

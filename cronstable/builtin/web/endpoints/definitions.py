@@ -1,4 +1,4 @@
-"""The endpoints that tell what jobs are, as configured: all that a configuration says of them but secrets."""
+"""The endpoints that return job definitions with their secrets masked."""
 
 from __future__ import annotations
 
@@ -9,62 +9,52 @@ from aiohttp import web
 
 from cronstable.api import HostSnapshot, Job, Json, definitions, seal, sealing_key
 from cronstable.builtin.web.documents import as_json
-from cronstable.builtin.web.server.auth import Caller
 from cronstable.builtin.web.server.context import ApiContext
-from cronstable.builtin.web.server.responses import json_bytes
-from cronstable.builtin.web.server.routes import Route
+from cronstable.builtin.web.server.responses import respond_encoded
+from cronstable.builtin.web.server.routes import get
 from cronstable.builtin.web.settings import CONTROL
 
-OFF_LOOP: Final = 30.0
-"""Seconds for ten thousand definitions on a busy machine."""
+RENDER_TIMEOUT: Final = 30.0
+"""Seconds allowed for rendering, enough for 10,000 definitions on a busy machine."""
 NONCE_BYTES: Final = 16
 
 
-class Definitions:
-    """Handlers of GET, for one site.
+class DefinitionEndpoints:
+    """Handlers that return job definitions.
 
-    Masked values have a seal for who proves with a token that he may do anything: he can compare them with his own. By
-    trying, the owner of the token can find out a short value from its seal; nobody else can.
+    A token with the ``control`` scope also gets a seal (an HMAC) of the masked values, to compare them with a local
+    configuration. Only a holder of that token can guess a short value from its seal.
     """
 
-    def __init__(self, site: ApiContext) -> None:
-        self._site = site
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
 
-    def routes(self) -> Iterable[Route]:
-        """Every endpoint of this module."""
-        yield Route("GET", "/definitions", self.every, "All jobs as configured, without secrets", answer="Definitions")
-        yield Route(
-            "GET", "/jobs/{name}/definition", self.one, "The job as configured", (200, 404), answer="Definitions"
-        )
+    @get("/definitions", "List the definitions of all jobs, without secrets", "Definitions")
+    async def _get_all(self, request: web.Request) -> web.Response:
+        snapshot = self._context.host.snapshot()
+        # This can take seconds. A separate thread lane keeps it from delaying other requests.
+        return await self._respond(request, snapshot, snapshot.jobs.values(), lane="definitions")
 
-    async def every(self, request: web.Request) -> web.Response:
-        """GET /definitions."""
-        snapshot = self._site.host.snapshot()
-        # All of them take long enough to hold others up: they wait in a lane of their own, one after the other.
-        return await self._answer(request, snapshot, snapshot.jobs.values(), lane="definitions")
+    @get("/jobs/{name}/definition", "Get the definition of a job, without secrets", "Definitions", 404)
+    async def _get_one(self, request: web.Request) -> web.Response:
+        snapshot, job = self._context.find_job(request)
+        return await self._respond(request, snapshot, (job,), lane="web")
 
-    async def one(self, request: web.Request) -> web.Response:
-        """GET /jobs/{name}/definition: the same about one job."""
-        snapshot, job = self._site.find(request)
-        return await self._answer(request, snapshot, (job,), lane="web")
-
-    async def _answer(
+    async def _respond(
         self, request: web.Request, snapshot: HostSnapshot, jobs: Iterable[Job], *, lane: str
     ) -> web.Response:
-        nonce = self._nonce(caller := self._site.caller(request))
+        caller = self._context.identify_caller(request)
+        nonce = self._context.host.ids.token(NONCE_BYTES) if caller.authenticated and CONTROL in caller.scopes else None
         key = None if nonce is None else sealing_key(caller.secret, nonce)
         head: dict[str, Json] = {"node_name": snapshot.node_name, "job_set_id": snapshot.job_set_id, "nonce": nonce}
-        body = await self._site.host.threads.run(lambda: _body(head, jobs, key), timeout=OFF_LOOP, lane=lane)
-        return json_bytes(body)
-
-    def _nonce(self, caller: Caller) -> str | None:
-        if caller.authenticated and CONTROL in caller.scopes:
-            return self._site.host.ids.token(NONCE_BYTES)
-        return None
+        body = await self._context.host.threads.run(
+            lambda: _encode_definitions(head, jobs, key), timeout=RENDER_TIMEOUT, lane=lane
+        )
+        return respond_encoded(body)
 
 
-def _body(head: dict[str, Json], jobs: Iterable[Job], key: bytes | None) -> bytes:
-    """The document; entry by entry, as one call of the encoder for all would hold every other thread up."""
+def _encode_definitions(head: dict[str, Json], jobs: Iterable[Job], key: bytes | None) -> bytes:
+    """Encode the definitions one by one, because a single large ``dumps`` call would block all other threads."""
     entries = []
     for job, definition in definitions(jobs):
         hidden: dict[str, Json] = {

@@ -1,280 +1,141 @@
-"""GET /metrics: samples written by prometheus-client, kept as bytes for what did not change (reference 8).
+"""GET /metrics, rendered by prometheus-client.
 
-What is said of a job changes when something happens to it, and jobs are most of the page: each one's lines are written
-again only then. The library writes them all; nothing of its format is known here but that families begin with ``#``.
+Rendering 10,000 jobs takes seconds. A job's lines are therefore cached until it changes.
 """
 
 from __future__ import annotations
 
-import gzip
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import groupby
-from operator import attrgetter
-from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, cast
+import asyncio
+import logging
+import re
+import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from itertools import accumulate
+from types import SimpleNamespace
+from typing import Any, Final
 
-import anyio
 from aiohttp import web
-from msgspec import Struct, field
 
 from cronstable.api import Histogram, HostSnapshot
-from cronstable.builtin.web.documents import metric_families as f
 from cronstable.builtin.web.documents import metric_samples
-from cronstable.builtin.web.documents.cached import same_in
-from cronstable.builtin.web.documents.metric_families import Family
+from cronstable.builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable.builtin.web.documents.metric_samples import JobFacts, Sample
-from cronstable.builtin.web.server.cached_responses import CachedBody
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.server.context import ApiContext
-from cronstable.builtin.web.server.responses import accepts, accepts_gzip
+from cronstable.builtin.web.server.responses import CachedBody, accepts
 from cronstable.builtin.web.server.routes import TEXT, Route
 from cronstable.builtin.web.server.streams import Streams
 
-if TYPE_CHECKING:
-    from prometheus_client import Metric
-
 OPEN_METRICS: Final = "application/openmetrics-text"
-TYPES: Final = {
-    TEXT: "text/plain; version=0.0.4; charset=utf-8",
-    OPEN_METRICS: "application/openmetrics-text; version=1.0.0; charset=utf-8",
-}
-FRESH: Final = 0.5
-"""Seconds for which a page is sent again as it is."""
-OFF_LOOP: Final = 20.0
-VARY: Final = MappingProxyType({"Vary": "Accept, Accept-Encoding"})
-GZIP_FROM: Final = 1024
-_END: Final = b"# EOF\n"
-
-_OF_JOBS: Final = (
-    attrgetter("jobs"),
-    attrgetter("live"),
-    attrgetter("next_fires"),
-    attrgetter("last_runs"),
-    attrgetter("paused"),
-    attrgetter("late"),
-    attrgetter("tally.jobs"),
-    attrgetter("tally.bounds"),
-)
-"""The parts of a snapshot that the samples of jobs are made of."""
-
-Lines = Mapping[str, bytes]
-"""Name of a family to its lines."""
+FORMAT_VERSIONS: Final = {TEXT: "0.0.4", OPEN_METRICS: "1.0.0"}
+MAX_PAGE_AGE: Final = 0.5
+"""Seconds for which a rendered metrics page is reused."""
+_EOF: Final = b"# EOF\n"
+_FAMILY: Final = re.compile(r"((?:#.*\n)+)((?:[^#].*\n)+)")
+"""Matches the comment lines and the sample lines of one rendered metric family."""
 
 
-class _Page(Struct, eq=False):
-    """What is kept of one format: the lines of each job, all of them together, and the last page."""
+class MetricsEndpoint:
+    """The handler of GET /metrics. It renders one page at a time."""
 
-    seen: HostSnapshot | None = None
-    jobs: dict[str, tuple[JobFacts, Lines]] = field(default_factory=dict)
-    together: bytes = b""
-    body: bytes = b""
-    plain: CachedBody | None = None
-    zipped: CachedBody | None = None
-    made_at: float = float("-inf")
-
-
-class Exposition:
-    """Writes the page, one scrape at a time."""
-
-    def __init__(self, site: ApiContext, streams: Streams, certificates: Certificates) -> None:
-        self._site = site
+    def __init__(self, context: ApiContext, streams: Streams, certificates: Certificates) -> None:
+        self._context = context
         self._streams = streams
         self._certificates = certificates
-        self._pages: dict[str, _Page] = {}
-        self._busy = anyio.Lock()
-        self._said: set[tuple[str, str]] = set()
-        """Format and part of what is left out now, so that it is said once."""
+        self._renderers = {media: _PageRenderer(media, context.host.log) for media in FORMAT_VERSIONS}
+        self._pages: dict[str, tuple[float, CachedBody]] = {}
+        self._lock = asyncio.Lock()
 
-    def routes(self) -> Iterable[Route]:
-        """The one endpoint, unless it is not wanted."""
-        wanted = self._site.settings.metrics
-        if wanted.enabled:
-            yield Route(
-                "GET",
-                "/metrics",
-                self.metrics,
-                "Counts and gauges for Prometheus",
-                media=(TEXT, OPEN_METRICS),
-                open=wanted.public,
-            )
+    def list_routes(self) -> Iterable[Route]:
+        """Yield the /metrics route if metrics are enabled."""
+        settings, media = self._context.settings.metrics, (TEXT, OPEN_METRICS)
+        if settings.enabled:
+            yield Route("GET", "/metrics", self._get, "Get Prometheus metrics", media=media, public=settings.public)
 
-    async def metrics(self, request: web.Request) -> web.StreamResponse:
-        """GET /metrics: text, or OpenMetrics for who asks for it."""
-        kind = OPEN_METRICS if accepts(request, OPEN_METRICS) else TEXT
-        packed = accepts_gzip(request)
-        page = self._pages.setdefault(kind, _Page())
-        kept = self._fresh(page, packed)
-        if kept is None:
-            async with self._busy:
-                kept = self._fresh(page, packed) or await self._renewed(page, kind, packed)
-        return self._site.kept(request, kept, lambda: self._fresh(page, packed))
+    async def _get(self, request: web.Request) -> web.Response:
+        media = OPEN_METRICS if accepts(request, OPEN_METRICS) else TEXT
+        async with self._lock:
+            now = self._context.wall
+            if media not in self._pages or not 0 <= now - self._pages[media][0] < MAX_PAGE_AGE:
+                self._pages[media] = now, await self._render(media)
+            return await self._context.respond_compressed(request, self._pages[media][1])
 
-    def _fresh(self, page: _Page, packed: bool) -> CachedBody | None:
-        """What was written a moment ago, in the form that is asked for."""
-        if not 0 <= self._site.wall() - page.made_at < FRESH:
-            return None
-        return page.zipped if packed and len(page.body) >= GZIP_FROM else page.plain
-
-    async def _renewed(self, page: _Page, kind: str, packed: bool) -> CachedBody:
-        """The page as of now, in the form that is asked for."""
-        now, threads = self._site.wall(), self._site.host.threads
-        if page.plain is None or not 0 <= now - page.made_at < FRESH:
-            await self._certificates.look()
-            snapshot = self._site.host.snapshot()
-            if page.seen is not None and same_in(_OF_JOBS, page.seen, snapshot):
-                self._make(page, kind, snapshot)
-            else:
-                # In a thread: the first page imports the library, and others may have a thousand jobs to write.
-                await threads.run(lambda: self._make(page, kind, snapshot), timeout=OFF_LOOP, lane="web")
-            page.plain, page.zipped, page.made_at = CachedBody(page.body, TYPES[kind], VARY), None, now
-        if not packed or len(page.body) < GZIP_FROM:
-            return page.plain
-        body = await threads.run(
-            lambda: gzip.compress(page.body, compresslevel=1, mtime=0), timeout=OFF_LOOP, lane="web"
-        )
-        page.zipped = CachedBody(body, TYPES[kind], {**VARY, "Content-Encoding": "gzip"})
-        return page.zipped
-
-    def _make(self, page: _Page, kind: str, snapshot: HostSnapshot) -> None:
-        """Bring the page up to date. A part that fails is left out, which is said once until it is there again."""
-        try:
-            if page.seen is None or not same_in(_OF_JOBS, page.seen, snapshot):
-                self._jobs(page, kind, snapshot)
-                self._said.discard((kind, "jobs"))
-            page.seen = snapshot
-        except Exception:  # noqa: BLE001 - as in _block
-            self._complain(kind, "jobs")
-            page.jobs.clear()
-            page.together = b""
-        certificates, streams = self._certificates.ends, self._streams.count
-        blocks: tuple[tuple[str, Callable[[], Iterator[Sample]]], ...] = (
-            ("daemon", lambda: metric_samples.daemon_samples(snapshot)),
-            ("work", lambda: metric_samples.work_samples(snapshot)),
-            ("web", lambda: metric_samples.web_samples(snapshot, streams, certificates)),
-            ("state", lambda: metric_samples.state_samples(snapshot)),
-            ("cluster", lambda: metric_samples.cluster_samples(snapshot)),
-        )
-        parts = [self._block(kind, name, block) for name, block in blocks]
-        page.body = b"".join([parts[0], page.together, *parts[1:], _END if kind == OPEN_METRICS else b""])
-
-    def _block(self, kind: str, name: str, block: Callable[[], Iterator[Sample]]) -> bytes:
-        try:
-            lines = written(kind, list(block()))
-        except Exception:  # noqa: BLE001 - a view comes from a plugin; what it breaks is its own block
-            self._complain(kind, name)
-            return written(kind, [(f.CLUSTER, (), 0)]) if name == "cluster" else b""
-        self._said.discard((kind, name))
-        return lines
-
-    def _complain(self, kind: str, name: str) -> None:
-        if (kind, name) not in self._said:
-            self._said.add((kind, name))
-            self._site.host.log.exception("web: the metrics of %s are left out", name)
-
-    def _jobs(self, page: _Page, kind: str, snapshot: HostSnapshot) -> None:
-        kept: dict[str, tuple[JobFacts, Lines]] = {}
-        same = len(page.jobs) == len(snapshot.jobs)
-        for (name, old), facts in zip(_aligned(page.jobs, snapshot), metric_samples.facts_of(snapshot), strict=True):
-            if old is not None and old[0] == facts:
-                kept[name] = old
-            else:
-                kept[name] = (facts, split(written(kind, list(metric_samples.job_samples(facts)))))
-                same = False
-        if not same or list(kept) != list(page.jobs):
-            page.together = b"".join(_together(kind, [lines for _, lines in kept.values()]))
-        page.jobs = kept
+    async def _render(self, media: str) -> CachedBody:
+        await self._certificates.refresh()
+        inputs = self._context.host.snapshot(), self._streams.count, self._certificates.expiry_times
+        body = await self._context.render_in_thread(lambda: self._renderers[media].render(*inputs))
+        content_type = f"{media}; version={FORMAT_VERSIONS[media]}; charset=utf-8"
+        return CachedBody(body, {"Content-Type": content_type, "Vary": "Accept, Accept-Encoding"})
 
 
-def _aligned(
-    jobs: Mapping[str, tuple[JobFacts, Lines]], snapshot: HostSnapshot
-) -> Iterator[tuple[str, tuple[JobFacts, Lines] | None]]:
-    return ((name, jobs.get(name)) for name in snapshot.jobs)
+class _PageRenderer:
+    """Renders the metrics page in one format. A section that fails is left out and logged once until it recovers."""
 
+    def __init__(self, media: str, log: logging.Logger) -> None:
+        self._media = media
+        self._log = log
+        self._jobs: dict[str, tuple[JobFacts, dict[str, bytes]]] = {}
+        self._failing: set[str] = set()
 
-def _together(kind: str, jobs: Sequence[Lines]) -> Iterator[bytes]:
-    """The lines of all jobs family by family, each after its head."""
-    for family in f.OF_JOBS:
-        name = _headed(kind, family)
-        lines = [found for one in jobs if (found := one.get(name)) is not None]
-        if lines:
-            yield _head(kind, family)
-            yield from lines
+    def render(self, snapshot: HostSnapshot, streams: int, certificates: Mapping[tuple[str, str], float]) -> bytes:
+        sections: dict[str, Callable[[], bytes]] = {
+            "daemon": lambda: self._encode(metric_samples.collect_daemon(snapshot)),
+            "jobs": lambda: self._render_jobs(snapshot),
+            "work": lambda: self._encode(metric_samples.collect_work(snapshot)),
+            "web": lambda: self._encode(metric_samples.collect_web(snapshot, streams, certificates)),
+            "state": lambda: self._encode(metric_samples.collect_state(snapshot)),
+            "cluster": lambda: self._encode(metric_samples.collect_cluster(snapshot)),
+        }
+        parts = []
+        for name, render in sections.items():
+            try:
+                parts.append(render())
+                self._failing.discard(name)
+            except Exception:  # noqa: BLE001 - bad data from a plugin must not break the other sections
+                if name not in self._failing:
+                    self._log.exception("web: the metrics of %s are left out", name)
+                self._failing.add(name)
+                if name == "cluster":
+                    parts.append(self._encode([(CLUSTER, (), 0)]))
+        return b"".join([*parts, _EOF if self._media == OPEN_METRICS else b""])
 
+    def _render_jobs(self, snapshot: HostSnapshot) -> bytes:
+        """Render the jobs that changed, and group the lines of all jobs by family as the format requires."""
+        previous, self._jobs = self._jobs, {}
+        families: defaultdict[str, list[bytes]] = defaultdict(list)
+        for facts in metric_samples.collect_job_facts(snapshot):
+            entry = previous.get(facts.job.name)
+            if entry is None or entry[0] != facts:
+                text = self._encode(metric_samples.collect_job(facts)).decode()
+                entry = facts, {sys.intern(header): lines.encode() for header, lines in _FAMILY.findall(text)}
+            self._jobs[facts.job.name] = entry
+            for header, lines in entry[1].items():
+                families[header].append(lines)
+        return b"".join(header.encode() + b"".join(lines) for header, lines in families.items())
 
-def _headed(kind: str, family: Family) -> str:
-    """The name in a family's head: the text format has the suffix of counters there, OpenMetrics does not."""
-    return family.name if kind == OPEN_METRICS else family.shown
+    def _encode(self, samples: Iterable[Sample]) -> bytes:
+        # Imported at the first scrape, which saves memory in daemons that are never scraped.
+        from prometheus_client import core, exposition
+        from prometheus_client.openmetrics import exposition as open_metrics
 
-
-def _head(kind: str, family: Family) -> bytes:
-    name = _headed(kind, family)
-    return f"# HELP {name} {family.about}\n# TYPE {name} {family.kind}\n".encode()
-
-
-def written(kind: str, found: Sequence[Sample]) -> bytes:
-    """Samples as the library writes them. Those of a family follow one another."""
-    # Here and not above: the library is loaded at the first scrape.
-    from prometheus_client import exposition
-    from prometheus_client.openmetrics import exposition as open_metrics
-
-    module = open_metrics if kind == OPEN_METRICS else exposition
-    # One of the two has no annotations.
-    write = cast("Callable[[_Given], bytes]", module.generate_latest)
-    return write(_Given(found)).removesuffix(_END)
-
-
-def split(text: bytes) -> Lines:
-    """A written page by family, without the heads."""
-    found: dict[str, list[bytes]] = {}
-    lines: list[bytes] = []
-    for line in text.split(b"\n")[:-1]:
-        if line.startswith(b"# TYPE "):
-            lines = found.setdefault(line.split(b" ", 3)[2].decode(), [])
-        elif not line.startswith(b"#"):
-            lines.append(line + b"\n")
-    return {name: b"".join(rows) for name, rows in found.items()}
-
-
-class _Given:
-    """A collector, in the library's sense, of samples that are there already."""
-
-    def __init__(self, found: Sequence[Sample]) -> None:
-        self._found = found
-
-    def collect(self) -> Iterator[Metric]:
-        """The families with their samples."""
-        for family, group in groupby(self._found, key=lambda sample: sample[0]):
-            yield _metric(family, [(labels, value) for _, labels, value in group])
-
-
-def _metric(family: Family, found: Iterable[tuple[tuple[str, ...], float | Histogram]]) -> Metric:
-    # Here and not above: the library is loaded at the first scrape.
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
-
-    if family.kind == "histogram":
-        histogram = HistogramMetricFamily(family.name, family.about, labels=family.labels)
-        for labels, value in found:
+        types = {
+            "counter": core.CounterMetricFamily,
+            "gauge": core.GaugeMetricFamily,
+            "histogram": core.HistogramMetricFamily,
+        }
+        metrics: dict[Family, Any] = {}
+        for family, labels, value in samples:
+            if family not in metrics:
+                metrics[family] = types[family.kind](family.name, family.about, labels=family.labels)
+            # The library does not escape carriage returns and cannot encode lone surrogates.
+            escaped = [label.replace("\r", "\\r").encode("utf-8", "replace").decode() for label in labels]
             if isinstance(value, Histogram):
-                histogram.add_metric(_labels(labels), buckets_of(value), value.total)
-        return histogram
-    make = CounterMetricFamily if family.kind == "counter" else GaugeMetricFamily
-    metric = make(family.name, family.about, labels=family.labels)
-    for labels, value in found:
-        if not isinstance(value, Histogram):
-            metric.add_metric(_labels(labels), float(value))
-    return metric
-
-
-def _labels(values: tuple[str, ...]) -> list[str]:
-    """The library escapes what the format demands, which leaves carriage returns, and lone surrogates have no bytes."""
-    return [value.replace("\r", "\\r").encode("utf-8", "replace").decode() for value in values]
-
-
-def buckets_of(value: Histogram) -> list[tuple[str, float]]:
-    """Upper bounds, and how many observations were at most that."""
-    found: list[tuple[str, float]] = []
-    below = 0
-    for bound, count in zip((*value.bounds, float("inf")), value.counts, strict=True):
-        below += count
-        found.append(("+Inf" if bound == float("inf") else repr(float(bound)), float(below)))
-    return found
+                bounds = [*(repr(float(bound)) for bound in value.bounds), "+Inf"]
+                buckets = list(zip(bounds, accumulate(map(float, value.counts)), strict=True))
+                metrics[family].add_metric(escaped, buckets, value.total)
+            else:
+                metrics[family].add_metric(escaped, float(value))
+        encoder: Any = open_metrics if self._media == OPEN_METRICS else exposition
+        text: bytes = encoder.generate_latest(SimpleNamespace(collect=metrics.values))
+        return text.removesuffix(_EOF)

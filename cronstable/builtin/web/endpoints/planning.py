@@ -1,183 +1,169 @@
-"""The endpoints about schedules: the tools below /schedule and the calendars."""
+"""The /schedule endpoints and the calendars."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from datetime import UTC, datetime, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from cronstable.api import Job, Json, Schedule, ScheduleError
 from cronstable.builtin.web.documents import ical, planning
-from cronstable.builtin.web.documents.as_json import decision_entry, dumps
+from cronstable.builtin.web.documents.as_json import describe_decision
 from cronstable.builtin.web.server.context import ApiContext
-from cronstable.builtin.web.server.responses import fail, json_bytes, number_of
-from cronstable.builtin.web.server.routes import CALENDAR, Query, Route
+from cronstable.builtin.web.server.responses import fail, parse_number
+from cronstable.builtin.web.server.routes import CALENDAR, Query, get
 
-OFF_LOOP: Final = 20.0
-"""Seconds for a document that is made in a thread."""
-LONGEST: Final = 500
-"""Characters of an expression or a name of a zone."""
-EVENTS: Final = 5_000
-"""Events of one calendar."""
-_DAY: Final = 86_400
+MAX_TEXT_LENGTH: Final = 500
+"""Maximum number of characters in a schedule expression or a time zone name."""
+MAX_CALENDAR_EVENTS: Final = 5_000
+_MAX_COUNT: Final = 1000
+_MAX_SUGGESTIONS: Final = 60
+_MAX_DAYS: Final = 366
 
 
-def _up_to(highest: int) -> dict[str, Json]:
+def _allow_up_to(highest: int) -> dict[str, Json]:
     return {"type": "integer", "minimum": 1, "maximum": highest}
 
 
-_EXPRESSION = Query("expression", "a schedule", {"type": "string"})
-_JOB = Query("job", "the name of a job", {"type": "string"})
-_ZONE = Query("timezone", "the name of a zone (UTC)", {"type": "string"})
-_MATCH = Query("dayMatch", "when both columns of days are restricted", {"type": "string", "enum": ["any", "all"]})
-_MOST_COUNTED: Final = 1000
-_COUNT = Query("count", "how many (10)", _up_to(_MOST_COUNTED))
-_SLOTS: Final = 60
-"""Slots that are suggested: there are no more minutes in an hour."""
-_SLOT_COUNT = Query("count", "how many (5)", _up_to(_SLOTS))
-_DAYS_AHEAD: Final = 366
-_AFTER = Query("after", "strictly after this time, with its offset (now)", {"type": "string"})
-_AT = Query("at", "a time with its offset", {"type": "string"}, required=True)
-_EVERY = Query("every", "how often the job is to run (day)", {"type": "string", "enum": ["hour", "day"]})
-_DAYS = Query("days", "how far ahead (7)", _up_to(_DAYS_AHEAD))
-_MOST = Query("limit", "at most so many events of one job (100)", _up_to(EVENTS))
-_TOKEN = Query("token", "a token, for programs that can send no header", {"type": "string"})
+_JOB = Query("job", "A job name", {"type": "string"})
+_ZONE = Query("timezone", "A time zone name (default: UTC)", {"type": "string"})
+_COUNT = Query("count", "Number of results (default: 10)", _allow_up_to(_MAX_COUNT))
+_PREVIEW = (
+    Query("expression", "A schedule expression", {"type": "string"}),
+    _JOB,
+    _ZONE,
+    Query(
+        "dayMatch", "Whether one or both restricted day fields must match", {"type": "string", "enum": ["any", "all"]}
+    ),
+    _COUNT,
+    Query("after", "List occurrences after this time, given with an offset (default: now)", {"type": "string"}),
+)
+_SUGGEST = (
+    Query("every", "How often the new job runs (default: day)", {"type": "string", "enum": ["hour", "day"]}),
+    _ZONE,
+    Query("count", "Number of suggestions (default: 5)", _allow_up_to(_MAX_SUGGESTIONS)),
+)
+_WHY = (replace(_JOB, required=True), Query("at", "A time with an offset", {"type": "string"}, required=True))
+_ICS = (
+    Query("days", "Number of days ahead (default: 7)", _allow_up_to(_MAX_DAYS)),
+    Query("limit", "Maximum number of events per job (default: 100)", _allow_up_to(MAX_CALENDAR_EVENTS)),
+    Query("token", "A bearer token, for programs that cannot send headers", {"type": "string"}),
+)
 
 
-class Planner:
-    """Handlers of GET that compute with schedules, all of them off the loop."""
+class ScheduleEndpoints:
+    """Handlers that analyze schedules in a worker thread."""
 
-    def __init__(self, site: ApiContext) -> None:
-        self._site = site
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
 
-    def routes(self) -> Iterable[Route]:
-        """Every endpoint of this module."""
-        wanted, asked = (_EXPRESSION, _JOB, _ZONE, _MATCH, _COUNT, _AFTER), (200, 400)
-        yield Route(
-            "GET", "/schedule/preview", self.preview, "What a schedule means", (200, 400, 404), "Preview", query=wanted
-        )
-        yield Route(
-            "GET", "/schedule/pressure", self.pressure, "How the next day fills up", asked, "Pressure", query=(_COUNT,)
-        )
-        yield Route("GET", "/schedule/duplicates", self.duplicates, "Jobs that are the same", answer="Duplicates")
-        free = (_EVERY, _ZONE, _SLOT_COUNT)
-        yield Route("GET", "/schedule/suggest", self.suggest, "Where there is room", asked, "Suggestions", query=free)
-        which = (Query("job", "the name of a job", {"type": "string"}, required=True), _AT)
-        yield Route(
-            "GET", "/schedule/why", self.why, "Whether a time is due, and why", (200, 400, 404), "Why", query=which
-        )
-        span, kind = (_DAYS, _MOST, _TOKEN), (CALENDAR,)
-        yield Route("GET", "/calendar.ics", self.calendar, "The next runs", asked, media=kind, query=span)
-        yield Route(
-            "GET", "/jobs/{name}/calendar.ics", self.job_calendar, "Of one job", (200, 400, 404), media=kind, query=span
-        )
+    @get("/schedule/preview", "Explain a schedule and list its next occurrences", "Preview", 400, 404, query=_PREVIEW)
+    async def _get_preview(self, request: web.Request) -> web.Response:
+        schedule = self._parse_schedule(request)
+        after = _parse_time(request, "after", int(self._context.wall))
+        count = parse_number(request, "count", 1, _MAX_COUNT) or 10
+        return await self._context.respond_from_thread(lambda: planning.preview(schedule, after, count))
 
-    async def preview(self, request: web.Request) -> web.Response:
-        """GET /schedule/preview?expression=E or ?job=NAME."""
-        schedule = self._schedule(request)
-        after = _instant(request, "after", int(self._site.wall()))
-        count = number_of(request, "count", 1, _MOST_COUNTED) or 10
-        return await self._made(lambda: dumps(planning.preview(schedule, after, count)))
+    @get("/schedule/pressure", "Count the job starts in each minute of the next day", "Pressure", 400, query=(_COUNT,))
+    async def _get_pressure(self, request: web.Request) -> web.Response:
+        jobs, now = self._list_jobs(), int(self._context.wall)
+        count = parse_number(request, "count", 1, _MAX_COUNT) or 10
+        return await self._context.respond_from_thread(lambda: planning.describe_pressure(jobs, now, count))
 
-    async def pressure(self, request: web.Request) -> web.Response:
-        """GET /schedule/pressure?count=N."""
-        jobs, now = self._jobs(), int(self._site.wall())
-        count = number_of(request, "count", 1, _MOST_COUNTED) or 10
-        return await self._made(lambda: dumps(planning.pressure_document(planning.pressure(jobs, now), count)))
+    @get("/schedule/duplicates", "List enabled jobs that run the same command", "Duplicates")
+    async def _get_duplicates(self, request: web.Request) -> web.Response:
+        jobs = self._list_jobs()
+        return await self._context.respond_from_thread(lambda: planning.find_duplicates(jobs))
 
-    async def duplicates(self, request: web.Request) -> web.Response:
-        """GET /schedule/duplicates."""
-        jobs = self._jobs()
-        return await self._made(lambda: dumps(planning.duplicates(jobs)))
-
-    async def suggest(self, request: web.Request) -> web.Response:
-        """GET /schedule/suggest?every=hour."""
-        jobs, now, zone = self._jobs(), int(self._site.wall()), _zone(request)
+    @get("/schedule/suggest", "Suggest the least busy times for a new job", "Suggestions", 400, query=_SUGGEST)
+    async def _get_suggestions(self, request: web.Request) -> web.Response:
+        jobs, now, zone = self._list_jobs(), int(self._context.wall), _parse_zone(request)
         every = request.query.get("every", "day")
         if every not in ("hour", "day"):
             fail(400, "every must be hour or day")
-        count = number_of(request, "count", 1, _SLOTS) or 5
-        return await self._made(lambda: dumps(planning.suggestions(planning.pressure(jobs, now), every, zone, count)))
+        count = parse_number(request, "count", 1, _MAX_SUGGESTIONS) or 5
+        return await self._context.respond_from_thread(lambda: planning.suggest_slots(jobs, now, every, zone, count))
 
-    async def why(self, request: web.Request) -> web.Response:
-        """GET /schedule/why?job=NAME&at=T: by the schedule, and what this node decided then, if it remembers."""
-        job, at = self._job(request.query.get("job")), _instant(request, "at", None)
-        decided = [r for r in self._site.host.decisions(job.name, 10_000) if r.scheduled_at == at]
-        decision = decision_entry(decided[0]) if decided else None
-        return await self._made(lambda: dumps({**planning.why_not(job, at), "decision": decision}))
+    @get("/schedule/why", "Explain whether a time matches a job's schedule", "Why", 400, 404, query=_WHY)
+    async def _get_why(self, request: web.Request) -> web.Response:
+        job, at = self._find_job(request.query.get("job")), _parse_time(request, "at", None)
+        decided = [r for r in self._context.host.decisions(job.name, 10_000) if r.scheduled_at == at]
+        decision = describe_decision(decided[0]) if decided else None
+        return await self._context.respond_from_thread(lambda: {**planning.explain_time(job, at), "decision": decision})
 
-    async def calendar(self, request: web.Request) -> web.Response:
-        """GET /calendar.ics?days=N."""
-        return await self._calendar(request, f"cronstable {self._site.host.snapshot().node_name}", self._jobs())
+    @get("/calendar.ics", "Get the next runs of all jobs as a calendar", "", 400, media=(CALENDAR,), query=_ICS)
+    async def _get_calendar(self, request: web.Request) -> web.Response:
+        return await self._respond_calendar(
+            request, f"cronstable {self._context.host.snapshot().node_name}", self._list_jobs()
+        )
 
-    async def job_calendar(self, request: web.Request) -> web.Response:
-        """GET /jobs/{name}/calendar.ics?days=N."""
-        _, job = self._site.find(request)
-        return await self._calendar(request, job.name, (job,))
+    @get(
+        "/jobs/{name}/calendar.ics", "Get a job's next runs as a calendar", "", 400, 404, media=(CALENDAR,), query=_ICS
+    )
+    async def _get_job_calendar(self, request: web.Request) -> web.Response:
+        _, job = self._context.find_job(request)
+        return await self._respond_calendar(request, job.name, (job,))
 
-    async def _calendar(self, request: web.Request, title: str, jobs: Iterable[Job]) -> web.Response:
-        now, history = int(self._site.wall()), self._site.host.snapshot().history
-        span = (now, now + _DAY * (number_of(request, "days", 1, _DAYS_AHEAD) or 7))
-        most = number_of(request, "limit", 1, EVENTS) or 100
+    async def _respond_calendar(self, request: web.Request, title: str, jobs: Iterable[Job]) -> web.Response:
+        now, history = int(self._context.wall), self._context.host.snapshot().history
+        span = (now, now + planning.DAY * (parse_number(request, "days", 1, _MAX_DAYS) or 7))
+        limit = parse_number(request, "limit", 1, MAX_CALENDAR_EVENTS) or 100
 
-        def made() -> bytes:
+        def render() -> bytes:
             events: list[list[str]] = []
             for job in jobs:
-                left = min(most, EVENTS - len(events))
-                events += ical.events_of(job, history.get(job.name, ()), span, left) if left else ()
-            return ical.calendar(title, events)
+                left = min(limit, MAX_CALENDAR_EVENTS - len(events))
+                events += ical.build_events(job, history.get(job.name, ()), span, left) if left else ()
+            return ical.encode_calendar(title, events)
 
-        body = await self._site.host.threads.run(made, timeout=OFF_LOOP, lane="web")
-        return web.Response(body=body, content_type=CALENDAR, charset="utf-8")
+        return web.Response(body=await self._context.render_in_thread(render), content_type=CALENDAR, charset="utf-8")
 
-    async def _made(self, make: Callable[[], bytes]) -> web.Response:
-        return json_bytes(await self._site.host.threads.run(make, timeout=OFF_LOOP, lane="web"))
+    def _list_jobs(self) -> tuple[Job, ...]:
+        return tuple(self._context.host.snapshot().jobs.values())
 
-    def _jobs(self) -> tuple[Job, ...]:
-        return tuple(self._site.host.snapshot().jobs.values())
-
-    def _job(self, name: str | None) -> Job:
+    def _find_job(self, name: str | None) -> Job:
         if not name:
             fail(400, "job must be the name of a job")
-        job = self._site.host.snapshot().jobs.get(name)
+        job = self._context.host.snapshot().jobs.get(name)
         if job is None:
             fail(404, f"there is no job {name!r}")
         return job
 
-    def _schedule(self, request: web.Request) -> Schedule:
-        """The schedule of a job, or an expression that is read as a job's would be."""
+    def _parse_schedule(self, request: web.Request) -> Schedule:
+        """Return the schedule in ``?expression=``, or else the schedule of the job in ``?job=``."""
         text, name = request.query.get("expression"), request.query.get("job")
         if text is None:
-            return self._job(name).schedule
+            return self._find_job(name).schedule
         match = request.query.get("dayMatch", "any")
         if match not in ("any", "all"):
             fail(400, "dayMatch must be any or all")
-        if len(text) > LONGEST:
-            fail(400, f"the expression is longer than {LONGEST} characters")
+        if len(text) > MAX_TEXT_LENGTH:
+            fail(400, f"the expression is longer than {MAX_TEXT_LENGTH} characters")
         try:
             return Schedule.parse(
-                text, job_name=name or "", zone=_zone(request), day_match="all" if match == "all" else "any"
+                text, job_name=name or "", zone=_parse_zone(request), day_match="all" if match == "all" else "any"
             )
-        except ScheduleError as wrong:
-            fail(400, f"{wrong} (hint: {wrong.hint})" if wrong.hint else str(wrong))
+        except ScheduleError as error:
+            fail(400, f"{error} (hint: {error.hint})" if error.hint else str(error))
 
 
-def _zone(request: web.Request) -> tzinfo:
+def _parse_zone(request: web.Request) -> tzinfo:
     name = request.query.get("timezone", "UTC")
     if name == "UTC":
         return UTC
     try:
-        return ZoneInfo(name[:LONGEST])
+        return ZoneInfo(name[:MAX_TEXT_LENGTH])
     except (KeyError, ValueError, OSError):
-        # Depending on the name, zoneinfo says that it is not found, malformed, a directory or not readable.
-        fail(400, f"unknown timezone {name[:LONGEST]!r}; a name such as Europe/Berlin or UTC")
+        # zoneinfo raises different errors for missing, malformed and unreadable names.
+        fail(400, f"unknown timezone {name[:MAX_TEXT_LENGTH]!r}; use a name such as Europe/Berlin or UTC")
 
 
-def _instant(request: web.Request, name: str, default: int | None) -> int:
-    """Whole seconds of a time in the query, rounded down."""
+def _parse_time(request: web.Request, name: str, default: int | None) -> int:
+    """Return a time from the query as Unix time, rounded down to a second. Fails with 400 if it is invalid."""
     text = request.query.get(name)
     if text is None and default is not None:
         return default

@@ -1,1 +1,1 @@
-"""The HTTP server under the web API: listeners, TLS, authentication, responses."""
+"""The HTTP server: listeners, TLS, authentication and responses."""

@@ -1,170 +1,176 @@
-"""The application: the routes, and what holds for all of them: who may ask, how errors look, how long it may take."""
+"""The aiohttp application: its routes and the middleware for access control, errors and timeouts."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, cast
 
 import anyio
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from cronstable.api import Host
-from cronstable.builtin.web.documents import as_json
+from cronstable.builtin.web.documents import as_json, openapi
 from cronstable.builtin.web.documents.node_load import NodeLoad
-from cronstable.builtin.web.documents.openapi import document
 from cronstable.builtin.web.endpoints.actions import ActionEndpoints
 from cronstable.builtin.web.endpoints.dashboard import Dashboard
-from cronstable.builtin.web.endpoints.definitions import Definitions
+from cronstable.builtin.web.endpoints.definitions import DefinitionEndpoints
 from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
-from cronstable.builtin.web.endpoints.metrics import Exposition
-from cronstable.builtin.web.endpoints.planning import Planner
+from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
+from cronstable.builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable.builtin.web.endpoints.queries import QueryEndpoints
-from cronstable.builtin.web.server.auth import READING, Forbidden, Guard, Unauthorized, foreign_origin
-from cronstable.builtin.web.server.cached_responses import CachedResponse
+from cronstable.builtin.web.server.auth import Guard, is_cross_site
 from cronstable.builtin.web.server.certificates import Certificates
-from cronstable.builtin.web.server.connection_limit import most_connections
+from cronstable.builtin.web.server.connection import Connection
+from cronstable.builtin.web.server.connection_limit import compute_max_connections
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
-from cronstable.builtin.web.server.responses import Failure, error_answer, fail, tagged
-from cronstable.builtin.web.server.routes import Route
+from cronstable.builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
+from cronstable.builtin.web.server.routes import Route, collect_routes, get
 from cronstable.builtin.web.server.streams import Streams
 from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
 
 MAX_BODY: Final = 64 * 1024
-"""Bytes of a request's body; more is answered with 413."""
+"""Maximum size of a request body in bytes. A larger body gets 413."""
 READ_TIMEOUT: Final = 10.0
-"""Seconds for a request's body to arrive."""
+"""Seconds for a request body to arrive."""
+WRITE_TIMEOUT: Final = 30.0
+"""Seconds for a client to read its response before it is disconnected."""
 
 TOKEN_NEEDED: Final = frozenset({"/shutdown"})
-"""Paths that need a token even where none is configured (and then always refuse)."""
+"""Paths that always need a token. They are refused if no token is configured."""
 
 
 class Api:
-    """The application for one host. ``events`` has to be run beside it; ``streams`` end when it shuts down."""
+    """The HTTP API of one host. The caller must run the background tasks of ``events`` and ``load``."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: TlsContexts) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: Guard, tls_contexts: TlsContexts) -> None:
         self._host = host
-        self._contexts = contexts
+        self._tls_contexts = tls_contexts
         self._settings = settings
         self._guard = guard
-        self._site = ApiContext(host, settings, guard, contexts)
-        self.repeats = self._site.sender.repeats
-        self.streams = Streams(host.clock, host.log, contexts, most_connections())
+        self._context = ApiContext(host, settings, guard)
+        self.streams = Streams(host.clock, host.log, tls_contexts, compute_max_connections())
         self.events = EventLog(host)
         self.load = NodeLoad(host, settings.node_history)
-        self.routes = tuple(self._routes())
-        self._described: bytes | None = None
-        self.pages = tuple(Dashboard(self._site).routes()) if settings.ui else ()
-        self._open = frozenset(route.path for route in (*self.routes, *self.pages) if route.open)
+        self.routes = tuple(self._list_routes())
+        self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
+        self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
 
-    def _routes(self) -> Iterable[Route]:
-        yield from QueryEndpoints(self._site, self.load).routes()
-        yield from Definitions(self._site).routes()
-        yield from LogStreamEndpoints(self._site, self.streams, self.events).routes()
-        yield from Planner(self._site).routes()
-        yield from Exposition(self._site, self.streams, Certificates(self._host, self._settings.tls)).routes()
-        yield from ActionEndpoints(self._site, self.events).routes()
-        yield Route("GET", "/openapi.json", self._openapi, "This description", (200, 304), "OpenApi")
+    def _list_routes(self) -> Iterable[Route]:
+        yield from collect_routes(
+            QueryEndpoints(self._context, self.load),
+            DefinitionEndpoints(self._context),
+            LogStreamEndpoints(self._context, self.streams, self.events),
+            ScheduleEndpoints(self._context),
+            ActionEndpoints(self._context, self.events),
+            self,
+        )
+        yield from MetricsEndpoint(
+            self._context, self.streams, Certificates(self._host, self._settings.tls)
+        ).list_routes()
 
-    async def _openapi(self, request: web.Request) -> web.Response:
-        """GET /openapi.json: the same as long as the service lives."""
-        if self._described is None:
-            version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
-            self._described = as_json.dumps(document(self.routes, version, tokens=tokens))
-        return tagged(request, self._described)
+    @get("/openapi.json", "Get this OpenAPI document", "OpenApi", 304)
+    async def _get_openapi(self, request: web.Request) -> web.Response:
+        version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
+        return respond_with_etag(request, as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens)))
 
     def application(self) -> web.Application:
-        """The aiohttp application. One middleware: each costs every request some microseconds."""
+        """Create the aiohttp application."""
         app = web.Application(middlewares=[self._serve], client_max_size=MAX_BODY)
         for route in (*self.routes, *self.pages):
             if route.method == "GET":
-                app.router.add_get(route.pattern, route.endpoint)  # HEAD comes with it
+                app.router.add_get(route.pattern, route.endpoint)  # also adds HEAD
             else:
                 app.router.add_route(route.method, route.pattern, route.endpoint)
-            app.router.add_route("OPTIONS", route.pattern, _options)
-        app.on_response_prepare.append(self._decorate)
+            app.router.add_route("OPTIONS", route.pattern, _list_allowed_methods)
+        app.on_response_prepare.append(self._add_common_headers)
         app.on_shutdown.append(self.streams.end)
         return app
 
-    async def _decorate(self, request: web.Request, response: web.StreamResponse) -> None:
-        """The headers of every answer, of streams as well."""
-        self._site.sender.decorate(response.headers, response.status)
+    async def _add_common_headers(self, request: web.Request, response: web.StreamResponse) -> None:
+        response.headers.setdefault("Cache-Control", "no-cache")
+        response.headers.setdefault("X-Content-Type-Options", "nosniff")
+        response.headers["Server"] = "cronstable"
+        if response.status in (200, 304, 409):
+            response.headers.update(self._settings.headers)
 
     @web.middleware
     async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """May it be asked, by whom, what is the answer; every failure is JSON with an ``error``; sent by a deadline."""
-        self.repeats.begun(request)
-        if self._contexts.outdated(request.transport):
-            request.protocol.close()  # after this answer
+        """Check access, call the handler, and send its response or a JSON error."""
+        connection = cast("Connection", request.protocol)
+        connection.begin_request()
+        if self._tls_contexts.is_outdated(request.transport):
+            connection.close()  # takes effect after this response
         try:
-            self._refuse_foreign(request)
-            self._authorize(request)
+            self._check_access(request)
             if request.can_read_body:
-                await _take_in(request)
+                await _read_body(request)
             response = await handler(request)
-        except Exception as error:  # noqa: BLE001 - whatever it is, it is answered
-            response = self._explained(request, error)
-        if isinstance(response, CachedResponse) or response.prepared:
-            return response
-        await self._site.sender.send(request, response)
+        except Exception as error:  # noqa: BLE001 - every exception becomes an error response
+            response = self._respond_to_error(request, error)
+        if not response.prepared:
+            await self._send(request, response)
+        connection.end_request()
         return response
 
-    def _explained(self, request: web.Request, error: Exception) -> web.Response:
-        """The answer to what went wrong; a failure of our own making is logged and not described."""
+    async def _send(self, request: web.Request, response: web.StreamResponse) -> None:
+        try:
+            async with asyncio.timeout(WRITE_TIMEOUT):
+                await response.prepare(request)
+                await response.write_eof()
+        except TimeoutError:
+            self._host.log.warning("web: %s does not read its response and is dropped", request.remote or "a client")
+            if request.transport is not None:
+                request.transport.abort()
+        except ConnectionError:
+            self._host.log.debug("web: %s disconnected before its response", request.remote or "a client")
+
+    def _respond_to_error(self, request: web.Request, error: Exception) -> web.Response:
+        """Return the response for an exception. Unexpected exceptions are logged and hidden from the client."""
         match error:
-            case Failure():
-                return error_answer(error.status, error.reason)
+            case ApiError():
+                return respond_error(error.status, error.reason)
             case web.HTTPMethodNotAllowed():
                 allowed = ", ".join(sorted(error.allowed_methods))
-                response = error_answer(405, f"{request.method} is not possible here; possible: {allowed}")
+                response = respond_error(405, f"{request.method} is not allowed here; allowed: {allowed}")
                 response.headers["Allow"] = allowed
                 return response
             case TimeoutError():
-                return error_answer(504, "the answer took too long to find out")
+                return respond_error(504, "the request timed out")
             case web.HTTPNotFound():
-                return error_answer(404, f"there is no {request.path}")
+                return respond_error(404, f"there is no {request.path}")
             case web.HTTPRequestEntityTooLarge():
-                return error_answer(413, f"the body is larger than {MAX_BODY} bytes")
+                return respond_error(413, f"the body is larger than {MAX_BODY} bytes")
             case web.HTTPException():
-                return error_answer(error.status, error.reason)
+                return respond_error(error.status, error.reason)
         self._host.log.error("web: %s %r failed", request.method, request.path, exc_info=error)
-        return error_answer(500, "internal error; the log of this node says more")
+        return respond_error(500, "internal error; see the log of this node")
 
-    def _refuse_foreign(self, request: web.Request) -> None:
-        """No page of another site may make a browser act here."""
-        if request.method in READING:
-            return
+    def _check_access(self, request: web.Request) -> None:
         headers = request.headers
-        if foreign_origin(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
+        if is_cross_site(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
             fail(403, "requests from pages of other sites are refused; web.allowedOrigins lists the trusted ones")
-
-    def _authorize(self, request: web.Request) -> None:
-        """Check the token and its scopes."""
-        if request.path in self._open:
+        if request.path in self._public_paths:
             return
-        caller, needed = self._site.caller(request), request.path in TOKEN_NEEDED
-        refused = self._guard.permit(caller, request.method, token_needed=needed)
-        if isinstance(refused, Forbidden):
-            fail(403, refused.reason)
-        if isinstance(refused, Unauthorized):
-            fail(401, "a valid token is needed")
+        self._guard.authorize(
+            self._context.identify_caller(request), request.method, token_needed=request.path in TOKEN_NEEDED
+        )
 
 
-async def _take_in(request: web.Request) -> None:
-    """Take in the body of a request that has one."""
+async def _read_body(request: web.Request) -> None:
     try:
         with anyio.fail_after(READ_TIMEOUT):
             await request.read()
     except web.RequestPayloadError:
-        fail(400, "the body is not what its headers say")
+        fail(400, "the body does not match its headers")
     except TimeoutError:
         fail(408, f"the body did not arrive within {READ_TIMEOUT:g} s")
 
 
-async def _options(request: web.Request) -> web.Response:
-    """OPTIONS on anything that exists: what it can do."""
+async def _list_allowed_methods(request: web.Request) -> web.Response:
     resource = request.match_info.route.resource
     methods = sorted({route.method for route in resource}) if resource is not None else []
     return web.Response(status=204, headers={"Allow": ", ".join(methods)})

@@ -1,4 +1,4 @@
-"""When the certificates of this service end, for whoever watches them."""
+"""Reads the expiry times of the web service's certificates for the metrics."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ from typing import Final
 from cronstable.api import Host
 from cronstable.builtin.web.settings import Tls
 
-LOOK: Final = 60.0
-"""Seconds between two looks at the files."""
-READ: Final = 10.0
+REFRESH_INTERVAL: Final = 60.0
+READ_TIMEOUT: Final = 10.0
 _BEGIN: Final = "-----BEGIN CERTIFICATE-----"
 _END: Final = "-----END CERTIFICATE-----"
 _VERSION: Final = 0xA0
@@ -21,73 +20,70 @@ _UTC_TIME: Final = 0x17
 
 
 class Certificates:
-    """The ends of the certificates in use, by use and file."""
+    """The expiry times of the configured certificates, keyed by use and file."""
 
     def __init__(self, host: Host, tls: Tls | None) -> None:
         self._host = host
-        self._files = (
-            () if tls is None else (("web", tls.cert), *((("web-client-ca", tls.client_ca),) if tls.client_ca else ()))
-        )
-        self._looked = float("-inf")
-        self.ends: Mapping[tuple[str, str], float] = {}
+        self._files = {} if tls is None else {"web": tls.cert, "web-client-ca": tls.client_ca}
+        self._refreshed_at = float("-inf")
+        self.expiry_times: Mapping[tuple[str, str], float] = {}
 
-    async def look(self) -> None:
-        """Read the files again, once a minute at most. One that cannot be read has no end."""
+    async def refresh(self) -> None:
+        """Read the certificate files again, at most once a minute. A read error clears the expiry times."""
         now = self._host.clock.now().boot
-        if not self._files or now - self._looked < LOOK:
+        if not self._files or now - self._refreshed_at < REFRESH_INTERVAL:
             return
-        self._looked = now
+        self._refreshed_at = now
         try:
-            self.ends = await self._host.threads.run(self._read, timeout=READ, lane="web")
+            self.expiry_times = await self._host.threads.run(self._read, timeout=READ_TIMEOUT, lane="web")
         except OSError as error:
-            self._host.log.warning("web: the ends of the certificates are not known: %s", error)
-            self.ends = {}
+            self._host.log.warning("web: cannot read the expiry times of the certificates: %s", error)
+            self.expiry_times = {}
 
     def _read(self) -> Mapping[tuple[str, str], float]:
-        found: dict[tuple[str, str], float] = {}
-        for use, path in self._files:
-            ends = list(ends_of(Path(path).read_text("ascii", "replace")))
-            if ends:
-                found[use, path] = min(ends)
-        return found
+        return {
+            (use, path): min(times)
+            for use, path in self._files.items()
+            if path and (times := list(parse_expiry_times(Path(path).read_text("ascii", "replace"))))
+        }
 
 
-def ends_of(pem: str) -> Iterator[float]:
-    """The end of each certificate of a PEM file, in wall seconds; none for what is not a certificate."""
+def parse_expiry_times(pem: str) -> Iterator[float]:
+    """Yield the expiry of each certificate in a PEM text as Unix time. Malformed certificates are skipped."""
     for part in pem.split(_BEGIN)[1:]:
         body, found, _ = part.partition(_END)
         if found:
             try:
-                yield not_after(ssl.PEM_cert_to_DER_cert(f"{_BEGIN}{body}{_END}"))
+                yield _parse_not_after(ssl.PEM_cert_to_DER_cert(f"{_BEGIN}{body}{_END}"))
             except (ValueError, IndexError):
                 continue
 
 
-def not_after(der: bytes) -> float:
-    """The second time of the validity of an X.509 certificate (RFC 5280 4.1.2.5). Raises ValueError or IndexError.
+def _parse_not_after(der: bytes) -> float:
+    """Return the notAfter time of an X.509 certificate (RFC 5280 4.1.2.5). Raises ValueError or IndexError.
 
-    A certificate is a sequence of a sequence whose elements are, after an optional version: serial number, signature
-    algorithm, issuer, validity.
+    The ssl module has no public function for this. After an optional version, the inner sequence holds the serial
+    number, the signature algorithm, the issuer and the validity.
     """
-    (_, outer), *_ = _elements(der)
-    (_, inner), *_ = _elements(outer)
-    parts = [value for tag, value in _elements(inner) if tag != _VERSION]
-    (_, _), (tag, end) = _elements(parts[3])
+    (_, outer), *_ = _split_der(der)
+    (_, inner), *_ = _split_der(outer)
+    parts = [value for tag, value in _split_der(inner) if tag != _VERSION]
+    (_, _), (tag, end) = _split_der(parts[3])
     digits = end.decode("ascii")
-    if tag == _UTC_TIME:  # two digits of the year, of which 50 to 99 are of the last century
+    if tag == _UTC_TIME:  # a two-digit year; 50 to 99 mean 1950 to 1999
         digits = ("19" if digits >= "50" else "20") + digits
     return datetime.strptime(digits, "%Y%m%d%H%M%SZ").replace(tzinfo=UTC).timestamp()
 
 
-def _elements(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The elements of a sequence in DER: tag and content."""
-    at = 0
-    while at < len(data):
-        tag, size, at = data[at], data[at + 1], at + 2
+def _split_der(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the tag and content of each element of a DER sequence."""
+    offset = 0
+    while offset < len(data):
+        tag, size, offset = data[offset], data[offset + 1], offset + 2
         if size & 0x80:
             octets = size & 0x7F
-            size, at = int.from_bytes(data[at : at + octets], "big"), at + octets
-        if at + size > len(data):
-            raise ValueError("an element is longer than what it is in")
-        yield tag, data[at : at + size]
-        at += size
+            size, offset = int.from_bytes(data[offset : offset + octets], "big"), offset + octets
+        if offset + size > len(data):
+            raise ValueError("an element is longer than its container")
+        yield tag, data[offset : offset + size]
+        offset += size

@@ -1,115 +1,77 @@
-"""How many connections are open at once, counted by their descriptors; the ones beyond are closed before they cost any.
+"""Limits the number of open connections by closing excess ones as soon as they are accepted.
 
-The daemon shares its descriptors between the connections of its clients and the pipes of its runs. Whoever reaches the
-port can open connections, also without a token; without a bound the jobs would be the ones that get no descriptor.
+Connections and the pipes of jobs share the daemon's file descriptors. Opening a connection needs no token, so without a
+limit any client could leave the jobs without descriptors.
 """
 
 from __future__ import annotations
 
-import errno
 import logging
-import os
 import socket
 import sys
 import weakref
 from typing import Any, Final
 
-from cronstable.api import Clock, Seconds
+from cronstable.api import Clock
+from cronstable.builtin.web.server.throttled_warning import ThrottledWarning
 
-MOST: Final = 1024
-"""Connections at once over all listeners of the service, where the limit on open files leaves room for them."""
-SHARE: Final = 2
-"""One descriptor out of so many may be a connection; all others are left to the jobs."""
-REFUSAL_LOG_INTERVAL: Final[Seconds] = 60.0
-"""Refused connections are logged at most once in this many seconds."""
-AT_ONCE: Final = 128
-"""Connections that are refused before others have their turn."""
+MAX_CONNECTIONS: Final = 1024
+REFUSALS_PER_TURN: Final = 128
+"""Number of connections refused in a row before the event loop runs other work."""
 
 
-def most_connections() -> int:
-    """``MOST``, or a share of the descriptors that this process may have open."""
+def compute_max_connections() -> int:
+    """Return the connection limit: ``MAX_CONNECTIONS``, but at most half of the open file limit."""
     if sys.platform == "win32":
-        return MOST
-    import resource  # there is none on Windows
+        return MAX_CONNECTIONS
+    import resource  # not available on Windows
 
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return MOST if soft == resource.RLIM_INFINITY else max(1, min(MOST, soft // SHARE))
+    return MAX_CONNECTIONS if soft == resource.RLIM_INFINITY else max(1, min(MAX_CONNECTIONS, soft // 2))
 
 
 class ConnectionLimit:
-    """The connections of one service."""
+    """Counts the open connections of all listeners, including those in a TLS handshake."""
 
     def __init__(self, clock: Clock, log: logging.Logger) -> None:
-        self.most = most_connections()
-        self._clock = clock
-        self._log = log
-        # Weak: a connection whose handshake fails may be let go of without being closed.
-        self._inside: weakref.WeakSet[CountedConnection] = weakref.WeakSet()
-        self._quiet_until = float("-inf")
-        self._unlogged = 0
+        self._limit = compute_max_connections()
+        self._warning = ThrottledWarning(clock, log)
+        # Weak references, because asyncio may drop a socket without closing it when its handshake fails.
+        self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
-    @property
-    def open(self) -> int:
-        """How many connections are open, those in a TLS handshake included."""
-        return len(self._inside)
-
-    def door(self, listening: socket.socket) -> LimitedSocket:
-        """``listening``, which is used up, as a socket that lets in no more than there is room for."""
-        return LimitedSocket(self, listening)
-
-    def enter(self, visitor: CountedConnection) -> bool:
-        """Count an accepted connection; False when there is no room for it."""
-        if len(self._inside) >= self.most:
-            return False
-        self._inside.add(visitor)
-        return True
-
-    def leave(self, visitor: CountedConnection) -> None:
-        """Count a connection no more."""
-        self._inside.discard(visitor)
-
-    def note_refused(self) -> None:
-        """Log a connection that was refused; a flood of them becomes one line a minute with a count."""
-        now = self._clock.now().boot
-        if now < self._quiet_until:
-            self._unlogged += 1
-            return
-        self._log.warning(
-            "web: refused a connection, %d are open, which is the most (%d more since the last such line)",
-            self.most,
-            self._unlogged,
-        )
-        self._unlogged = 0
-        self._quiet_until = now + REFUSAL_LOG_INTERVAL
+    def admit(self, accepted: socket.socket) -> socket.socket | None:
+        """Return a counted socket in place of ``accepted``. At the limit, close it and return None."""
+        if len(self._sockets) < self._limit:
+            return _CountedSocket(self._sockets, accepted)
+        accepted.close()
+        self._warning.log(f"web: refused a connection, the limit of {self._limit} is reached")
+        return None
 
 
-class CountedConnection(socket.socket):
-    """An accepted connection, counted until its descriptor is closed, whoever closes it."""
+class _CountedSocket(socket.socket):
+    """An accepted socket that is a member of ``open_sockets`` until it is closed."""
 
-    def __init__(self, doors: ConnectionLimit, accepted: socket.socket) -> None:
+    def __init__(self, open_sockets: weakref.WeakSet[socket.socket], accepted: socket.socket) -> None:
         super().__init__(accepted.family, accepted.type, accepted.proto, fileno=accepted.detach())
-        self._doors = doors
+        self._open_sockets = open_sockets
+        open_sockets.add(self)
 
     def close(self) -> None:
-        """Close it, and make room for another one."""
         super().close()
-        self._doors.leave(self)
+        self._open_sockets.discard(self)
 
 
 class LimitedSocket(socket.socket):
-    """A listening socket of the service. An event loop accepts on it as on any other."""
+    """A listening socket that enforces the connection limit. It takes over the descriptor of ``listening``."""
 
-    def __init__(self, doors: ConnectionLimit, listening: socket.socket) -> None:
+    def __init__(self, limit: ConnectionLimit, listening: socket.socket) -> None:
         super().__init__(listening.family, listening.type, listening.proto, fileno=listening.detach())
-        self._doors = doors
+        self._limit = limit
 
     def accept(self) -> tuple[socket.socket, Any]:
-        """The next connection that there is room for; ``BlockingIOError`` when there is none."""
-        for _ in range(AT_ONCE):
+        """Return the next connection within the limit. Raises ``BlockingIOError`` if there is none."""
+        for _ in range(REFUSALS_PER_TURN):
             accepted, address = super().accept()
-            visitor = CountedConnection(self._doors, accepted)
-            if self._doors.enter(visitor):
-                return visitor, address
-            visitor.close()
-            self._doors.note_refused()
-        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+            if (admitted := self._limit.admit(accepted)) is not None:
+                return admitted, address
+        raise BlockingIOError

@@ -1,54 +1,69 @@
-"""What every endpoint needs: the host, who asks, which job is meant, and how a command is carried out."""
+"""Services that all request handlers share."""
 
 from __future__ import annotations
 
+import gzip
+from collections.abc import Callable
 from typing import Final
 
 import anyio
 from aiohttp import web
 
-from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, NoSuchJob, Refused
-from cronstable.builtin.web.server.auth import Caller, Guard, Unauthorized
-from cronstable.builtin.web.server.cached_responses import CachedBody, ResponseSender
-from cronstable.builtin.web.server.repeated_requests import Refresh
-from cronstable.builtin.web.server.responses import fail
-from cronstable.builtin.web.server.tls_contexts import TlsContexts
+from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, Json, NoSuchJob, Refused
+from cronstable.builtin.web.documents.as_json import dumps
+from cronstable.builtin.web.server.auth import Caller, Guard
+from cronstable.builtin.web.server.responses import CachedBody, accepts_gzip, fail, respond_encoded
 from cronstable.builtin.web.settings import WebSettings
 
 COMMAND_TIMEOUT: Final = 30.0
-"""Seconds that a command may take before 504."""
+"""Seconds that a command may take before the request fails with 504."""
+RENDER_TIMEOUT: Final = 20.0
+"""Seconds that building a response body in a thread may take before the request fails with 504."""
+MIN_GZIP_BYTES: Final = 1024
 
 
 class ApiContext:
-    """One web service: its host, its settings and its guard."""
+    """Gives handlers access to the host, the settings and the caller of a request."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard, contexts: TlsContexts) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: Guard) -> None:
         self.host = host
         self.settings = settings
         self.guard = guard
-        self.sender = ResponseSender(host, settings.headers, contexts)
 
+    @property
     def wall(self) -> float:
-        """Wall seconds now."""
+        """The current Unix time."""
         return self.host.clock.now().wall
 
-    def kept(self, request: web.Request, kept: CachedBody, again: Refresh) -> web.StreamResponse:
-        """200 with a body that is sent again and again; ``again`` is what it is at another time."""
-        return self.sender.kept(request, kept, again)
+    async def render_in_thread(self, render: Callable[[], bytes]) -> bytes:
+        """Call ``render`` in a worker thread, so that a large body does not delay the start of jobs."""
+        return await self.host.threads.run(render, timeout=RENDER_TIMEOUT, lane="web")
 
-    def caller(self, request: web.Request) -> Caller:
-        """Who sent the request, or 401."""
-        given = request.headers.get("Authorization")
-        if given is None and request.path.endswith(".ics") and "token" in request.query:
-            # Calendars are fetched by programs that can be given nothing but an address.
-            given = f"Bearer {request.query['token']}"
-        caller = self.guard.identify(given, request.remote or "a unix socket")
-        if isinstance(caller, Unauthorized):
+    async def respond_from_thread(self, build: Callable[[], Json]) -> web.Response:
+        """Build and encode a document in a worker thread, and return it as a JSON response."""
+        return respond_encoded(await self.render_in_thread(lambda: dumps(build())))
+
+    async def respond_compressed(self, request: web.Request, cached: CachedBody) -> web.Response:
+        """Return a response with a cached body, compressed if it is large and the client accepts gzip."""
+        if len(cached.body) < MIN_GZIP_BYTES or not accepts_gzip(request):
+            return web.Response(body=cached.body, headers=cached.headers)
+        if cached.gzipped is None:
+            cached.gzipped = await self.render_in_thread(lambda: gzip.compress(cached.body, compresslevel=1, mtime=0))
+        return web.Response(body=cached.gzipped, headers={**cached.headers, "Content-Encoding": "gzip"})
+
+    def identify_caller(self, request: web.Request) -> Caller:
+        """Return the sender of the request, or fail with 401."""
+        authorization = request.headers.get("Authorization")
+        if authorization is None and request.path.endswith(".ics") and "token" in request.query:
+            # Calendar programs cannot send an Authorization header.
+            authorization = f"Bearer {request.query['token']}"
+        caller = self.guard.identify(authorization, request.remote or "a unix socket")
+        if caller is None:
             fail(401, "a valid token is needed")
         return caller
 
-    def find(self, request: web.Request) -> tuple[HostSnapshot, Job]:
-        """The job that the path names, or 404."""
+    def find_job(self, request: web.Request) -> tuple[HostSnapshot, Job]:
+        """Return a snapshot and the job named in the request path, or fail with 404."""
         snapshot = self.host.snapshot()
         name = request.match_info["name"]
         job = snapshot.jobs.get(name)
@@ -56,11 +71,11 @@ class ApiContext:
             fail(404, f"there is no job {name!r}")
         return snapshot, job
 
-    async def do(self, request: web.Request, command: Command) -> Done:
-        """Carry out a command in the name of the caller, or answer why not."""
+    async def run_command(self, request: web.Request, command: Command) -> Done:
+        """Run a command on behalf of the caller, or fail with 404, 409 or 504."""
         try:
             with anyio.fail_after(COMMAND_TIMEOUT):
-                outcome = await self.host.do(command, Actor(self.caller(request).label, "api"))
+                outcome = await self.host.do(command, Actor(self.identify_caller(request).label, "api"))
         except TimeoutError:
             fail(504, f"no answer within {COMMAND_TIMEOUT:g} s; it may still take effect")
         if isinstance(outcome, NoSuchJob):

@@ -1,4 +1,4 @@
-"""GET /events: the newest events of this node under growing numbers, so that a reader can go on where it was."""
+"""Keeps this node's recent events with sequence numbers, so that clients of GET /events can resume."""
 
 from __future__ import annotations
 
@@ -24,23 +24,20 @@ from cronstable.api import (
     Seconds,
     Verdict,
 )
-from cronstable.builtin.web.documents.as_json import SPREAD, event_data
-from cronstable.builtin.web.server.streams import message
+from cronstable.builtin.web.documents.as_json import SPREAD, describe_event
+from cronstable.builtin.web.server.streams import encode_event
 
-KEPT: Final = 2_000
-"""Events that a reader can have missed and still get."""
-AT_ONCE: Final = 100
-"""Events in one chunk, so that a reader that was away costs no more memory than one that was not."""
+MAX_EVENTS: Final = 2_000
+"""Number of events kept for clients that reconnect or fall behind."""
+EVENTS_PER_CHUNK: Final = 100
+"""Maximum number of events in one write, which bounds the memory used per client."""
 KINDS: Final = ("started", "finished", "skipped", "decided", "leadership", "quorum", "cluster", "reloaded")
-"""Names of the events."""
+CLUSTER_POLL_INTERVAL: Final[Seconds] = 0.1
+"""Seconds between checks of the cluster view while a client is connected."""
 
 
-LOOK: Final[Seconds] = 0.1
-"""Between two looks at what this node believes of its cluster, while somebody reads."""
-
-
-class Believed(Struct, frozen=True):
-    """What of a view is worth a word when it changes. What happens on other nodes is no event of this one."""
+class ClusterState(Struct, frozen=True):
+    """The parts of the cluster view whose change causes a ``cluster`` event."""
 
     leader: str | None = None
     is_leader: bool = False
@@ -50,160 +47,149 @@ class Believed(Struct, frozen=True):
 
 
 class _Entry(Struct, eq=False):
-    """An event under its number; ``sent``: its bytes, made when the first reader wants them."""
+    """An event with its sequence number. ``encoded`` is filled in when the first client needs it."""
 
     number: int
     kind: str
-    event: Event | Believed
-    sent: bytes = b""
+    event: Event | ClusterState
+    encoded: bytes = b""
 
 
 class EventLog:
-    """A ring of events. It is run for as long as the service lives, whether anybody reads or not."""
+    """A ring buffer of events, filled even without clients. ``last`` is the newest sequence number."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._entries: deque[_Entry] = deque(maxlen=KEPT)
-        self._last = 0
-        self._waiting: list[anyio.Event] = []
-        self._read = anyio.Event()
-        # Numbers begin anew with each service: an id of another one must not be taken for one of ours.
-        self._mark = host.ids.token(4)
+        self._entries: deque[_Entry] = deque(maxlen=MAX_EVENTS)
+        self.last = 0
+        self._added = anyio.Event()
+        self._client_waiting = anyio.Event()
+        # Numbers restart with the service. A random prefix distinguishes ids from before a restart.
+        self._id_prefix = host.ids.token(4)
 
     async def run(self) -> None:
-        """Take in events until cancelled."""
+        """Record the host's events until cancelled."""
         async for event in self._host.events():
-            self._add(kind_of(event), event)
+            self._add(_name_event(event), event)
 
-    async def watch(self) -> None:
-        """Add an event whenever this node believes something else of its cluster; looks only while somebody reads."""
-        seen = self._believed()
+    async def watch_cluster(self) -> None:
+        """Record a ``cluster`` event when the cluster view changes. Polls only while a client is waiting."""
+        previous = self._read_cluster_state()
         while True:
-            if not self._waiting:
-                self._read = anyio.Event()
-                await self._read.wait()
-            await self._host.clock.sleep(LOOK)
-            now = self._believed()
-            if now != seen:
-                self._add("cluster", now)
-                seen = now
+            if not self._added.statistics().tasks_waiting:
+                self._client_waiting = anyio.Event()
+                await self._client_waiting.wait()
+            await self._host.clock.sleep(CLUSTER_POLL_INTERVAL)
+            state = self._read_cluster_state()
+            if state != previous:
+                self._add("cluster", state)
+                previous = state
 
-    def _believed(self) -> Believed:
+    def _read_cluster_state(self) -> ClusterState:
         try:
             view = self._host.snapshot().cluster
-        except Exception:  # a bug there is told to whoever asks for a document; streams go on
-            self._host.log.debug("web: the cluster could not be looked at", exc_info=True)
-            return Believed()
+        except Exception:  # other endpoints report the error; streams stay open
+            self._host.log.debug("web: the cluster view could not be read", exc_info=True)
+            return ClusterState()
         if view is None:
-            return Believed()
-        alone = view.distribution != SPREAD
+            return ClusterState()
+        single_leader = view.distribution != SPREAD
         peers = tuple((peer.host, peer.status) for peer in view.peers)
-        return Believed(view.leader if alone else None, view.is_leader and alone, view.quorate, view.conflict, peers)
+        return ClusterState(
+            view.leader if single_leader else None, view.is_leader and single_leader, view.quorate, view.conflict, peers
+        )
 
-    def _add(self, kind: str, event: Event | Believed) -> None:
-        self._last += 1
-        self._entries.append(_Entry(self._last, kind, event))
-        waiting, self._waiting = self._waiting, []
-        for reader in waiting:
-            reader.set()
+    def _add(self, kind: str, event: Event | ClusterState) -> None:
+        self.last += 1
+        self._entries.append(_Entry(self.last, kind, event))
+        self._added.set()
+        self._added = anyio.Event()
 
-    def reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
-        """A reader that goes on after ``last_id`` (empty: from now on) with events of ``kinds`` (none: all)."""
+    def open_reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
+        """Return a reader of the events after ``last_id`` (default: from now on) of ``kinds`` (default: all)."""
         if not last_id:
-            return EventReader(self, self._last, kinds, "")
-        mark, _, number = last_id.partition(":")
-        known = mark == self._mark and number.isascii() and number.isdigit() and len(number) < 16
-        if not known or int(number) > self._last:
-            return EventReader(self, self._last, kinds, "the node or its service started anew")
+            return EventReader(self, self.last, kinds, "")
+        prefix, _, number = last_id.partition(":")
+        known = prefix == self._id_prefix and number.isascii() and number.isdigit() and len(number) < 16
+        if not known or int(number) > self.last:
+            return EventReader(self, self.last, kinds, "the node or its service restarted")
         return EventReader(self, int(number), kinds, "")
 
-    def identity(self, number: int) -> str:
-        """The id of an event."""
-        return f"{self._mark}:{number}"
+    def format_id(self, number: int) -> str:
+        """Return the id that clients see for the event with this sequence number."""
+        return f"{self._id_prefix}:{number}"
 
-    def after(self, number: int) -> tuple[list[_Entry], bool]:
-        """The oldest events after ``number``, ``AT_ONCE`` at most, and whether some before them are gone."""
-        skipped = len(self._entries) - (self._last - number)
-        return list(islice(self._entries, max(0, skipped), max(0, skipped) + AT_ONCE)), skipped < 0
+    def read_after(self, number: int) -> tuple[list[_Entry], bool]:
+        """Return the next chunk of events after ``number``, and whether earlier ones were overwritten."""
+        skipped = len(self._entries) - (self.last - number)
+        return list(islice(self._entries, max(0, skipped), max(0, skipped) + EVENTS_PER_CHUNK)), skipped < 0
 
-    async def more(self, number: int) -> None:
-        """Return once there is an event after ``number``."""
-        while self._last <= number:
-            ready = anyio.Event()
-            self._waiting.append(ready)
-            self._read.set()
-            try:
-                await ready.wait()
-            finally:
-                if ready in self._waiting:
-                    self._waiting.remove(ready)
+    async def wait_after(self, number: int) -> None:
+        """Wait until an event with a sequence number above ``number`` exists."""
+        while self.last <= number:
+            self._client_waiting.set()
+            await self._added.wait()
 
-    @property
-    def last(self) -> int:
-        """The number of the newest event."""
-        return self._last
-
-    async def since(self, number: int) -> AsyncIterator[Event]:
-        """The events after ``number`` as they come; those that were overwritten meanwhile are left out."""
+    async def follow(self, number: int) -> AsyncIterator[Event]:
+        """Yield the host's events after ``number`` as they arrive. Overwritten events are skipped."""
         while True:
-            await self.more(number)
-            for entry in self.after(number)[0]:
+            await self.wait_after(number)
+            for entry in self.read_after(number)[0]:
                 number = entry.number
-                if not isinstance(entry.event, Believed):
+                if not isinstance(entry.event, ClusterState):
                     yield entry.event
 
-    def bytes_of(self, entry: _Entry) -> bytes:
-        """The event as it is sent."""
-        if not entry.sent:
+    def encode(self, entry: _Entry) -> bytes:
+        """Return the entry encoded as a server-sent event."""
+        if not entry.encoded:
             event = entry.event
-            data = believed_data(event) if isinstance(event, Believed) else event_data(event)
-            entry.sent = message(entry.kind, data, self.identity(entry.number))
-        return entry.sent
+            data = _describe_cluster_state(event) if isinstance(event, ClusterState) else describe_event(event)
+            entry.encoded = encode_event(entry.kind, data, self.format_id(entry.number))
+        return entry.encoded
 
 
 class EventReader:
-    """A ``Source`` of the events that one client wants."""
+    """The ``Source`` for one client of GET /events."""
 
-    def __init__(self, log: EventLog, after: int, kinds: frozenset[str], reset: str) -> None:
+    def __init__(self, log: EventLog, after: int, kinds: frozenset[str], reset_reason: str) -> None:
         self._log = log
         self._after = after
         self._kinds = kinds
-        self._reset = reset
-        self._greet = True
+        self._reset_reason = reset_reason
+        self._is_first_chunk = True
 
     async def take(self) -> bytes | None:
-        """The next chunk. The first says where the reader stands, so that it can go on from there."""
-        chunk = self._reset_of(self._reset) if self._reset else b""
-        self._reset = ""
-        if self._greet and not chunk:
-            chunk = message("hello", {"last": self._after}, self._log.identity(self._after))
-        self._greet = False
+        """Return the next chunk of events. The first chunk carries an id from which the client can resume."""
+        chunk = self._encode_reset(self._reset_reason) if self._reset_reason else b""
+        self._reset_reason = ""
+        if self._is_first_chunk and not chunk:
+            chunk = encode_event("hello", {"last": self._after}, self._log.format_id(self._after))
+        self._is_first_chunk = False
         while not chunk:
-            await self._log.more(self._after)
-            entries, lost = self._log.after(self._after)
-            wanted = [self._log.bytes_of(e) for e in entries if not self._kinds or e.kind in self._kinds]
-            chunk = (self._reset_of("events were missed") if lost else b"") + b"".join(wanted)
+            await self._log.wait_after(self._after)
+            entries, lost = self._log.read_after(self._after)
+            wanted = [self._log.encode(e) for e in entries if not self._kinds or e.kind in self._kinds]
+            chunk = (self._encode_reset("events were missed") if lost else b"") + b"".join(wanted)
             self._after = entries[-1].number
         return chunk
 
-    def _reset_of(self, reason: str) -> bytes:
-        """What this reader knows may be wrong: it has to ask the other endpoints again."""
-        return message("reset", {"reason": reason}, self._log.identity(self._after))
+    def _encode_reset(self, reason: str) -> bytes:
+        """Return a ``reset_reason`` event, which tells the client to fetch its state again."""
+        return encode_event("reset", {"reason": reason}, self._log.format_id(self._after))
 
 
-def believed_data(now: Believed) -> dict[str, Json]:
-    """What is said when a view changed: enough to know whether to ask for the whole."""
+def _describe_cluster_state(state: ClusterState) -> dict[str, Json]:
     return {
-        "leader": now.leader,
-        "is_leader": now.is_leader,
-        "quorate": now.quorate,
-        "conflict": now.conflict,
-        "agreed": sum(1 for _, status in now.peers if status is PeerStatus.AGREED),
+        "leader": state.leader,
+        "is_leader": state.is_leader,
+        "quorate": state.quorate,
+        "conflict": state.conflict,
+        "agreed": sum(1 for _, status in state.peers if status is PeerStatus.AGREED),
     }
 
 
-def kind_of(event: Event) -> str:
-    """The name of an event. A skip that is final has its own: it is what people look for."""
+def _name_event(event: Event) -> str:
+    """Return the event's name in the stream. Final skips have their own name, so that clients can filter for them."""
     if isinstance(event, Decided):
         final = event.record.decision.verdict is Verdict.SKIP and not event.record.provisional
         return "skipped" if final else "decided"

@@ -1,4 +1,4 @@
-"""Where the API listens: TCP with and without TLS, and unix sockets. A listener that fails is skipped and said."""
+"""Opens the TCP, TLS and unix socket listeners. A listener that fails is logged and retried later."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import os
 import socket
 import ssl
 import stat
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
@@ -17,56 +18,51 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import Host
-from cronstable.builtin.web.server.connection_limit import ConnectionLimit
-from cronstable.builtin.web.server.repeated_requests import HEAD_TIMEOUT, Repeats
+from cronstable.builtin.web.server.connection import HEAD_TIMEOUT, Connection
+from cronstable.builtin.web.server.connection_limit import ConnectionLimit, LimitedSocket
+from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import Tcp, Tls, Unix, WebSettings
 
 IO_TIMEOUT: Final = 10.0
-"""Seconds for reading certificates or making a unix socket."""
+"""Seconds allowed for reading certificates or binding a unix socket."""
 BACKLOG: Final = 128
 OLD_CERTIFICATE_TIMEOUT: Final = 35.0
-"""Seconds for what is being answered under a certificate that was replaced; commands and streams need less."""
+"""Seconds for requests to finish after their certificate was replaced. Commands and streams need less."""
 
 
 class LoadedTls(Struct, frozen=True):
-    """A server context and the digest of the files that it was made from."""
+    """A TLS server context and the digest of the files that it was loaded from."""
 
     context: ssl.SSLContext
     digest: bytes
 
 
-class _Open(Struct, frozen=True):
+class _Listener(Struct, frozen=True):
     servers: tuple[asyncio.Server, ...]
     inode: int | None = None
 
     def close(self) -> None:
-        """Take no more connections."""
         for server in self.servers:
             server.close()
 
 
 class Listeners:
-    """The listeners of one service. ``open`` may be called again and again: it opens what is not open."""
+    """The listeners of the web service."""
 
-    def __init__(self, settings: WebSettings, runner: web.BaseRunner, host: Host, repeats: Repeats) -> None:
+    def __init__(self, settings: WebSettings, server: web.Server, host: Host, tls_contexts: TlsContexts) -> None:
         self._settings = settings
-        self._runner = runner
+        self._server = server
         self._threads = host.threads
         self._log = host.log
-        self._repeats = repeats
-        self._doors = ConnectionLimit(host.clock, host.log)
-        self._contexts = repeats.contexts
-        self._open: dict[Tcp | Unix, _Open] = {}
-        self._said: dict[Tcp | Unix, str] = {}
+        self._limit = ConnectionLimit(host.clock, host.log)
+        self._tls_contexts = tls_contexts
+        self._stopped = False
+        self._open: dict[Tcp | Unix, _Listener] = {}
+        self._logged_errors: dict[Tcp | Unix, str] = {}
         self._tls: LoadedTls | None = None
 
-    @property
-    def count(self) -> int:
-        """How many listeners are open."""
-        return len(self._open)
-
     async def open(self) -> None:
-        """Open every listener that is not open; warn of those that cannot be, once per reason."""
+        """Open every listener that is not open yet. A repeated failure is logged only once."""
         for listen in self._settings.listen:
             if listen in self._open:
                 continue
@@ -74,25 +70,24 @@ class Listeners:
                 self._open[listen] = await (
                     self._open_tcp(listen) if isinstance(listen, Tcp) else self._open_unix(listen)
                 )
-            except (
-                OSError,
-                ValueError,
-            ) as error:  # ssl.SSLError and TimeoutError are OSErrors; host names may not encode
+            except (OSError, ValueError) as error:  # ValueError: the host name cannot be encoded
                 reason = str(error) or type(error).__name__
-                if self._said.get(listen) != reason:
+                if self._logged_errors.get(listen) != reason:
                     self._log.warning("web: cannot listen on %s: %s; trying again every minute", listen, reason)
-                self._said[listen] = reason
+                self._logged_errors[listen] = reason
             else:
-                self._said.pop(listen, None)
+                self._logged_errors.pop(listen, None)
                 self._log.info("web: listening on %s", listen)
+        if not self._open:
+            self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
 
     async def rotate_tls(self) -> None:
-        """Open the https listeners anew when the certificate files changed and load; keep the old ones otherwise."""
+        """Reopen the https listeners if the certificate files have changed and are valid."""
         tls, old = self._settings.tls, self._tls
         if tls is None or old is None:
             return
         try:
-            if await self._threads.run(lambda: _digest(tls), timeout=IO_TIMEOUT, lane="web") == old.digest:
+            if await self._threads.run(lambda: _hash_files(tls), timeout=IO_TIMEOUT, lane="web") == old.digest:
                 return
             await self._load_tls(tls)
         except (OSError, ValueError) as error:
@@ -101,27 +96,27 @@ class Listeners:
         for listen in [item for item in self._open if isinstance(item, Tcp) and item.tls]:
             self._open.pop(listen).close()
         await self.open()
-        await self._end_outdated()
+        await self._close_outdated()
 
-    async def _end_outdated(self) -> None:
-        """End the connections under the old certificate: those that wait for a next request now, others as they can.
+    async def _close_outdated(self) -> None:
+        """Close the connections that use a replaced certificate, after their current request.
 
-        One that is still shaking hands is not among them; it ends with its first answer.
+        A connection that is still in its handshake is closed by the middleware after its first response.
         """
-        open_now = [] if self._runner.server is None else self._runner.server.connections
-        outdated = [one for one in open_now if self._contexts.outdated(one.transport)]
-        async with anyio.create_task_group() as ending:
-            for one in outdated:
-                one.close()  # at once when nothing is asked on it
-                ending.start_soon(one.shutdown, OLD_CERTIFICATE_TIMEOUT)
+        async with anyio.create_task_group() as tasks:
+            for connection in self._server.connections:
+                if self._tls_contexts.is_outdated(connection.transport):
+                    connection.close()
+                    tasks.start_soon(connection.shutdown, OLD_CERTIFICATE_TIMEOUT)
 
     def close(self) -> None:
-        """Take no more connections."""
+        """Stop accepting connections."""
+        self._stopped = True
         for opened in self._open.values():
             opened.close()
 
     def remove_sockets(self) -> None:
-        """Remove our unix sockets from the file system, unless somebody else has put his own there."""
+        """Remove the unix socket files, except those that another process has replaced."""
         for listen, opened in self._open.items():
             if isinstance(listen, Unix) and opened.inode is not None:
                 try:
@@ -131,69 +126,54 @@ class Listeners:
                     self._log.debug("web: %s was not removed: %s", listen, error)
         self._open.clear()
 
-    async def _open_tcp(self, listen: Tcp) -> _Open:
+    async def _open_tcp(self, listen: Tcp) -> _Listener:
         context = None
         if listen.tls and self._settings.tls is not None:
             context = (self._tls or await self._load_tls(self._settings.tls)).context
-        # The loop finds the addresses of a host and binds to them; it shall accept through a door.
+        # Let asyncio resolve the host and bind. Copies of its sockets are then served with the connection limit.
         bound = await asyncio.get_running_loop().create_server(
             asyncio.Protocol, listen.host, listen.port, start_serving=False
         )
-        try:
-            sockets = [one.dup() for one in bound.sockets]
-        finally:
-            bound.close()
-        opened: list[asyncio.Server] = []
-        try:
-            for one in sockets:
-                opened.append(await self._serve(one, context))
-        except OSError:
-            for server in opened:
-                server.close()
-            raise
-        finally:
-            for one in sockets:
-                one.close()
-        return _Open(tuple(opened))
+        servers: list[asyncio.Server] = []
+        with closing(bound), ExitStack() as on_error:
+            for sock in bound.sockets:
+                servers.append(await self._serve(sock.dup(), context))
+                on_error.callback(servers[-1].close)
+            on_error.pop_all()
+        return _Listener(tuple(servers))
 
-    async def _open_unix(self, listen: Unix) -> _Open:
+    async def _open_unix(self, listen: Unix) -> _Listener:
         mode = self._settings.socket_mode
         sock, inode = await self._threads.run(lambda: bind_unix(listen.path, mode), timeout=IO_TIMEOUT, lane="web")
-        return _Open((await self._serve(sock),), inode)
+        return _Listener((await self._serve(sock),), inode)
 
     async def _serve(self, bound: socket.socket, context: ssl.SSLContext | None = None) -> asyncio.Server:
-        """Accept on ``bound``, which is used up."""
-        door = self._doors.door(bound)
+        sock = LimitedSocket(self._limit, bound)
         handshake = None if context is None else HEAD_TIMEOUT
         try:
             return await asyncio.get_running_loop().create_server(
-                self._connection, sock=door, ssl=context, backlog=BACKLOG, ssl_handshake_timeout=handshake
+                self._create_connection, sock=sock, ssl=context, backlog=BACKLOG, ssl_handshake_timeout=handshake
             )
         except OSError:
-            door.close()
+            sock.close()
             raise
 
-    def _connection(self) -> asyncio.Protocol:
-        if self._repeats.ended:  # accepted before the listener was closed; it is refused when it is made
-            return self._repeats.before(asyncio.Protocol)
-        server = self._runner.server
-        if server is None:
-            raise RuntimeError("a connection came before the server was set up")
-        return self._repeats.before(server)
+    def _create_connection(self) -> asyncio.Protocol:
+        return Connection(self._server, self._log, lambda: self._stopped)
 
     async def _load_tls(self, tls: Tls) -> LoadedTls:
         self._tls = await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")
-        self._contexts.now = self._tls.context
+        self._tls_contexts.current = self._tls.context
         return self._tls
 
 
 def load_tls(tls: Tls) -> LoadedTls:
-    """The server context of these files. Blocks; raises ``OSError`` naming the file that does not load."""
+    """Load a TLS server context. Blocks, and raises an ``OSError`` that names the invalid file."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    digest = _digest(tls)
+    digest = _hash_files(tls)
     try:
-        context.load_cert_chain(tls.cert, tls.key, password=_no_passphrase)
+        context.load_cert_chain(tls.cert, tls.key, password=_refuse_passphrase)
     except (ssl.SSLError, ValueError) as error:
         raise OSError(f"tls.cert {tls.cert} and tls.key {tls.key} do not load: {error}") from error
     if tls.client_ca is not None:
@@ -206,19 +186,19 @@ def load_tls(tls: Tls) -> LoadedTls:
 
 
 def bind_unix(path: str, mode: int | None) -> tuple[socket.socket, int]:
-    """A bound unix socket and its inode, not listening yet. Blocks.
+    """Bind a unix socket, set its mode, and return it with its inode. Blocks.
 
-    What a dead process left behind is replaced; a socket that somebody listens on, or a file that is not a socket, is
-    an ``OSError``. The mode is set before anybody can connect.
+    A stale socket file is replaced. Raises ``OSError`` if the path is in use or is not a socket. The socket does not
+    listen yet, so no client can connect before the mode is set.
     """
     try:
-        found = os.lstat(path)
+        existing = os.lstat(path)
     except FileNotFoundError:
         pass
     else:
-        if not stat.S_ISSOCK(found.st_mode):
+        if not stat.S_ISSOCK(existing.st_mode):
             raise OSError(errno.EEXIST, f"{path} exists and is not a socket")
-        if _somebody_listens(path):
+        if _has_listener(path):
             raise OSError(errno.EADDRINUSE, f"another process listens on {path}")
         os.unlink(path)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -232,24 +212,24 @@ def bind_unix(path: str, mode: int | None) -> tuple[socket.socket, int]:
         raise OSError(error.errno, f"{path}: {error.strerror or error}") from error
 
 
-def _somebody_listens(path: str) -> bool:
+def _has_listener(path: str) -> bool:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)
         try:
             probe.connect(path)
         except (ConnectionRefusedError, FileNotFoundError):
             return False
-        except BlockingIOError:  # the queue of a living listener is full
+        except BlockingIOError:  # a listener exists, but its backlog is full
             return True
         return True
 
 
-def _no_passphrase() -> str:
-    """An encrypted key must fail here; OpenSSL would ask on the terminal and stop the daemon."""
-    raise ValueError("the key is encrypted, and there is nobody to ask for its passphrase")
+def _refuse_passphrase() -> str:
+    """Refuse an encrypted key. OpenSSL would otherwise block the daemon with a prompt on the terminal."""
+    raise ValueError("the key is encrypted; use a key without a passphrase")
 
 
-def _digest(tls: Tls) -> bytes:
+def _hash_files(tls: Tls) -> bytes:
     digest = hashlib.sha256()
     for path in (tls.cert, tls.key, tls.client_ca):
         content = b"" if path is None else Path(path).read_bytes()

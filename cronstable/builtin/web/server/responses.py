@@ -1,4 +1,4 @@
-"""How answers and failures look, and what a request's headers ask for: pure functions around one request."""
+"""Builds responses and parses query parameters and request headers."""
 
 from __future__ import annotations
 
@@ -6,13 +6,22 @@ import hashlib
 from typing import NoReturn
 
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Json
 from cronstable.builtin.web.documents import as_json
 
 
-class Failure(Exception):
-    """An answer other than success, raised from wherever it is found out."""
+class CachedBody(Struct):
+    """A response body that is reused for many requests. ``gzipped`` is filled in on first use."""
+
+    body: bytes
+    headers: dict[str, str]
+    gzipped: bytes | None = None
+
+
+class ApiError(Exception):
+    """An error that the middleware turns into a JSON response."""
 
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(reason)
@@ -22,41 +31,41 @@ class Failure(Exception):
 
 def fail(status: int, reason: str) -> NoReturn:
     """End the request with this status and ``{"error": reason}``."""
-    raise Failure(status, reason)
+    raise ApiError(status, reason)
 
 
-def json_answer(value: Json) -> web.Response:
-    """200 with ``value`` as JSON."""
+def respond_json(value: Json) -> web.Response:
+    """Return a 200 response with ``value`` as JSON."""
     return web.Response(body=as_json.dumps(value), content_type="application/json")
 
 
-def json_bytes(body: bytes) -> web.Response:
-    """200 with JSON that is written already."""
+def respond_encoded(body: bytes) -> web.Response:
+    """Return a 200 response with already encoded JSON."""
     return web.Response(body=body, content_type="application/json")
 
 
-def error_answer(status: int, reason: str) -> web.Response:
-    """The one shape that every error has (reference 7.1)."""
+def respond_error(status: int, reason: str) -> web.Response:
+    """Return an error response with the body ``{"error": reason}``."""
     headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
     body = as_json.dumps({"error": reason})
     return web.Response(status=status, body=body, content_type="application/json", headers=headers)
 
 
-def limit_of(request: web.Request) -> int | None:
-    """``?limit=N`` as a number, None without it, 400 when it is none."""
-    return number_of(request, "limit", 1, 999_999_999)
+def parse_limit(request: web.Request) -> int | None:
+    """Return the ``limit`` query parameter, or None if it is absent. Fails with 400 if it is invalid."""
+    return parse_number(request, "limit", 1, 999_999_999)
 
 
-def flag_of(request: web.Request, name: str) -> bool:
-    """``?name=true`` or ``?name=false``, False without it, 400 for anything else."""
+def parse_flag(request: web.Request, name: str) -> bool:
+    """Return a boolean query parameter, or False if it is absent. Fails with 400 if it is invalid."""
     text = request.query.get(name, "false")
     if text not in ("true", "false"):
         fail(400, f"{name} must be true or false, not {text[:80]!r}")
     return text == "true"
 
 
-def number_of(request: web.Request, name: str, lowest: int, highest: int) -> int | None:
-    """A whole number in the query, None without it, 400 when it is none or outside ``lowest`` to ``highest``."""
+def parse_number(request: web.Request, name: str, lowest: int, highest: int) -> int | None:
+    """Return an integer query parameter, or None if it is absent. Fails with 400 if it is invalid or out of range."""
     text = request.query.get(name)
     if text is None:
         return None
@@ -66,47 +75,39 @@ def number_of(request: web.Request, name: str, lowest: int, highest: int) -> int
     return int(text)
 
 
-def accepts(request: web.Request, kind: str) -> bool:
-    """True when ``Accept`` lists this type by its name; without the header, text is what was always sent."""
-    return kind in _listed(request, "Accept")
-
-
-def accepts_json(request: web.Request) -> bool:
-    """True when ``Accept`` lists application/json."""
-    return accepts(request, "application/json")
+def accepts(request: web.Request, media_type: str) -> bool:
+    """Return True if the ``Accept`` header names this media type. Wildcards do not count."""
+    return media_type in _split_header(request, "Accept")
 
 
 def accepts_gzip(request: web.Request) -> bool:
-    """True when the client takes compressed answers."""
-    return not {"gzip", "*"}.isdisjoint(_listed(request, "Accept-Encoding"))
+    """Return True if the client accepts gzip-compressed responses."""
+    return not {"gzip", "*"}.isdisjoint(_split_header(request, "Accept-Encoding"))
 
 
-def matches(request: web.Request, etag: str) -> bool:
-    """True when ``If-None-Match`` has this entity tag (weak comparison, RFC 9110 13.1.2)."""
-    given = request.headers.getall("If-None-Match", None)
-    if given is None:
-        return False
-    tags = [tag.strip().removeprefix("W/") for tag in ",".join(given).split(",")]
+def has_etag(request: web.Request, etag: str) -> bool:
+    """Return True if ``If-None-Match`` contains this entity tag (weak comparison, RFC 9110 13.1.2)."""
+    tags = [tag.strip().removeprefix("W/") for tag in ",".join(request.headers.getall("If-None-Match", ())).split(",")]
     return "*" in tags or etag.removeprefix("W/") in tags
 
 
-def tagged(request: web.Request, body: bytes) -> web.Response:
-    """200 with JSON that is written already under its entity tag, or 304 for who has it."""
-    etag = f'W/"{hashlib.blake2b(body, digest_size=12).hexdigest()}"'
-    if matches(request, etag):
+def compute_etag(body: bytes) -> str:
+    """Return a weak entity tag for ``body``."""
+    return f'W/"{hashlib.blake2b(body, digest_size=12).hexdigest()}"'
+
+
+def respond_with_etag(request: web.Request, body: bytes) -> web.Response:
+    """Return encoded JSON with an ``ETag`` header, or 304 if the client already has it."""
+    etag = compute_etag(body)
+    if has_etag(request, etag):
         return web.Response(status=304, headers={"ETag": etag})
-    answer = json_bytes(body)
-    answer.headers["ETag"] = etag
-    return answer
+    return web.Response(body=body, content_type="application/json", headers={"ETag": etag})
 
 
-def _listed(request: web.Request, header: str) -> list[str]:
-    """The entries of a comma-separated header in lower case, without those whose weight is zero."""
+def _split_header(request: web.Request, header: str) -> list[str]:
+    """Return the lower-case entries of a comma-separated header, except those with ``q=0``."""
     entries: list[str] = []
-    given = request.headers.getall(header, None)
-    if given is None:
-        return entries
-    for part in ",".join(given).lower().split(","):
+    for part in ",".join(request.headers.getall(header, ())).lower().split(","):
         value, *parameters = (piece.strip() for piece in part.split(";"))
         weights = [p.partition("=")[2].strip() for p in parameters if p.partition("=")[0].strip() == "q"]
         if value and not any(w.strip("0.") == "" for w in weights):

@@ -1,56 +1,83 @@
-"""What an endpoint is: one table that the router and the OpenAPI document are both made from."""
+"""Route descriptions, from which both the router and the OpenAPI document are built."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from functools import partial
+from types import MethodType
 from typing import Final, TypeAlias
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import Json
 
-Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Endpoint: TypeAlias = Callable[..., Awaitable[web.StreamResponse]]
 
 JSON: Final = "application/json"
 TEXT: Final = "text/plain"
-PLAIN: Final = f"{TEXT}; charset=utf-8"
 EVENTS: Final = "text/event-stream"
 CALENDAR: Final = "text/calendar"
 
 
 class Query(Struct, frozen=True):
-    """A parameter of the query string; ``schema`` is JSON Schema."""
+    """A query parameter with its JSON Schema."""
 
     name: str
-    about: str
+    description: str
     schema: Mapping[str, Json]
     required: bool = False
 
 
 class Route(Struct, frozen=True):
-    """One method on one path.
+    """One HTTP method on one path. ``{name}`` in the path is a percent-encoded job name.
 
-    ``path``: ``{name}`` stands for a job's name, one segment, percent-encoded. ``codes``: beside those that any
-    endpoint can answer. ``answer``, ``body``: names of components in ``components.json``; no ``answer`` is text.
-    ``media``: the types of the answer, the usual one first. ``open``: no token is needed, whatever is configured.
+    ``codes`` omits the status codes that every route can return. ``response`` and ``body`` name schemas in
+    ``components.json``. ``media`` lists the response types, the default first. A ``public`` route needs no token.
     """
 
     method: str
     path: str
     endpoint: Endpoint
-    about: str
+    description: str
     codes: tuple[int, ...] = (200,)
-    answer: str = ""
+    response: str = ""
     media: tuple[str, ...] = (JSON,)
     query: tuple[Query, ...] = ()
     body: str = ""
-    open: bool = False
+    public: bool = False
 
     @property
     def pattern(self) -> str:
-        """The path as the router wants it."""
+        """The path in the syntax of aiohttp's router."""
         return self.path.replace("{name}", "{name:[^/]+}")
 
 
-LIMIT: Final = Query("limit", "at most so many, the newest", {"type": "integer", "minimum": 1, "maximum": 999_999_999})
+def route(
+    method: str,
+    path: str,
+    description: str,
+    response: str,
+    *codes: int,
+    media: tuple[str, ...] = (JSON,),
+    query: tuple[Query, ...] = (),
+    body: str = "",
+    public: bool = False,
+) -> Callable[[Endpoint], Route]:
+    """Return a decorator that turns a handler method into a ``Route``. ``codes`` are its status codes besides 200."""
+    return lambda handler: Route(
+        method, path, handler, description, (200, *codes), response, media, query, body, public
+    )
+
+
+get = partial(route, "GET")
+post = partial(route, "POST")
+
+
+def collect_routes(*owners: object) -> Iterator[Route]:
+    """Yield the routes that the classes of ``owners`` declare, with each handler bound to its owner."""
+    for owner in owners:
+        for member in vars(type(owner)).values():
+            if isinstance(member, Route):
+                yield replace(member, endpoint=MethodType(member.endpoint, owner))

@@ -1,4 +1,4 @@
-"""Answers without an end: server-sent events, bounded in number and in memory, over as soon as the service stops."""
+"""Sends server-sent event streams and limits their number and rate."""
 
 from __future__ import annotations
 
@@ -13,99 +13,94 @@ from cronstable.api import Clock, Json
 from cronstable.builtin.web.server.responses import fail
 from cronstable.builtin.web.server.tls_contexts import TlsContexts
 
-MOST: Final = 512
-"""Streams at once; one more is answered with 503."""
-LEFT: Final = 4
-"""One connection out of so many is left to those who ask for no stream, or nobody could ask whether we live."""
-PING: Final = 15.0
-"""Seconds of silence after which a comment is sent, so that no proxy takes the connection for dead (reference 7.2)."""
+MAX_STREAMS: Final = 512
+PING_INTERVAL: Final = 15.0
+"""Seconds of silence after which a comment is sent, so that proxies keep the connection open."""
 SEND_TIMEOUT: Final = 30.0
-"""Seconds for a chunk to be taken by a slow reader; then it is dropped and may come back where it was."""
-PACE: Final = 0.05
-"""Seconds between two chunks of one stream. With chunks of 64 KiB that is more than a megabyte a second."""
-CROWD: Final = 40
-"""Streams that go at that pace; more share it, so that many readers of a job that never stops writing leave time for
-everybody else."""
-RETRY: Final = b"retry: 2000\n\n"
-"""What a browser is told to wait, in milliseconds, before it connects again."""
+"""Seconds for a client to read a chunk before it is disconnected."""
+CHUNK_INTERVAL: Final = 0.05
+"""Seconds between two chunks of a stream. With chunks of 64 KiB, this allows more than 1 MB per second."""
+FULL_RATE_STREAMS: Final = 40
+"""Number of streams that run at the full rate. With more, all slow down, so that they cannot starve other work."""
+RETRY_FIELD: Final = b"retry: 2000\n\n"
+"""The event field that tells a browser to wait 2 seconds before it reconnects."""
 
 
 class Source(Protocol):
-    """Where the bytes of one stream come from."""
+    """The producer of one stream's bytes."""
 
     async def take(self) -> bytes | None:
-        """What there is to send, as soon as there is anything; None at the end. Cancelled, it has lost nothing."""
+        """Wait for the next chunk and return it, or None at the end. Cancelling the call loses no data."""
         ...
 
 
-def message(event: str, data: Json, identity: str = "") -> bytes:
-    """One server-sent event. JSON has no line break of its own, so it is one ``data`` line."""
-    head = f"id: {identity}\n" if identity else ""
+def encode_event(event: str, data: Json, event_id: str = "") -> bytes:
+    """Encode one server-sent event with ``data`` as a single line of JSON."""
+    head = f"id: {event_id}\n" if event_id else ""
     return f"{head}event: {event}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
 
 
 class Streams:
-    """All streams of one service."""
+    """The open streams of the web service."""
 
-    def __init__(self, clock: Clock, log: logging.Logger, contexts: TlsContexts, connections: int) -> None:
-        """``connections``: how many can be open at once."""
-        self._room = max(1, connections - connections // LEFT)
+    def __init__(self, clock: Clock, log: logging.Logger, tls_contexts: TlsContexts, max_connections: int) -> None:
+        # Reserve a quarter of the connections for other requests, such as health checks.
+        self._limit = min(MAX_STREAMS, max(1, max_connections - max_connections // 4))
         self._clock = clock
         self._log = log
-        self._contexts = contexts
+        self._tls_contexts = tls_contexts
         self._scopes: set[anyio.CancelScope] = set()
         self._ended = False
 
     @property
     def count(self) -> int:
-        """How many are open."""
+        """The number of open streams."""
         return len(self._scopes)
 
     async def end(self, _: web.Application | None = None) -> None:
-        """End all of them now: no stream holds up the end of the service (reference 13, row 84)."""
+        """End all streams, so that they do not delay shutdown."""
         self._ended = True
         for scope in tuple(self._scopes):
             scope.cancel()
 
-    def admit(self) -> None:
-        """503 when there can be no further one."""
-        most = min(MOST, self._room)
-        if self._ended or len(self._scopes) >= most:
-            fail(503, "the service is stopping" if self._ended else f"{most} streams are open, which is the most")
+    def check_capacity(self) -> None:
+        """Fail with 503 if the service is stopping or the stream limit is reached."""
+        if self._ended or self.count >= self._limit:
+            fail(503, "the service is stopping" if self._ended else f"the limit of {self._limit} streams is reached")
 
     async def serve(self, request: web.Request, source: Source) -> web.StreamResponse:
-        """Send what ``source`` gives until it ends, the reader leaves or falls too far behind, or the service stops.
+        """Stream ``source`` until it ends, the client disconnects or stops reading, or the service stops.
 
-        A stream under a certificate that was replaced ends too, within ``PING``: its reader comes back where it was.
+        A stream whose certificate was replaced ends within ``PING_INTERVAL``. Its client can reconnect and resume.
         """
         headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         if request.method == "HEAD":
             return web.Response(headers=headers)
-        self.admit()
+        self.check_capacity()
         response = web.StreamResponse(headers=headers)
         response.force_close()
         with anyio.CancelScope() as scope:
             self._scopes.add(scope)
             try:
                 await response.prepare(request)
-                await self._pump(request, response, source)
+                await self._send_chunks(request, response, source)
             except ConnectionError:
                 self._log.debug("web: the reader of %s left", request.rel_url.raw_path)
             finally:
                 self._scopes.discard(scope)
         return response
 
-    async def _pump(self, request: web.Request, response: web.StreamResponse, source: Source) -> None:
-        chunk: bytes | None = RETRY
-        while chunk is not None and not self._contexts.outdated(request.transport):
-            with anyio.move_on_after(SEND_TIMEOUT) as late:
+    async def _send_chunks(self, request: web.Request, response: web.StreamResponse, source: Source) -> None:
+        chunk: bytes | None = RETRY_FIELD
+        while chunk is not None and not self._tls_contexts.is_outdated(request.transport):
+            with anyio.move_on_after(SEND_TIMEOUT) as deadline:
                 await response.write(chunk)
-            if late.cancelled_caught:
+            if deadline.cancelled_caught:
                 self._log.info("web: %s does not read its stream and is dropped", request.remote or "a client")
                 if request.transport is not None:
                     request.transport.abort()
                 return
             chunk = b": ping\n\n"
-            with anyio.move_on_after(PING):
-                await self._clock.sleep(PACE * max(1.0, len(self._scopes) / CROWD))
+            with anyio.move_on_after(PING_INTERVAL):
+                await self._clock.sleep(CHUNK_INTERVAL * max(1.0, len(self._scopes) / FULL_RATE_STREAMS))
                 chunk = await source.take()

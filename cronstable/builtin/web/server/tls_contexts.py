@@ -1,4 +1,4 @@
-"""The certificate that new connections are made under, and which connections are older than it."""
+"""Tracks the current TLS context, so that connections with a replaced certificate can be closed."""
 
 from __future__ import annotations
 
@@ -7,16 +7,15 @@ import ssl
 
 
 class TlsContexts:
-    """Which certificate connections are made under now. Those of an earlier one end: their clients come back.
+    """The TLS context for new connections.
 
-    The files may have been replaced because the old key was lost, or a client's authority is not to be trusted any
-    more: who is connected already must not go on for good.
+    Connections with an older context must be closed: its key may have leaked, or its client CA may be distrusted.
     """
 
     def __init__(self) -> None:
-        self.now: ssl.SSLContext | None = None
+        self.current: ssl.SSLContext | None = None
 
-    def outdated(self, transport: asyncio.BaseTransport | None) -> bool:
-        """True for a connection under a certificate that was replaced."""
+    def is_outdated(self, transport: asyncio.BaseTransport | None) -> bool:
+        """Return True if the connection uses a certificate that has been replaced."""
         context = None if transport is None else transport.get_extra_info("sslcontext")
-        return context is not None and context is not self.now
+        return context is not None and context is not self.current

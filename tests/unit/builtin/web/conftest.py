@@ -1,4 +1,4 @@
-"""A host that only remembers what it was asked, and a plain HTTP client that sends exactly what it is told."""
+"""Fixtures: a fake host that records commands, and an HTTP client that sends raw requests."""
 
 from __future__ import annotations
 
@@ -79,11 +79,10 @@ class RealThreads:
 
 
 class Files:
-    """Files by their path, for reading alone."""
+    """A read-only file system in memory."""
 
     def __init__(self) -> None:
         self.texts: dict[str, str] = {}
-        self.mounted: str | None = None
         self._opened: dict[int, str] = {}
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
@@ -95,18 +94,12 @@ class Files:
     def read(self, fd: int, n: int) -> bytes:
         return self.texts[self._opened[fd]].encode()[:n]
 
-    def mounts(self) -> str | None:
-        return self.mounted
-
     def close(self, fd: int) -> None:
         assert fd in self._opened
 
 
 class FakeHost:
-    """What the API sees of a daemon.
-
-    ``answers`` are the outcomes of commands, by their type's name; ``then`` is what happens after them.
-    """
+    """A fake daemon. Per command type, ``answers`` sets the outcome and ``then`` the events that follow."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -138,7 +131,7 @@ class FakeHost:
         )
 
     def set(self, **changes: Any) -> None:
-        """Change the snapshot; what rows say of the last run it says too."""
+        """Change the snapshot. Setting ``history`` also updates ``last_runs``."""
         if "history" in changes:
             known = {name: last_run(None, rows) for name, rows in changes["history"].items()}
             changes.setdefault("last_runs", {name: last for name, last in known.items() if last is not None})
@@ -165,7 +158,7 @@ class FakeHost:
         return [record for record in reversed(self.decided) if record.job == job][:limit]
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
-        """What a test put into ``rows``, newest first, or what the snapshot has."""
+        """Return the job's ``rows``, or else its history, newest first."""
         return tuple(reversed(self.rows.get(job) or self.state.history.get(job, ())))[:limit]
 
     async def stored(self, kind: str, prefix: str = "") -> Sequence[str] | None:
@@ -237,8 +230,8 @@ class Client:
 
 @pytest.fixture
 def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
-    # The clock is the test's to move: streams must not wait for it between two chunks.
-    monkeypatch.setattr(streams, "PACE", 0.0)
+    # Tests advance the clock by hand, so streams must not sleep between chunks.
+    monkeypatch.setattr(streams, "CHUNK_INTERVAL", 0.0)
     return FakeHost()
 
 
@@ -286,7 +279,7 @@ def run_service() -> Callable[..., AbstractAsyncContextManager[None]]:
 def serve(
     host: FakeHost, port: int, run_service: Callable[..., AbstractAsyncContextManager[None]]
 ) -> Callable[..., AbstractAsyncContextManager[Client]]:
-    """The API on a free port of the loopback address; keys of the section as keyword arguments."""
+    """Serve the API on a free loopback port. Keyword arguments are keys of the ``web`` section."""
 
     @asynccontextmanager
     async def serving(**section: Any) -> AsyncIterator[Client]:

@@ -1,4 +1,4 @@
-"""What each endpoint answers, over a real connection."""
+"""The responses of the query endpoints, tested over real connections."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def live(job: str, pid: int) -> LiveRun:
     return LiveRun(RunKey(f"run-{pid}", job, None), pid, NOON - 5)
 
 
-def ran(
+def make_record(
     job: str, outcome: Outcome, finished: float = NOON - 10, duration: float | None = 2.0, **more: Any
 ) -> RunRecord:
     started = None if outcome is Outcome.SKIPPED else finished - (duration or 0)
@@ -67,7 +67,7 @@ async def test_a_request_without_accept_header_is_answered(serve: Any, host: Any
     assert reply.body == b"a: scheduled (in 1 minute)"
 
 
-async def test_status_says_what_each_job_does_in_text_and_json(serve: Any, host: Any, make_job: Any) -> None:
+async def test_status_lists_each_job_in_text_and_json(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("runs"), make_job("off", enabled=False), make_job("boot", "@reboot"), make_job("waits"))
     host.add(make_job("never", "0 0 31 2 *"), due=None)
     host.set(live={"runs": (live("runs", 41), live("runs", 42))})
@@ -103,7 +103,7 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
     host.add(make_job("never", "0 0 31 2 *"), due=None)
     host.set(
         live={"late": (live("late", 7),)},
-        history={"soon": (ran("soon", Outcome.FAILURE), ran("soon", Outcome.SKIPPED, NOON - 1, None))},
+        history={"soon": (make_record("soon", Outcome.FAILURE), make_record("soon", Outcome.SKIPPED, NOON - 1, None))},
         paused={"late": Pause("late", NOON + 60)},
     )
     async with serve() as call:
@@ -135,7 +135,7 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
 async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, make_job: Any) -> None:
     job = make_job("back up", "37 20 * * *", ("tar", "c", "my files"), "America/Santiago", capture_stdout=True)
     host.add(job)
-    host.set(history={"back up": (ran("back up", Outcome.FAILURE, fail_reason="exit code 1"),)})
+    host.set(history={"back up": (make_record("back up", Outcome.FAILURE, fail_reason="exit code 1"),)})
     async with serve() as call:
         one = await call("GET", "/jobs/back%20up")
         every = await call("GET", "/jobs?words=true")
@@ -179,8 +179,8 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
 async def test_a_job_that_failed_stays_failing_through_any_number_of_skips(
     serve: Any, host: Any, make_job: Any
 ) -> None:
-    failed = ran("a", Outcome.FAILURE)
-    skips = tuple(ran("a", Outcome.SKIPPED, NOON + n, None) for n in range(20))
+    failed = make_record("a", Outcome.FAILURE)
+    skips = tuple(make_record("a", Outcome.SKIPPED, NOON + n, None) for n in range(20))
     host.add(make_job("a"), make_job("off", enabled=False), make_job("new"))
     host.set(history={"a": skips}, last_runs={"a": LastRun(failed, failed), "off": LastRun(failed, failed)})
     async with serve() as call:
@@ -189,21 +189,21 @@ async def test_a_job_that_failed_stays_failing_through_any_number_of_skips(
         assert (summary["jobs"]["failing"], [job["failing"] for job in jobs]) == (1, [True, False, False])
         assert [run["outcome"] for run in activity["jobs"]["a"]] == ["failure"]
         assert 'cronstable_job_last_run_success{job_name="a"} 0' in metrics
-        # The same rows, of which the last run is known later.
+        # The history is unchanged; only last_runs changes.
         host.set(last_runs={})
         host.clock.advance(1)
         assert [job["failing"] for job in (await call("GET", "/jobs")).json] == [False, False, False]
         assert "cronstable_job_last_run_success{" not in (await call("GET", "/metrics")).body.decode()
 
 
-async def test_the_zone_is_the_frame_that_the_schedule_is_read_in(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_job_entry_shows_the_time_zone_of_its_schedule(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("plain"), make_job("zoned", zone="Europe/Paris"), make_job("local", utc=False))
     async with serve() as call:
         zones = [job["timezone"] for job in (await call("GET", "/jobs")).json]
     assert zones == ["UTC", "Europe/Paris", None]
 
 
-async def test_what_a_hash_resolves_to_is_shown(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_hashed_schedule_shows_its_resolved_form(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("h", "H 3 * * *"), make_job("daily", "@daily"))
     async with serve() as call:
         hashed, nick = (await call("GET", "/jobs")).json
@@ -241,7 +241,7 @@ async def test_policy_is_shown_only_under_election_and_owner_only_under_spread(
     assert not any("clusterOwner" in job for job in single)
 
 
-async def test_reading_fifty_times_only_counts_down(serve: Any, host: Any, make_job: Any) -> None:
+async def test_repeated_reads_change_only_the_countdown(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     before = dict(host.state.next_fires)
     seen = []
@@ -282,7 +282,7 @@ async def test_a_removed_job_leaves_the_list(serve: Any, host: Any, make_job: An
     assert [job["name"] for job in second.json] == ["b"]
 
 
-async def test_a_long_job_list_is_compressed_for_who_takes_gzip(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_long_job_list_is_compressed_if_the_client_accepts_gzip(serve: Any, host: Any, make_job: Any) -> None:
     host.add(*(make_job(f"job {n}") for n in range(50)))
     async with serve() as call:
         plain = await call("GET", "/jobs")
@@ -337,10 +337,10 @@ async def test_an_unknown_job_is_not_found(serve: Any, method: str, target: str)
 async def test_runs_are_newest_first_with_figures(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"), make_job("new"))
     records = (
-        ran("a", Outcome.SUCCESS, NOON - 50, 1.0),
-        ran("a", Outcome.FAILURE, NOON - 40, 3.0, fail_reason="exit code 3"),
-        ran("a", Outcome.CANCELLED, NOON - 30, 5.0),
-        ran("a", Outcome.SKIPPED, NOON - 20, None, skip_reason="concurrency-forbid"),
+        make_record("a", Outcome.SUCCESS, NOON - 50, 1.0),
+        make_record("a", Outcome.FAILURE, NOON - 40, 3.0, fail_reason="exit code 3"),
+        make_record("a", Outcome.CANCELLED, NOON - 30, 5.0),
+        make_record("a", Outcome.SKIPPED, NOON - 20, None, skip_reason="concurrency-forbid"),
     )
     host.set(history={"a": records})
     async with serve() as call:
@@ -359,7 +359,7 @@ async def test_runs_are_newest_first_with_figures(serve: Any, host: Any, make_jo
 
 
 @pytest.mark.parametrize("limit", ["0", "-1", "x", "", "1.5", "٣", "9999999999"])
-async def test_a_limit_that_is_no_count_is_refused(serve: Any, host: Any, make_job: Any, limit: str) -> None:
+async def test_an_invalid_limit_is_refused(serve: Any, host: Any, make_job: Any, limit: str) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         reply = await call("GET", f"/jobs/a/runs?limit={quote(limit)}")
@@ -382,7 +382,7 @@ async def test_without_a_cluster_section_cluster_is_not_enabled(serve: Any) -> N
     assert reply.json == {"enabled": False, "peers": []}
 
 
-async def test_a_cluster_that_failed_to_start_says_so(serve: Any, host: Any) -> None:
+async def test_a_failed_cluster_backend_reports_its_error(serve: Any, host: Any) -> None:
     host.set(cluster_configured=True, cluster_error="etcd: connection refused")
     async with serve() as call:
         reply = await call("GET", "/cluster")
@@ -391,7 +391,7 @@ async def test_a_cluster_that_failed_to_start_says_so(serve: Any, host: Any) -> 
     assert summary.json["cluster"]["enabled"] is True
 
 
-async def test_the_fleet_is_what_was_published_and_off_without_a_channel(serve: Any, host: Any) -> None:
+async def test_fleet_shows_published_nodes_and_is_disabled_without_a_channel(serve: Any, host: Any) -> None:
     view = ClusterView("gossip", "a", "v1:x", distribution="spread")
     async with serve() as call:
         off = await call("GET", "/fleet")
@@ -411,7 +411,7 @@ async def test_the_fleet_is_what_was_published_and_off_without_a_channel(serve: 
     }
 
 
-async def test_the_fleet_is_told_also_when_the_election_beside_it_did_not_start(serve: Any, host: Any) -> None:
+async def test_fleet_works_when_the_election_failed_to_start(serve: Any, host: Any) -> None:
     nodes: tuple[dict[str, Json], ...] = ({"node_name": "a", "jobs": {}}, {"node_name": "b", "jobs": None})
     async with serve() as call:
         host.set(cluster_configured=True, cluster_error="etcd: refused", fleet=FleetReport("observability", nodes, 5.0))
@@ -503,7 +503,7 @@ async def test_a_lease_view_has_the_fields_of_its_backend(
     assert document["claims"] == {"won": 0, "other": 0, "catch_ups": 0}
 
 
-async def test_claims_are_counted_in_the_view_also_while_the_view_stands_still(serve: Any, host: Any) -> None:
+async def test_claim_counts_update_while_the_view_is_unchanged(serve: Any, host: Any) -> None:
     lease = LeaseView("a", "a", NOON + 15, 7, (("path", "/mnt"),))
     host.set(cluster_configured=True, cluster=ClusterView("filesystem", "a", "v1:x", leader="a", lease=lease))
     async with serve() as call:
@@ -514,7 +514,7 @@ async def test_claims_are_counted_in_the_view_also_while_the_view_stands_still(s
 
 
 @pytest.mark.parametrize("expiry", [1e308, -1e308, float("nan"), float("inf")])
-async def test_an_expiry_that_no_calendar_holds_is_shown_as_unknown(serve: Any, host: Any, expiry: float) -> None:
+async def test_an_out_of_range_lease_expiry_is_null(serve: Any, host: Any, expiry: float) -> None:
     lease = LeaseView("a", "b", expiry, 7, (("path", "/mnt"),))
     host.set(cluster_configured=True, cluster=ClusterView("filesystem", "a", "v1:x", leader="b", lease=lease))
     async with serve() as call:
@@ -532,7 +532,7 @@ async def test_the_cluster_document_follows_the_view(serve: Any, host: Any) -> N
     assert seen == [None, "a", "a", "b"]
 
 
-async def test_the_cluster_document_has_the_load_that_this_node_tells_its_peers(serve: Any, host: Any) -> None:
+async def test_cluster_includes_the_shared_node_stats(serve: Any, host: Any) -> None:
     stats: Json = {"cpu_percent": 3.5, "cpu_count": 2}
     seen = []
     async with serve() as call:
@@ -547,9 +547,7 @@ async def test_the_cluster_document_has_the_load_that_this_node_tells_its_peers(
     assert all("fleet" not in one for one in seen)
 
 
-async def test_the_cluster_document_of_a_lease_backend_says_whether_nodes_tell_each_other(
-    serve: Any, host: Any
-) -> None:
+async def test_a_lease_cluster_reports_whether_fleet_is_enabled(serve: Any, host: Any) -> None:
     lease = LeaseView("a", "b", None, 7, ())
     seen = []
     async with serve() as call:
@@ -621,9 +619,7 @@ async def test_head_has_the_headers_and_options_the_methods(serve: Any, host: An
     assert (options.status, options.headers["allow"]) == (204, "OPTIONS, POST")
 
 
-async def test_a_status_that_is_asked_for_all_the_time_is_kept_and_follows_every_change_at_once(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_the_cached_status_reflects_changes_at_once(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         waits = []

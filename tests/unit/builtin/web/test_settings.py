@@ -1,4 +1,4 @@
-"""The section ``web``: what is accepted, and how each mistake is named."""
+"""Parsing the ``web`` section and reporting its errors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from cronstable.builtin.web.settings import (
     Tcp,
     Tls,
     Unix,
-    normal_origin,
+    normalize_origin,
     parse,
     read_text_file,
     resolve_secret,
@@ -74,7 +74,7 @@ def test_every_form_of_listener_is_understood() -> None:
         ("", "no known scheme"),
     ],
 )
-def test_an_address_that_cannot_be_listened_on_is_named_with_its_place(listen: str, says: str) -> None:
+def test_an_invalid_address_is_reported_with_its_key_path(listen: str, says: str) -> None:
     (problem,) = problems(listen=[*HTTP, listen])
     assert problem.path == ("listen", 1)
     assert says in problem.message
@@ -87,7 +87,7 @@ def test_credentials_in_an_address_are_refused_and_not_repeated(listen: str) -> 
     assert "hunter2" not in problem.message
 
 
-def test_the_same_address_twice_is_a_mistake() -> None:
+def test_a_duplicate_address_is_an_error() -> None:
     assert problems(listen=[*HTTP, *HTTP])[0].path == ("listen", 1)
 
 
@@ -102,7 +102,7 @@ def test_the_same_address_twice_is_a_mistake() -> None:
         ({"listen": HTTPS, "tls": {**TLS, "cert": ""}}, ("tls", "cert")),
     ],
 )
-def test_https_and_tls_come_together_and_whole(section: dict[str, Any], path: tuple[str, ...]) -> None:
+def test_https_and_complete_tls_settings_require_each_other(section: dict[str, Any], path: tuple[str, ...]) -> None:
     assert [problem.path for problem in problems(**section)] == [path]
 
 
@@ -231,8 +231,8 @@ def test_the_socket_mode_is_octal(text: str | None, mode: int | None) -> None:
         ("", None),
     ],
 )
-def test_origins_are_compared_in_one_form(text: str, origin: str | None) -> None:
-    assert normal_origin(text) == origin
+def test_origins_are_normalized(text: str, origin: str | None) -> None:
+    assert normalize_origin(text) == origin
 
 
 def test_the_schema_accepts_every_documented_key_and_its_own_examples() -> None:
@@ -271,7 +271,7 @@ def test_the_schema_accepts_every_documented_key_and_its_own_examples() -> None:
         {"listen": HTTP, "nodeHistory": {"interval": 0.5}},
     ],
 )
-def test_the_schema_refuses_what_is_not_documented(section: dict[str, Any]) -> None:
+def test_the_schema_refuses_undocumented_values(section: dict[str, Any]) -> None:
     assert list(jsonschema.Draft202012Validator(web.schema()).iter_errors(section))
 
 
@@ -301,7 +301,7 @@ def test_the_plugin_provides_one_service_for_the_key_web() -> None:
         ),
     ],
 )
-def test_metrics_and_the_history_of_the_node_are_on_unless_something_else_is_said(
+def test_metrics_and_node_history_are_enabled_by_default(
     extra: dict[str, Any], metrics: Metrics, history: NodeHistory
 ) -> None:
     settings = parse({"listen": HTTP, **extra})

@@ -1,4 +1,4 @@
-"""What a job's entry says about retries, lateness, the queue and what its runs use: only when there is something."""
+"""The optional fields of a job entry: retries, SLA, queue and resources."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from cronstable.api import (
     RunRecord,
     SlotView,
 )
-from cronstable.builtin.web.documents.as_json import job_entry, run_entry, runs_document
+from cronstable.builtin.web.documents.as_json import describe_job, describe_run, describe_runs
 from cronstable.cron.expression import Schedule
 
 KEY = RunKey("r1", "a", 60)
@@ -47,10 +47,10 @@ def entry(raw: dict[str, Json] | None = None, **facts: object) -> dict[str, Json
         "job_set_id": "v1:0",
         "reload": ReloadHealth(ok=True, at=0.0, last_success=0.0),
     }
-    return job_entry(HostSnapshot(**{**base, **facts}), job, 100.0)  # type: ignore[arg-type]  # the test's own keywords
+    return describe_job(HostSnapshot(**{**base, **facts}), job, 100.0)  # type: ignore[arg-type]  # the test's own keywords
 
 
-def test_a_job_with_nothing_special_has_none_of_it() -> None:
+def test_a_plain_job_has_no_optional_fields() -> None:
     assert not {"retry", "sla", "queued", "running_resources"} & entry().keys()
 
 
@@ -63,7 +63,7 @@ def test_the_next_attempt_has_its_number_limit_time_and_delay() -> None:
     }
 
 
-def test_limits_are_shown_with_what_breaks_them_and_since_when() -> None:
+def test_sla_shows_thresholds_and_breaches() -> None:
     limits: dict[str, Json] = {"sla": {"maxRuntimeSeconds": 1}}
     assert entry(limits)["sla"] == {"thresholds": {"maxRuntimeSeconds": 1}, "state": "ok", "breaches": []}
     late = {"a": (Lateness("maxRuntime", 1.0, 40.25, since=60.0),)}
@@ -81,7 +81,7 @@ def test_limits_are_shown_with_what_breaks_them_and_since_when() -> None:
     }
 
 
-def test_living_runs_are_summed_up_and_a_finished_one_keeps_its_figures() -> None:
+def test_resources_are_summed_for_active_runs_and_kept_for_finished_runs() -> None:
     live = {
         "a": (LiveRun(KEY, 1, 60.0), LiveRun(RunKey("r2", "a", 61), 2, 61.0), LiveRun(RunKey("r3", "a", 62), 3, 62.0))
     }
@@ -92,14 +92,14 @@ def test_living_runs_are_summed_up_and_a_finished_one_keeps_its_figures() -> Non
         "instances": 2,
     }
     record = RunRecord(KEY, Outcome.SUCCESS, 0, 0.0, 1.0, 1.0, resources=USED)
-    assert run_entry(record)["resources"] == {
+    assert describe_run(record)["resources"] == {
         "cpu_user_seconds": 1.25,
         "cpu_system_seconds": 0.5,
         "cpu_total_seconds": 1.75,
         "max_rss_bytes": 4096,
         "samples": 3,
     }
-    stats = runs_document("a", [record], "node-a")["stats"]
+    stats = describe_runs("a", [record], "node-a")["stats"]
     assert isinstance(stats, dict)
     assert (stats["avg_cpu_seconds"], stats["max_rss_bytes"]) == (1.75, 4096)
 
@@ -109,7 +109,7 @@ def test_a_run_that_waits_in_the_queue_is_shown() -> None:
 
 
 @pytest.mark.anyio
-async def test_the_samples_of_runs_are_told(serve: Any, host: Any, make_job: Any) -> None:
+async def test_resources_endpoint_returns_run_samples(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a", raw={"monitorResources": {"interval": 0.5}}), make_job("b"))
     samples = (ResourceSample(60.0, 0.25, 1024), ResourceSample(60.5, 0.5, 2048))
     used = dataclasses.replace(USED, samples=samples)
@@ -142,7 +142,7 @@ async def test_the_samples_of_runs_are_told(serve: Any, host: Any, make_job: Any
 
 
 @pytest.mark.anyio
-async def test_the_kept_list_of_jobs_follows_what_passes(serve: Any, host: Any, make_job: Any) -> None:
+async def test_the_cached_job_list_follows_optional_fields(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a", raw={"sla": {"maxRuntimeSeconds": 1}}), make_job("b"))
     live = {"a": (LiveRun(KEY, 7, 60.0),)}
     host.set(live=live)
@@ -165,7 +165,7 @@ async def test_the_kept_list_of_jobs_follows_what_passes(serve: Any, host: Any, 
 
 
 @pytest.mark.anyio
-async def test_a_job_with_one_slot_for_all_nodes_says_who_has_it(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_cluster_scoped_job_shows_its_slot_holder(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a", raw={"concurrencyScope": "cluster"}), make_job("b"))
     async with serve() as call:
         unknown = (await call("GET", "/jobs?words=true")).json

@@ -1,8 +1,7 @@
-"""How loaded the node is, how a job did lately, and what the state store says of itself."""
+"""The endpoints for node load, trends and the state store."""
 
 from __future__ import annotations
 
-import os
 from types import MappingProxyType
 from typing import Any
 
@@ -11,24 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import Instant, OpCount, Outcome, RunKey, RunRecord, StateStatus, StoreInfo, Topology
-from cronstable.builtin.web.documents.node_load import (
-    Group,
-    Machine,
-    Sample,
-    Usage,
-    cpu_percent,
-    glance,
-    read_group,
-    read_proc,
-)
+from cronstable.builtin.web.documents.node_load import Cgroup, Usage, compute_cpu_percent, read_cgroup
 
 pytestmark = pytest.mark.anyio
 
 NOON = 1_800_000_000.0
-USAGE = Usage(NOON, 100.0, "host", 50.0, 2.0, 1, 4, (0.1,), 1.0, 1, 1)
 
 
-def test_a_control_group_has_the_tightest_limits_of_itself_and_those_above(host: Any) -> None:
+def test_a_cgroup_gets_the_tightest_limits_of_its_ancestors(host: Any) -> None:
     top = "/sys/fs/cgroup"
     host.fs.texts |= {
         "/proc/self/cgroup": "0::/pod/box\n",
@@ -40,87 +29,46 @@ def test_a_control_group_has_the_tightest_limits_of_itself_and_those_above(host:
         f"{top}/pod/box/memory.stat": "anon 1\ninactive_file 100000\n",
         f"{top}/pod/box/cpu.stat": "usage_usec 2500000\nuser_usec 1\n",
     }
-    assert read_group(host.fs) == Group(2.5, 0.5, 500_000, 1_000_000)
+    assert read_cgroup(host.fs) == Cgroup(2.5, 0.5, 500_000, 1_000_000)
 
 
 @pytest.mark.parametrize("text", [None, "12:cpu:/x\n", "0::/../../etc\n", "nonsense"])
-def test_without_a_group_of_version_2_there_are_no_figures_of_one(host: Any, text: str | None) -> None:
+def test_a_missing_cgroup_v2_has_no_values(host: Any, text: str | None) -> None:
     if text is not None:
         host.fs.texts["/proc/self/cgroup"] = text
-    assert read_group(host.fs) == Group()
+    assert read_cgroup(host.fs) == Cgroup()
 
 
-def test_a_group_without_limits_or_with_broken_files_has_none(host: Any) -> None:
+def test_unlimited_or_malformed_cgroup_files_set_no_limit(host: Any) -> None:
     host.fs.texts |= {
         "/proc/self/cgroup": "0::/\n",
         "/sys/fs/cgroup/cpu.max": "10 0\n",
         "/sys/fs/cgroup/memory.max": "max\n",
     }
-    assert read_group(host.fs) == Group()
+    assert read_cgroup(host.fs) == Cgroup()
 
 
-PROC = {
-    "/proc/stat": "cpu  100 20 30 4000 500 6 7 8 90 9\ncpu0 1 2 3 4 5 6 7 8 9 0\n",
-    "/proc/meminfo": "MemTotal:  1000 kB\nMemFree:  1 kB\nMemAvailable:  400 kB\nHugePages_Total: 0\n",
-    "/proc/self/stat": "7 (a ) b) S 1 7 7 0 -1 4194560 1 0 0 0 120 30 0 0 20 0 5 0 99 1000000 2000 18446744073",
-}
+async def test_a_limited_cgroup_replaces_the_figures_of_the_machine(serve, host):
+    files = {"cpu.max": "50000 100000", "cpu.stat": "usage_usec 1", "memory.max": "1000", "memory.current": "250"}
+    host.fs.texts = {"/proc/self/cgroup": "0::/\n", **{f"/sys/fs/cgroup/{name}": text for name, text in files.items()}}
+    async with serve() as call:
+        resources = (await call("GET", "/node")).json["resources"]
+    assert (resources["source"], resources["cpu_cores"], resources["memory_percent"]) == ("cgroup-v2", 0.5, 25.0)
 
 
-def test_linux_says_in_files_how_loaded_it_is(host: Any) -> None:
-    host.fs.texts |= PROC
-    tick, page = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
-    assert read_proc(host.fs) == Machine(171 / tick, 600 * 1024, 1000 * 1024, 150 / tick, 2000 * page, 5)
+def test_cpu_percent_needs_two_comparable_measurements() -> None:
+    first = Usage(Instant(NOON, 100.0), "host", 50.0, 2.0, 1, 4)
+    later = replace(first, at=Instant(NOON + 10, 110.0), cpu=60.0)
+    assert compute_cpu_percent(first, later) == 50.0
+    assert compute_cpu_percent(None, later) is None
+    assert compute_cpu_percent(later, later) is None
+    assert compute_cpu_percent(replace(first, source="cgroup-v2"), later) is None
+    assert compute_cpu_percent(first, replace(later, cores=0.0)) is None
+    assert compute_cpu_percent(first, replace(later, cpu=900.0)) == 100.0
+    assert compute_cpu_percent(first, replace(later, cpu=0.0)) == 0.0
 
 
-@pytest.mark.parametrize("path", list(PROC))
-@pytest.mark.parametrize("text", ["", "cpu 1 2\n", "MemTotal: many kB\n"])
-def test_where_a_file_says_something_else_another_is_asked(host: Any, path: str, text: str) -> None:
-    host.fs.texts |= {**PROC, path: text}
-    assert read_proc(host.fs) is None
-
-
-def test_between_whole_looks_only_what_moves_is_read(host: Any) -> None:
-    host.fs.texts |= PROC
-    assert glance(host.fs, replace(USAGE, plain=True, memory_total=1000 * 1024)) == (
-        171 / os.sysconf("SC_CLK_TCK"),
-        600 * 1024,
-    )
-
-
-@pytest.mark.parametrize("whole", [USAGE, replace(USAGE, plain=True, source="cgroup-v2")])
-def test_a_group_and_files_of_another_program_are_not_read_on_the_loop(host: Any, whole: Usage) -> None:
-    host.fs.texts |= PROC
-    assert glance(host.fs, whole) is None
-
-
-@pytest.mark.parametrize("path", ["/proc/stat", "/proc/meminfo"])
-@pytest.mark.parametrize(
-    "text",
-    ["", "cpu 1 2\n", "MemTotal: 1 kB\nMemFree: 1 kB\nBuffers: 1 kB\n", "MemTotal: 1 kB\nMemFree: 1 kB\nMemAvailable:"],
-)
-def test_a_glance_at_odd_files_sees_nothing(host: Any, path: str, text: str) -> None:
-    host.fs.texts |= {**PROC, path: text}
-    assert glance(host.fs, replace(USAGE, plain=True)) is None
-
-
-def test_the_share_of_the_processors_is_between_two_looks_of_one_kind() -> None:
-    first = Sample(USAGE, Instant(NOON, 100.0), 50.0, 1)
-    later = Sample(USAGE, Instant(NOON + 10, 110.0), 60.0, 1)
-    assert cpu_percent(first, later) == 50.0
-    assert cpu_percent(None, later) is None
-    assert cpu_percent(later, later) is None
-    assert cpu_percent(first._replace(whole=replace(USAGE, source="cgroup-v2")), later) is None
-    assert cpu_percent(first, later._replace(whole=replace(USAGE, cores=0.0))) is None
-    assert cpu_percent(first, later._replace(cpu=900.0)) == 100.0
-    assert cpu_percent(first, later._replace(cpu=0.0)) == 0.0
-
-
-@pytest.mark.parametrize("mounted", [None, "proc /proc proc rw 0 0\n"])
-async def test_the_load_of_this_node_is_looked_at_now_and_then_and_kept_for_a_while(
-    serve: Any, host: Any, mounted: str | None
-) -> None:
-    host.fs.texts |= PROC
-    host.fs.mounted = mounted
+async def test_node_load_is_sampled_periodically_into_a_bounded_history(serve: Any, host: Any) -> None:
     async with serve(nodeHistory={"interval": 2, "points": 10}) as call:
         now = (await call("GET", "/node")).json
         for _ in range(12):
@@ -139,40 +87,14 @@ async def test_the_load_of_this_node_is_looked_at_now_and_then_and_kept_for_a_wh
     assert all(0 <= point[2] <= 100 for point in past["points"])
 
 
-async def test_what_a_glance_leaves_out_is_looked_at_when_asked_and_not_again_until_the_next_glance(
-    serve: Any, host: Any
-) -> None:
-    def threads(count: int) -> None:
-        host.fs.texts["/proc/self/stat"] = PROC["/proc/self/stat"].replace(" 0 5 0 ", f" 0 {count} 0 ")
-
-    async def told(call: Any) -> int:
-        return int((await call("GET", "/node")).json["resources"]["process"]["threads"])
-
-    host.fs.texts |= PROC
-    host.fs.mounted = "proc /proc proc rw 0 0\n"
-    async with serve(nodeHistory={"interval": 2, "points": 10}) as call:
-        seen = [await told(call)]
-        threads(9)
-        seen.append(await told(call))
-        before = (await call("GET", "/node/history")).json["points"]
-        host.clock.advance(2)
-        with anyio.fail_after(10):
-            while (await call("GET", "/node/history")).json["points"] == before:
-                pass
-        seen.append(await told(call))
-        threads(11)
-        seen.append(await told(call))
-    assert seen == [5, 5, 9, 9]
-
-
-async def test_without_a_history_the_load_is_looked_at_when_asked(serve: Any, host: Any) -> None:
+async def test_without_history_node_load_is_sampled_on_request(serve: Any, host: Any) -> None:
     async with serve(nodeHistory=False) as call:
         now, past = (await call("GET", "/node")).json, (await call("GET", "/node/history")).json
     assert now["resources"]["cpu_cores"] > 0
     assert past == {"node_name": "node-a", "enabled": False, "interval": 5.0, "points": []}
 
 
-async def test_trends_are_the_figures_of_windows_up_to_now(serve: Any, host: Any, make_job: Any) -> None:
+async def test_trends_report_statistics_per_time_window(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     ages = (40 * 86_400, 2 * 86_400, 7_200, 60)
     host.rows["a"] = tuple(
@@ -201,7 +123,7 @@ async def test_trends_are_the_figures_of_windows_up_to_now(serve: Any, host: Any
     assert missing.status == 404
 
 
-async def test_the_state_store_is_shown_without_what_it_contains_and_404_without_one(serve: Any, host: Any) -> None:
+async def test_state_reports_the_store_status_or_404(serve: Any, host: Any) -> None:
     async with serve() as call:
         none = await call("GET", "/state")
         broken = StateStatus(
@@ -226,7 +148,7 @@ async def test_the_state_store_is_shown_without_what_it_contains_and_404_without
     assert shown.json["operations"] == {"append": {"count": 3, "errors": 1, "seconds": 0.25}}
 
 
-async def test_names_in_the_state_store_are_listed_without_what_they_contain(serve: Any, host: Any) -> None:
+async def test_stored_names_are_listed_by_prefix(serve: Any, host: Any) -> None:
     async with serve() as call:
         none = await call("GET", "/state/records")
         host.set(state=StateStatus("memory", None, None))

@@ -1,4 +1,4 @@
-"""The tools that look at schedules, and the calendars that other programs read."""
+"""The /schedule endpoints and the calendars."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NOON = 1_800_000_000.0
 """2027-01-15T08:00:00Z."""
 
 
-async def test_a_preview_says_what_an_expression_means_and_when_it_is_due(serve: Any, host: Any, make_job: Any) -> None:
+async def test_preview_describes_an_expression_and_lists_occurrences(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("night", "30 2 * * *", zone="Europe/Berlin"))
     async with serve() as call:
         plain = await call("GET", "/schedule/preview?expression=*/30+9+*+*+*&timezone=Europe/Berlin&count=2")
@@ -49,7 +49,9 @@ async def test_a_preview_says_what_an_expression_means_and_when_it_is_due(serve:
         ("job=nope", 404, "there is no job 'nope'"),
     ],
 )
-async def test_a_preview_of_nonsense_is_refused_with_the_reason(serve: Any, query: str, status: int, says: str) -> None:
+async def test_an_invalid_preview_request_is_refused_with_a_reason(
+    serve: Any, query: str, status: int, says: str
+) -> None:
     async with serve() as call:
         reply = await call("GET", f"/schedule/preview?{query}")
     assert reply.status == status
@@ -76,14 +78,12 @@ async def test_pressure_counts_each_minute_of_the_next_day_and_names_the_fullest
     assert bad.status == 400
 
 
-def test_too_many_different_schedules_are_not_all_looked_at_and_that_is_said(
-    make_job: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(planning, "LOOKS", 100)
+def test_pressure_is_marked_incomplete_with_too_many_schedules(make_job: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(planning, "MAX_OCCURRENCES", 100)
     alike = [make_job(f"j{n}", "*/10 * * * *") for n in range(80)]
     different = [make_job(f"j{n}", f"{n} * * * *") for n in range(8)]
-    assert planning.pressure(alike, int(NOON)).whole
-    assert not planning.pressure(different, int(NOON)).whole
+    assert planning.compute_pressure(alike, int(NOON)).whole
+    assert not planning.compute_pressure(different, int(NOON)).whole
 
 
 async def test_suggestions_are_the_emptiest_slots_away_from_full_ones(serve: Any, host: Any, make_job: Any) -> None:
@@ -99,9 +99,7 @@ async def test_suggestions_are_the_emptiest_slots_away_from_full_ones(serve: Any
     assert wrong.status == 400
 
 
-async def test_duplicates_are_jobs_of_one_command_and_whether_their_times_are_one(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_duplicates_group_by_command_and_flag_equal_schedules(serve: Any, host: Any, make_job: Any) -> None:
     host.add(
         make_job("a", command="backup"),
         make_job("b", command="backup"),
@@ -118,7 +116,7 @@ async def test_duplicates_are_jobs_of_one_command_and_whether_their_times_are_on
     ]
 
 
-async def test_why_says_which_column_a_time_misses_and_what_is_around_it(serve: Any, host: Any, make_job: Any) -> None:
+async def test_why_reports_mismatched_fields_and_nearest_occurrences(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a", "30 3 * * 1-5", zone="Europe/Berlin"))
     async with serve() as call:
         sunday = (await call("GET", "/schedule/why?job=a&at=2027-01-17T03:30:00%2B01:00")).json
@@ -136,7 +134,7 @@ async def test_why_says_which_column_a_time_misses_and_what_is_around_it(serve: 
     assert wrong.status == 400
 
 
-async def test_why_carries_the_decision_that_was_taken_then(serve: Any, host: Any, make_job: Any) -> None:
+async def test_why_includes_the_recorded_decision(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a", "0 8 * * *"))
     taken = Decision(Verdict.SKIP, Reason.PAUSED)
     host.decided.append(DecisionRecord("node-a", "a", int(NOON), NOON, taken, None, provisional=False))
@@ -145,9 +143,7 @@ async def test_why_carries_the_decision_that_was_taken_then(serve: Any, host: An
     assert (found["fires"], found["decision"]["reason"]) == (True, "paused")
 
 
-async def test_a_calendar_has_every_run_of_its_days_in_the_form_of_its_standard(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_the_calendar_lists_every_run_in_rfc_5545_format(serve: Any, host: Any, make_job: Any) -> None:
     name = "räume, auf; \\ und mehr: " + "ä" * 60
     host.add(make_job(name, "0 9 * * *"), make_job("off", enabled=False), make_job("boot", "@reboot"))
     took = RunRecord(RunKey("r", name, None), Outcome.SUCCESS, 0, NOON, NOON + 90, 90.0)
@@ -174,9 +170,7 @@ async def test_a_calendar_has_every_run_of_its_days_in_the_form_of_its_standard(
     assert wrong.status == 400
 
 
-async def test_a_calendar_takes_its_token_from_the_address_and_nothing_else_does(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_only_calendars_accept_a_token_in_the_query(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve(authToken={"value": "sesame"}) as call:
         none = await call("GET", "/calendar.ics")
@@ -187,7 +181,7 @@ async def test_a_calendar_takes_its_token_from_the_address_and_nothing_else_does
 
 
 def test_text_of_a_calendar_is_one_line_without_control_characters() -> None:
-    assert ical.text("a\r\nb\nc\rd\x00\x7f\te") == "a\\nb\\nc\\nde"
-    assert ical.folded("x" * 75) == b"x" * 75 + b"\r\n"
-    assert ical.folded("x" * 76) == b"x" * 75 + b"\r\n x\r\n"
-    assert ical.folded("x" * 74 + "ä") == b"x" * 74 + b"\r\n \xc3\xa4\r\n"
+    assert ical.escape_text("a\r\nb\nc\rd\x00\x7f\te") == "a\\nb\\nc\\nde"
+    assert ical.fold_line("x" * 75) == b"x" * 75 + b"\r\n"
+    assert ical.fold_line("x" * 76) == b"x" * 75 + b"\r\n x\r\n"
+    assert ical.fold_line("x" * 74 + "ä") == b"x" * 74 + b"\r\n \xc3\xa4\r\n"

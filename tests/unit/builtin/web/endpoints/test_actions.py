@@ -33,7 +33,7 @@ pytestmark = pytest.mark.anyio
 NOON = 1_800_000_000.0
 
 
-async def test_a_pause_lasts_an_hour_unless_something_else_is_asked_for(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_pause_lasts_an_hour_by_default(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         plain = await call("POST", "/jobs/a/pause")
@@ -87,7 +87,7 @@ async def test_a_pause_lasts_an_hour_unless_something_else_is_asked_for(serve: A
         ('{"for": 5}', "unknown key 'for'"),
     ],
 )
-async def test_a_pause_that_cannot_be_is_refused_with_what_is_wrong(
+async def test_an_invalid_pause_is_refused_with_a_reason(
     serve: Any, host: Any, make_job: Any, body: str, says: str
 ) -> None:
     host.add(make_job("a"))
@@ -98,7 +98,7 @@ async def test_a_pause_that_cannot_be_is_refused_with_what_is_wrong(
     assert host.commands == []
 
 
-async def test_activity_counts_a_day_by_the_quarter_and_says_since_when(serve: Any, host: Any, make_job: Any) -> None:
+async def test_activity_counts_outcomes_per_quarter_hour(serve: Any, host: Any, make_job: Any) -> None:
     day = Day(Instant(NOON - 3600, host.clock.boot - 3600))
     for ago, outcome in ((3000, Outcome.FAILURE), (3000, Outcome.SKIPPED), (1, Outcome.SUCCESS), (0, Outcome.SUCCESS)):
         ended = RunRecord(RunKey("r", "a", None), outcome, 0, None, NOON - ago, None)
@@ -154,43 +154,43 @@ async def test_activity_has_the_runs_of_every_job_newest_first_and_an_entity_tag
     assert wrong.status == 400
 
 
-def decided(
+def make_decided(
     verdict: Verdict, reason: Reason, run_id: str | None = None, at: int | None = None, **evidence: Any
 ) -> Event:
     return Decided(DecisionRecord("node-a", "a", at, NOON, Decision(verdict, reason, evidence), run_id))
 
 
-def finished(run_id: str) -> Event:
+def make_finished(run_id: str) -> Event:
     return RunFinished(RunRecord(RunKey(run_id, "a", None), Outcome.UNKNOWN, None, None, NOON, None))
 
 
 OTHERS = (
-    decided(Verdict.SKIP, Reason.SLOT_HELD, at=int(NOON), holder="node-b"),
-    decided(Verdict.RUN, Reason.MANUAL, "another"),
-    finished("another"),
+    make_decided(Verdict.SKIP, Reason.SLOT_HELD, at=int(NOON), holder="node-b"),
+    make_decided(Verdict.RUN, Reason.MANUAL, "another"),
+    make_finished("another"),
 )
-"""What happens to the job meanwhile and is not about the run that was asked for."""
+"""Events of the same job that do not concern the requested run."""
 
 
 @pytest.mark.parametrize(
     ("events", "status", "says"),
     [
-        ((decided(Verdict.RUN, Reason.MANUAL, "run-7"),), 200, "run-7"),
-        ((finished("run-7"),), 200, "run-7"),
+        ((make_decided(Verdict.RUN, Reason.MANUAL, "run-7"),), 200, "run-7"),
+        ((make_finished("run-7"),), 200, "run-7"),
         (
-            (decided(Verdict.SKIP, Reason.SLOT_HELD, holder="node-b"),),
+            (make_decided(Verdict.SKIP, Reason.SLOT_HELD, holder="node-b"),),
             409,
             "node-b runs the job, and its concurrencyScope is cluster",
         ),
         (
-            (decided(Verdict.SKIP, Reason.STORE_UNAVAILABLE, what="slot"),),
+            (make_decided(Verdict.SKIP, Reason.STORE_UNAVAILABLE, what="slot"),),
             409,
             "not started: the store did not answer, so that it could not be claimed or looked up",
         ),
         ((), 200, "run-7"),
     ],
 )
-async def test_a_start_that_other_nodes_are_asked_about_answers_what_came_of_it(
+async def test_a_cluster_scoped_start_reports_the_slot_decision(
     serve: Any,
     host: Any,
     make_job: Any,
@@ -199,7 +199,7 @@ async def test_a_start_that_other_nodes_are_asked_about_answers_what_came_of_it(
     status: int,
     says: str,
 ) -> None:
-    monkeypatch.setattr(actions, "SLOT_ANSWER", 5.0 if events else 0.05)
+    monkeypatch.setattr(actions, "SLOT_TIMEOUT", 5.0 if events else 0.05)
     shared = {"raw": {"concurrencyScope": "cluster"}, "concurrency_policy": ConcurrencyPolicy.FORBID}
     host.add(make_job("a", **shared), make_job("b", **shared))
     host.set(state=StateStatus("filesystem", None, None))
@@ -210,7 +210,7 @@ async def test_a_start_that_other_nodes_are_asked_about_answers_what_came_of_it(
     assert (reply.status, says) == (status, reply.json.get("error") or reply.json["run_id"])
 
 
-async def test_without_a_store_or_a_slot_nobody_is_waited_for(serve: Any, host: Any, make_job: Any) -> None:
+async def test_a_start_without_store_or_slot_does_not_wait(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("own", concurrency_policy=ConcurrencyPolicy.FORBID))
     host.add(make_job("free", raw={"concurrencyScope": "cluster"}, concurrency_policy=ConcurrencyPolicy.ALLOW))
     async with serve() as call:

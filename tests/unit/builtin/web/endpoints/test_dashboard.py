@@ -1,4 +1,4 @@
-"""The page and its parts as they are served: without a token, with a strict policy, and complete."""
+"""Serving the dashboard's files: public, complete, and with a strict security policy."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from cronstable.api import Reason
-from cronstable.builtin.web.endpoints.dashboard import FOLDER, KINDS, parts
+from cronstable.builtin.web.endpoints.dashboard import FOLDER, MEDIA_TYPES, list_assets
 
 pytestmark = pytest.mark.anyio
 
 
 class Page(HTMLParser):
-    """What a page loads, and what it carries in line."""
+    """Collects the linked resources and inline code of an HTML page."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -34,7 +34,7 @@ class Page(HTMLParser):
             self.inline.append(tag)
 
 
-async def test_the_page_and_its_parts_need_no_token_and_the_api_does(serve: Any) -> None:
+async def test_dashboard_files_need_no_token_but_the_api_does(serve: Any) -> None:
     async with serve(authToken={"value": "s3cret"}) as call:
         page = await call("GET", "/")
         part = await call("GET", "/ui/main.js")
@@ -44,7 +44,7 @@ async def test_the_page_and_its_parts_need_no_token_and_the_api_does(serve: Any)
     assert api.status == 401
 
 
-async def test_the_page_may_load_nothing_from_elsewhere_and_no_text_can_become_markup(serve: Any) -> None:
+async def test_the_security_policy_forbids_other_hosts_and_markup_injection(serve: Any) -> None:
     async with serve() as call:
         reply = await call("GET", "/")
     policy = dict(part.split(" ", 1) for part in reply.headers["content-security-policy"].split("; "))
@@ -56,12 +56,12 @@ async def test_the_page_may_load_nothing_from_elsewhere_and_no_text_can_become_m
     assert reply.headers["referrer-policy"] == "no-referrer"
 
 
-async def test_everything_the_page_names_is_there_and_relative(serve: Any) -> None:
+async def test_all_referenced_files_exist_and_are_relative(serve: Any) -> None:
     page = Page((FOLDER / "index.html").read_text("utf-8"))
     assert page.inline == []
     wanted = {name for name in page.loads if not name.startswith("data:")}
     assert wanted == {"ui/style.css", "ui/main.js"}
-    for name in parts():
+    for name in list_assets():
         imported = re.findall(r'from "([^"]+)"', (FOLDER / name).read_text("utf-8"))
         assert [path for path in imported if not path.startswith("./")] == []
         wanted |= {f"ui/{path.removeprefix('./')}" for path in imported}
@@ -70,7 +70,7 @@ async def test_everything_the_page_names_is_there_and_relative(serve: Any) -> No
     assert set(answers.values()) == {200}
 
 
-async def test_what_did_not_change_is_not_sent_again(serve: Any) -> None:
+async def test_an_unchanged_file_gets_304(serve: Any) -> None:
     async with serve() as call:
         first = await call("GET", "/ui/style.css")
         again = await call("GET", "/ui/style.css", {"If-None-Match": first.headers["etag"]})
@@ -78,7 +78,7 @@ async def test_what_did_not_change_is_not_sent_again(serve: Any) -> None:
     assert again.headers["content-security-policy"] == first.headers["content-security-policy"]
 
 
-async def test_the_page_gets_the_words_for_every_reason(serve: Any) -> None:
+async def test_every_reason_code_has_an_explanation(serve: Any) -> None:
     async with serve() as call:
         reply = await call("GET", "/ui/reasons.json")
     words = json.loads(reply.body)
@@ -87,7 +87,7 @@ async def test_the_page_gets_the_words_for_every_reason(serve: Any) -> None:
 
 
 @pytest.mark.parametrize("path", ["/ui/", "/ui/nothing.js", "/ui/..%2fapp.py", "/ui/%2e%2e/app.py", "/ui/index.html"])
-async def test_nothing_else_is_served(serve: Any, path: str) -> None:
+async def test_other_paths_below_ui_are_404(serve: Any, path: str) -> None:
     async with serve() as call:
         reply = await call("GET", path)
     assert reply.status == 404
@@ -99,11 +99,11 @@ async def test_without_web_ui_there_is_no_page(serve: Any) -> None:
     assert answers == [404, 404, 200]
 
 
-def test_no_part_makes_markup_out_of_text() -> None:
-    """The browser would refuse (trusted types), and nobody should have to find out there."""
+def test_no_script_parses_text_as_markup() -> None:
+    """Trusted types would block these calls, but only at run time."""
     banned = re.compile(
         r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function|srcdoc"
     )
-    texts = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir() if path.suffix in KINDS}
+    texts = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir() if path.suffix in MEDIA_TYPES}
     assert {name: found for name, text in texts.items() if (found := banned.findall(text))} == {}
     assert {name for name, text in texts.items() if re.search(r"https?://(?!www\.w3\.org/)", text)} == set()

@@ -1,4 +1,4 @@
-"""Why a job ran, was skipped or waits, as the API tells it; and which run a row of history is about."""
+"""GET /jobs/{name}/decisions, and the fields that identify a run in the history."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def decided(
     return DecisionRecord("node-a", job, scheduled_at, at, decision, run_id, verdict is Verdict.DEFER)
 
 
-async def test_decisions_are_newest_first_with_all_that_is_known(serve: Any, host: Any, make_job: Any) -> None:
+async def test_decisions_are_listed_newest_first_with_all_fields(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"), make_job("b"))
     host.decided = [
         decided("a", NOON, Verdict.SKIP, Reason.NOT_LEADER, leader="node-b", quorate=True),
@@ -72,9 +72,7 @@ async def test_decisions_are_newest_first_with_all_that_is_known(serve: Any, hos
     }
 
 
-async def test_a_limit_keeps_the_newest_decisions_and_without_one_there_are_a_hundred(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_limit_keeps_the_newest_decisions_and_defaults_to_100(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     host.decided = [decided("a", NOON + i, Verdict.RUN, Reason.NO_ELECTION) for i in range(150)]
     async with serve() as call:
@@ -86,9 +84,7 @@ async def test_a_limit_keeps_the_newest_decisions_and_without_one_there_are_a_hu
 
 
 @pytest.mark.parametrize("limit", ["0", "-1", "x", "", "1.5", "٣", "9999999999"])
-async def test_a_limit_of_decisions_that_is_no_count_is_refused(
-    serve: Any, host: Any, make_job: Any, limit: str
-) -> None:
+async def test_an_invalid_decision_limit_is_refused(serve: Any, host: Any, make_job: Any, limit: str) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         reply = await call("GET", f"/jobs/a/decisions?limit={quote(limit)}")
@@ -96,7 +92,7 @@ async def test_a_limit_of_decisions_that_is_no_count_is_refused(
     assert "limit" in reply.json["error"]
 
 
-async def test_decisions_of_a_job_that_is_none_are_404_and_of_one_without_any_an_empty_list(
+async def test_decisions_are_404_for_an_unknown_job_and_empty_for_a_new_one(
     serve: Any, host: Any, make_job: Any
 ) -> None:
     host.add(make_job("a/b 50%"))
@@ -110,7 +106,7 @@ async def test_decisions_of_a_job_that_is_none_are_404_and_of_one_without_any_an
     assert posted.status == 405
 
 
-async def test_evidence_that_json_cannot_say_as_a_number_is_sent_as_text(serve: Any, host: Any, make_job: Any) -> None:
+async def test_non_finite_evidence_is_sent_as_text(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     host.decided = [decided("a", NOON, Verdict.RUN, Reason.LEADER, until=float("inf"), left=0.5, odd="\udcff")]
     async with serve() as call:
@@ -118,7 +114,7 @@ async def test_evidence_that_json_cannot_say_as_a_number_is_sent_as_text(serve: 
     assert reply.json["decisions"][0]["evidence"] == {"until": "inf", "left": 0.5, "odd": "\udcff"}
 
 
-async def test_decisions_need_the_token_that_reading_needs(serve: Any, host: Any, make_job: Any) -> None:
+async def test_decisions_need_the_view_scope(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve(authToken={"value": "sesame"}) as call:
         without = await call("GET", "/jobs/a/decisions")
@@ -126,9 +122,7 @@ async def test_decisions_need_the_token_that_reading_needs(serve: Any, host: Any
     assert (without.status, allowed.status) == (401, 200)
 
 
-async def test_a_row_of_history_says_which_attempt_at_which_occurrence_it_was(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_a_history_row_names_its_attempt_and_occurrence(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     skipped, retried, manual = (
         RunKey("", "a", NOON),
@@ -162,16 +156,14 @@ def row(t: int, verdict: str, reason: str, **more: Any) -> dict[str, Any]:
     return {**decided, "evidence": {}, "run_id": None, "provisional": False, **more}
 
 
-def own_and(host: Any, make_job: Any, **report: Any) -> None:
+def set_up_fleet(host: Any, make_job: Any, **report: Any) -> None:
     host.add(make_job("a"))
     host.decided = [decided("a", NOON + t, Verdict.SKIP, Reason.NOT_LEADER) for t in (0, 60)]
     if report:
         host.set(fleet=FleetReport("gossip", **report))
 
 
-async def test_for_the_whole_fleet_what_each_node_decided_about_one_time_stands_together(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_fleet_decisions_are_grouped_by_scheduled_time(serve: Any, host: Any, make_job: Any) -> None:
     asked: list[tuple[str, int]] = []
 
     async def ask(job: str, limit: int) -> Sequence[NodeDecisions]:
@@ -181,7 +173,7 @@ async def test_for_the_whole_fleet_what_each_node_decided_about_one_time_stands_
             NodeDecisions(None, "c:1", (), "not in contact"),
         )
 
-    own_and(host, make_job, nodes=(), decisions=ask)
+    set_up_fleet(host, make_job, nodes=(), decisions=ask)
     async with serve() as call:
         plain = (await call("GET", "/jobs/a/decisions")).json
         whole = (await call("GET", "/jobs/a/decisions?fleet=true&limit=7")).json
@@ -202,8 +194,8 @@ async def test_for_the_whole_fleet_what_each_node_decided_about_one_time_stands_
     ]
 
 
-async def test_nodes_that_do_not_see_each_other_say_so_and_tell_their_own(serve: Any, host: Any, make_job: Any) -> None:
-    own_and(host, make_job)
+async def test_without_a_channel_only_local_decisions_are_returned(serve: Any, host: Any, make_job: Any) -> None:
+    set_up_fleet(host, make_job)
     async with serve() as call:
         alone = (await call("GET", "/jobs/a/decisions?fleet=true")).json
         wrong = await call("GET", "/jobs/a/decisions?fleet=yes")
@@ -211,7 +203,7 @@ async def test_nodes_that_do_not_see_each_other_say_so_and_tell_their_own(serve:
     assert wrong.status == 400
 
 
-async def test_a_channel_that_cannot_be_asked_and_one_that_does_not_end_are_no_data(
+async def test_an_unsupported_or_hanging_channel_is_reported_per_node(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def never(job: str, limit: int) -> Sequence[NodeDecisions]:
@@ -220,14 +212,12 @@ async def test_a_channel_that_cannot_be_asked_and_one_that_does_not_end_are_no_d
 
     monkeypatch.setattr(fleet_decisions, "CHANNEL_TIMEOUT", 0.01)
     nodes: tuple[Any, ...] = ({"node_name": "node-a", "self": True}, {"node_name": "node-b", "host": "b:1"}, {})
-    own_and(host, make_job, nodes=nodes)
+    set_up_fleet(host, make_job, nodes=nodes)
     async with serve() as call:
         mute = (await call("GET", "/jobs/a/decisions?fleet=true")).json
         host.set(fleet=FleetReport("gossip", nodes, decisions=never))
         slow = (await call("GET", "/jobs/a/decisions?fleet=true")).json
-    assert [one["problem"] for one in mute["nodes"]][1:] == [
-        "not asked: what the nodes tell each other does not include decisions"
-    ] * 2
+    assert [one["problem"] for one in mute["nodes"]][1:] == ["not asked: the nodes do not share their decisions"] * 2
     assert [(one["node"], one["problem"]) for one in slow["nodes"]][1:] == [
         ("node-b", "no answer in time"),
         (None, "no answer in time"),

@@ -1,4 +1,4 @@
-"""What jobs are, as configured: the same for everybody but for seals, which are for who may do anything."""
+"""Job definitions: secrets are masked, and only the control scope gets seals."""
 
 from __future__ import annotations
 
@@ -21,12 +21,14 @@ WEBHOOK = {"onFailure": {"report": {"webhook": {"url": {"value": "https://hooks.
 
 
 @pytest.fixture
-def secretive(make_job: Any) -> Any:
+def make_job_with_secrets(make_job: Any) -> Any:
     return make_job("back/up", environment=(("PIN", "1234"),), raw=WEBHOOK, shell="/bin/bash")
 
 
-async def test_a_definition_says_all_but_secrets(serve: Any, host: Any, make_job: Any, secretive: Any) -> None:
-    host.add(make_job("plain", command=("a", "b c")), secretive)
+async def test_a_definition_masks_only_secrets(
+    serve: Any, host: Any, make_job: Any, make_job_with_secrets: Any
+) -> None:
+    host.add(make_job("plain", command=("a", "b c")), make_job_with_secrets)
     async with serve() as call:
         every, one, none = [
             await call("GET", path) for path in ("/definitions", "/jobs/back%2Fup/definition", "/jobs/x/definition")
@@ -58,10 +60,10 @@ async def test_a_definition_says_all_but_secrets(serve: Any, host: Any, make_job
 
 
 @pytest.mark.parametrize("token", ["root", "doer"])
-async def test_who_may_do_anything_can_compare_what_is_masked(
-    serve: Any, host: Any, secretive: Any, token: str
+async def test_the_control_scope_gets_comparable_seals(
+    serve: Any, host: Any, make_job_with_secrets: Any, token: str
 ) -> None:
-    host.add(secretive)
+    host.add(make_job_with_secrets)
     async with serve(**TOKENS) as call:
         replies = [await call("GET", "/definitions", {"Authorization": f"bearer  {token}"}) for _ in range(2)]
     nonces = [reply.json["nonce"] for reply in replies]
@@ -73,8 +75,8 @@ async def test_who_may_do_anything_can_compare_what_is_masked(
         assert hidden["environment"] != seal(key, "back/up", "environment", b'[["PIN","1235"]]')
 
 
-async def test_who_may_only_look_gets_no_seal(serve: Any, host: Any, secretive: Any) -> None:
-    host.add(secretive)
+async def test_the_view_scope_gets_no_seals(serve: Any, host: Any, make_job_with_secrets: Any) -> None:
+    host.add(make_job_with_secrets)
     async with serve(**TOKENS, anonymousScopes=["view"]) as call:
         for headers in ({}, {"Authorization": "Bearer seer"}):
             for path in ("/definitions", "/jobs/back%2Fup/definition"):
@@ -82,7 +84,7 @@ async def test_who_may_only_look_gets_no_seal(serve: Any, host: Any, secretive: 
                 assert (found["nonce"], found["jobs"][0]["hidden"]) == (None, {"environment": None, "onFailure": None})
 
 
-class NotedThreads:
+class RecordingThreads:
     def __init__(self, threads: Any) -> None:
         self._threads = threads
         self.lanes: list[str] = []
@@ -92,9 +94,11 @@ class NotedThreads:
         return await self._threads.run(call, timeout=timeout, lane=lane)
 
 
-async def test_all_definitions_are_made_where_no_other_answer_waits(serve: Any, host: Any, secretive: Any) -> None:
-    host.add(secretive)
-    host.threads = noted = NotedThreads(host.threads)
+async def test_all_definitions_are_rendered_in_their_own_thread_lane(
+    serve: Any, host: Any, make_job_with_secrets: Any
+) -> None:
+    host.add(make_job_with_secrets)
+    host.threads = noted = RecordingThreads(host.threads)
     async with serve() as call:
         noted.lanes.clear()
         await call("GET", "/definitions")
@@ -102,7 +106,7 @@ async def test_all_definitions_are_made_where_no_other_answer_waits(serve: Any, 
     assert noted.lanes == ["definitions", "web"]
 
 
-async def test_who_has_no_token_where_one_is_needed_gets_nothing(serve: Any, host: Any, secretive: Any) -> None:
-    host.add(secretive)
+async def test_definitions_need_a_token(serve: Any, host: Any, make_job_with_secrets: Any) -> None:
+    host.add(make_job_with_secrets)
     async with serve(**TOKENS) as call:
         assert (await call("GET", "/definitions")).status == 401

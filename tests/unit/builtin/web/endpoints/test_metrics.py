@@ -1,4 +1,4 @@
-"""GET /metrics: every family, read back by the library's own parsers; and what is sent when nothing changed."""
+"""GET /metrics, checked with the parsers of prometheus-client."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from cronstable.api import (
     Topology,
 )
 from cronstable.builtin.web.documents import metric_families, metric_samples
-from cronstable.builtin.web.server.certificates import Certificates, ends_of
+from cronstable.builtin.web.server.certificates import Certificates, parse_expiry_times
 from cronstable.builtin.web.settings import Tls
 
 pytestmark = pytest.mark.anyio
@@ -47,7 +47,7 @@ OPEN = {"Accept": "application/openmetrics-text; version=1.0.0, text/plain;q=0.5
 
 
 def fill(host: Any, make_job: Any) -> None:
-    """A node about which every family has something to say."""
+    """Give the host data for every metric family."""
     host.add(
         make_job("a", raw={"sla": {"lateAfterSeconds": 5, "maxRuntimeSeconds": None}}), make_job("off", enabled=False)
     )
@@ -134,7 +134,7 @@ async def test_both_formats_have_every_family_under_its_kind_and_labels(serve: A
     assert text_names == set(read)
 
 
-async def test_the_samples_are_what_was_counted(serve: Any, host: Any, make_job: Any) -> None:
+async def test_samples_match_the_counters(serve: Any, host: Any, make_job: Any) -> None:
     fill(host, make_job)
     async with serve() as call:
         seen = values((await call("GET", "/metrics")).body.decode())
@@ -167,9 +167,7 @@ async def test_the_samples_are_what_was_counted(serve: Any, host: Any, make_job:
     assert sum(1 for name, _ in seen if name == "cronstable_cluster_peers") == 8
 
 
-async def test_a_lease_has_no_peers_and_without_a_cluster_there_is_only_the_switch(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_cluster_metrics_depend_on_the_backend(serve: Any, host: Any, make_job: Any) -> None:
     view = ClusterView("etcd", "n", "v1:x", lease=LeaseView("n", None, None, None))
     async with serve() as call:
         none = values((await call("GET", "/metrics")).body.decode())
@@ -183,7 +181,7 @@ async def test_a_lease_has_no_peers_and_without_a_cluster_there_is_only_the_swit
     assert not any(name in ("cronstable_cluster_peers", "cronstable_cluster_leader_info") for name, _ in lease)
 
 
-async def test_names_of_jobs_are_escaped_and_jobs_that_are_gone_are_gone(serve: Any, host: Any, make_job: Any) -> None:
+async def test_job_names_are_escaped_and_removed_jobs_disappear(serve: Any, host: Any, make_job: Any) -> None:
     odd = 'a"b\\c\nd\re \U0001f600 {x="y"}'
     host.add(make_job(odd), make_job("gone"))
     async with serve() as call:
@@ -197,7 +195,7 @@ async def test_names_of_jobs_are_escaped_and_jobs_that_are_gone_are_gone(serve: 
     assert '"gone"' not in second
 
 
-async def test_a_part_that_fails_leaves_out_its_own_block_and_says_so_once(
+async def test_a_failing_section_is_left_out_and_logged_once(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     fill(host, make_job)
@@ -205,8 +203,8 @@ async def test_a_part_that_fails_leaves_out_its_own_block_and_says_so_once(
     def broken(_: object) -> Any:
         raise RuntimeError("a plugin's bug")
 
-    monkeypatch.setattr(metric_samples, "cluster_samples", broken)
-    monkeypatch.setattr(metric_samples, "job_samples", broken)
+    monkeypatch.setattr(metric_samples, "collect_cluster", broken)
+    monkeypatch.setattr(metric_samples, "collect_job", broken)
     caplog.set_level(logging.ERROR)
     async with serve() as call:
         for _ in range(2):
@@ -222,7 +220,7 @@ async def test_a_part_that_fails_leaves_out_its_own_block_and_says_so_once(
     assert len(caplog.records) == 2
 
 
-async def test_a_part_that_is_there_again_and_fails_again_is_said_again(
+async def test_a_section_that_fails_after_recovery_is_logged_again(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     fill(host, make_job)
@@ -234,30 +232,30 @@ async def test_a_part_that_is_there_again_and_fails_again_is_said_again(
     async with serve() as call:
         for new in ("more", "and more"):
             with monkeypatch.context() as patched:
-                patched.setattr(metric_samples, "cluster_samples", broken)
-                patched.setattr(metric_samples, "job_samples", broken)
-                host.add(make_job(new))  # only what changed of the jobs is written again
+                patched.setattr(metric_samples, "collect_cluster", broken)
+                patched.setattr(metric_samples, "collect_job", broken)
+                host.add(make_job(new))  # only changed jobs are rendered
                 await call("GET", "/metrics")
                 host.clock.advance(1)
             whole = (await call("GET", "/metrics")).body.decode()
             assert any("_job_runs" in name for name, _ in values(whole))
             host.clock.advance(1)
-    said = [record.getMessage() for record in caplog.records]
-    assert said == [f"web: the metrics of {part} are left out" for part in ("jobs", "cluster")] * 2
+    messages = [record.getMessage() for record in caplog.records]
+    assert messages == [f"web: the metrics of {part} are left out" for part in ("jobs", "cluster")] * 2
 
 
-async def test_only_what_changed_is_written_again(
+async def test_only_changed_jobs_are_rendered_again(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host.add(*[make_job(f"j{n}") for n in range(20)])
     written: list[str] = []
-    real = metric_samples.job_samples
+    real = metric_samples.collect_job
 
-    def noted(facts: Any) -> Any:
+    def record_call(facts: Any) -> Any:
         written.append(facts.job.name)
         return real(facts)
 
-    monkeypatch.setattr(metric_samples, "job_samples", noted)
+    monkeypatch.setattr(metric_samples, "collect_job", record_call)
     async with serve() as call:
         await call("GET", "/metrics")
         assert len(written) == 20
@@ -283,26 +281,26 @@ async def test_only_what_changed_is_written_again(
         ({"metrics": {"enabled": False}}, 404),
     ],
 )
-async def test_who_may_scrape_is_configured(serve: Any, host: Any, section: dict[str, Any], status: int) -> None:
+async def test_metrics_access_follows_the_settings(serve: Any, host: Any, section: dict[str, Any], status: int) -> None:
     async with serve(authToken={"value": "sesame"}, **section) as call:
         given = {"Authorization": "Bearer sesame"} if status == 404 else {}
         assert (await call("GET", "/metrics", given)).status == status
 
 
-async def test_the_end_of_a_certificate_is_read_from_its_file(host: Any, tmp_path: Path) -> None:
+async def test_certificate_expiry_is_read_from_the_file(host: Any, tmp_path: Path) -> None:
     authority = trustme.CA()
     pem = authority.issue_cert("localhost").cert_chain_pems[0].bytes()
     wanted = x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
     (tmp_path / "cert.pem").write_bytes(pem + authority.cert_pem.bytes())
     watched = Certificates(host, Tls(str(tmp_path / "cert.pem"), "key.pem"))
-    await watched.look()
-    assert watched.ends == {("web", str(tmp_path / "cert.pem")): wanted}
+    await watched.refresh()
+    assert watched.expiry_times == {("web", str(tmp_path / "cert.pem")): wanted}
     (tmp_path / "cert.pem").unlink()
-    await watched.look()
-    assert len(watched.ends) == 1
+    await watched.refresh()
+    assert len(watched.expiry_times) == 1
     host.clock.advance(61)
-    await watched.look()
-    assert watched.ends == {}
+    await watched.refresh()
+    assert watched.expiry_times == {}
 
 
 @pytest.mark.parametrize(
@@ -315,5 +313,5 @@ async def test_the_end_of_a_certificate_is_read_from_its_file(host: Any, tmp_pat
         "-----BEGIN CERTIFICATE----- cut",
     ],
 )
-def test_what_is_no_certificate_has_no_end(text: str) -> None:
-    assert list(ends_of(text)) == []
+def test_a_malformed_certificate_has_no_expiry(text: str) -> None:
+    assert list(parse_expiry_times(text)) == []

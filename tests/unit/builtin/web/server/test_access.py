@@ -1,4 +1,4 @@
-"""Who may do what: tokens, scopes, origins, and limits on what a client may do to the daemon."""
+"""Access control (tokens, scopes, origins) and limits on clients."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ import anyio.lowlevel
 import pytest
 
 from cronstable.api import Shutdown, StartRun
-from cronstable.builtin.web.server import app, cached_responses
-from cronstable.builtin.web.server import context as site
-from cronstable.builtin.web.server.auth import Caller, Guard, Unauthorized, foreign_origin
+from cronstable.builtin.web.server import app, context
+from cronstable.builtin.web.server.auth import Caller, Guard, is_cross_site
 from cronstable.builtin.web.settings import ALL_SCOPES, Token
 
 pytestmark = pytest.mark.anyio
@@ -30,9 +29,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"}
 
 
-async def test_without_tokens_everybody_may_do_everything_but_stop_the_daemon(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_without_tokens_everything_except_shutdown_is_allowed(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         me = await call("GET", "/whoami")
@@ -51,7 +48,7 @@ async def test_without_tokens_everybody_may_do_everything_but_stop_the_daemon(
     "headers",
     [{}, bearer("wrong"), bearer(""), {"Authorization": "Basic cm9vdA=="}, {"Authorization": "Bearer"}, bearer("röot")],
 )
-async def test_a_missing_or_wrong_token_is_401_and_says_nothing(serve: Any, headers: dict[str, str]) -> None:
+async def test_a_missing_or_wrong_token_is_401_without_details(serve: Any, headers: dict[str, str]) -> None:
     async with serve(**TOKENS) as call:
         reply = await call("GET", "/jobs", headers)
         nowhere = await call("GET", "/nowhere", headers)
@@ -94,7 +91,7 @@ async def test_a_command_carries_the_label_of_its_token(serve: Any, host: Any, m
     ]
 
 
-async def test_anonymous_viewers_may_look_and_not_touch(serve: Any, host: Any, make_job: Any) -> None:
+async def test_anonymous_viewers_can_read_but_not_act(serve: Any, host: Any, make_job: Any) -> None:
     host.add(make_job("a"))
     async with serve(**TOKENS, anonymousScopes=["view"]) as call:
         me = await call("GET", "/whoami")
@@ -124,11 +121,11 @@ async def test_only_pages_of_trusted_sites_may_start_jobs(
     serve: Any, host: Any, make_job: Any, origin: str | None, status: int
 ) -> None:
     host.add(make_job("a"))
-    site = {
+    context = {
         "allowedOrigins": ["https://ops.example.org/"],
         "headers": {"Access-Control-Allow-Origin": "https://header.example"},
     }
-    async with serve(**site) as call:
+    async with serve(**context) as call:
         reply = await call("POST", "/jobs/a/start", {"Origin": origin} if origin else {})
         read = await call("GET", "/jobs", {"Origin": origin} if origin else {})
     assert reply.status == status
@@ -137,21 +134,19 @@ async def test_only_pages_of_trusted_sites_may_start_jobs(
     assert read.status == 200
 
 
-def test_a_star_switches_the_origin_rule_off() -> None:
-    assert foreign_origin("POST", "http://evil.example", "h:1", frozenset())
-    assert not foreign_origin("POST", "http://evil.example", "h:1", frozenset({"*"}))
-    assert not foreign_origin("POST", "https://h:1", "H:1", frozenset())
-    assert foreign_origin("POST", "https://h:2", "h:1", frozenset())
-    assert foreign_origin("POST", "https://h", None, frozenset())
+def test_a_wildcard_allows_any_origin() -> None:
+    assert is_cross_site("POST", "http://evil.example", "h:1", frozenset())
+    assert not is_cross_site("POST", "http://evil.example", "h:1", frozenset({"*"}))
+    assert not is_cross_site("POST", "https://h:1", "H:1", frozenset())
+    assert is_cross_site("POST", "https://h:2", "h:1", frozenset())
+    assert is_cross_site("POST", "https://h", None, frozenset())
 
 
-async def test_ten_thousand_wrong_tokens_are_a_few_log_lines_without_the_token(
-    host: Any, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_wrong_tokens_are_logged_rarely_and_never_quoted(host: Any, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     guard = Guard([Token("t", ALL_SCOPES, b"right")], frozenset(), host.clock, host.log)
     for number in range(10_000):
-        assert isinstance(guard.identify(f"Bearer guess-{number}", "10.0.0.9"), Unauthorized)
+        assert guard.identify(f"Bearer guess-{number}", "10.0.0.9") is None
     host.clock.advance(61)
     guard.identify("Bearer guess-last", "10.0.0.9")
     assert len(caplog.records) == 2
@@ -189,7 +184,7 @@ async def test_a_body_that_is_too_large_is_413_and_the_job_is_not_started(serve:
         b"GET /jobs HTTP/1.1\r\nHost: x\r\nbroken\r\n\r\n",
     ],
 )
-async def test_what_is_not_http_is_400_and_the_next_client_is_served(serve: Any, request_bytes: bytes) -> None:
+async def test_a_malformed_request_is_400_and_the_next_client_is_served(serve: Any, request_bytes: bytes) -> None:
     async with serve() as call:
         broken = await call.raw(request_bytes)
         fine = await call("GET", "/version")
@@ -197,9 +192,7 @@ async def test_what_is_not_http_is_400_and_the_next_client_is_served(serve: Any,
     assert fine.status == 200
 
 
-async def test_a_client_that_reads_nothing_does_not_hold_up_others_or_the_end(
-    serve: Any, host: Any, make_job: Any
-) -> None:
+async def test_a_stalled_client_blocks_neither_others_nor_shutdown(serve: Any, host: Any, make_job: Any) -> None:
     host.add(*(make_job(f"job {n}", command="x" * 2000) for n in range(1000)))
     with anyio.fail_after(15):
         async with serve() as call:
@@ -211,17 +204,17 @@ async def test_a_client_that_reads_nothing_does_not_hold_up_others_or_the_end(
     assert fine.status == 200
 
 
-async def test_a_reader_that_takes_nothing_is_dropped_at_the_deadline(
+async def test_a_stalled_client_is_dropped_at_the_deadline(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(cached_responses, "WRITE_TIMEOUT", 0.05)
+    monkeypatch.setattr(app, "WRITE_TIMEOUT", 0.05)
     host.add(*(make_job(f"job {n}", command="x" * 9000) for n in range(1000)))
     async with serve() as call:
         reader, slow = await call.open()
         slow.transport.pause_reading()
         slow.write(b"GET /jobs HTTP/1.1\r\nHost: x\r\n\r\n")
         with anyio.fail_after(10):
-            while "does not take its answer" not in caplog.text:
+            while "does not read its response" not in caplog.text:
                 await anyio.lowlevel.checkpoint()
         slow.transport.resume_reading()
         with pytest.raises((ConnectionError, EOFError)):
@@ -231,7 +224,7 @@ async def test_a_reader_that_takes_nothing_is_dropped_at_the_deadline(
     assert fine.status == 200
 
 
-async def test_a_client_that_leaves_before_its_answer_is_no_error(
+async def test_an_early_disconnect_is_not_an_error(
     serve: Any, host: Any, make_job: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
@@ -242,7 +235,7 @@ async def test_a_client_that_leaves_before_its_answer_is_no_error(
         await leaving.drain()
         leaving.transport.abort()
         with anyio.fail_after(10):
-            while "went away" not in caplog.text:
+            while "disconnected before" not in caplog.text:
                 await anyio.lowlevel.checkpoint()
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
@@ -250,7 +243,7 @@ async def test_a_client_that_leaves_before_its_answer_is_no_error(
 async def test_a_command_that_takes_too_long_is_504(
     serve: Any, host: Any, make_job: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(site, "COMMAND_TIMEOUT", 0.01)
+    monkeypatch.setattr(context, "COMMAND_TIMEOUT", 0.01)
     host.add(make_job("a"))
     host.stuck = True
     async with serve() as call:
@@ -275,9 +268,7 @@ async def test_a_body_that_does_not_arrive_is_408(
 @pytest.mark.parametrize(
     "rest", [b"Content-Encoding: gzip\r\nContent-Length: 3\r\n\r\nabc", b"Transfer-Encoding: chunked\r\n\r\nzz\r\n"]
 )
-async def test_a_body_that_belies_its_headers_is_400_and_starts_nothing(
-    serve: Any, host: Any, make_job: Any, rest: bytes
-) -> None:
+async def test_a_body_that_contradicts_its_headers_is_400(serve: Any, host: Any, make_job: Any, rest: bytes) -> None:
     host.add(make_job("a"))
     async with serve() as call:
         reply = await call.raw(b"POST /jobs/a/start HTTP/1.1\r\nHost: x\r\nConnection: close\r\n" + rest)
@@ -295,7 +286,7 @@ async def test_a_body_that_belies_its_headers_is_400_and_starts_nothing(
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
     ],
 )
-async def test_what_is_no_request_leaves_no_error_in_the_log(
+async def test_a_malformed_request_logs_no_error(
     serve: Any, caplog: pytest.LogCaptureFixture, request_bytes: bytes
 ) -> None:
     async with serve() as call:

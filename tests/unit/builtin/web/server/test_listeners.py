@@ -1,4 +1,4 @@
-"""Where the API listens and what it survives: taken ports, stale sockets, rotated secrets and certificates."""
+"""Listeners: the connection limit, busy ports, stale sockets and certificate rotation."""
 
 from __future__ import annotations
 
@@ -23,24 +23,23 @@ import anyio.lowlevel
 import pytest
 import trustme
 
-from cronstable.builtin.web.server import cached_responses as kept
-from cronstable.builtin.web.server import connection_limit, listeners, repeated_requests, streams
+from cronstable.builtin.web.server import app, connection, connection_limit, listeners, streams
 
 pytestmark = pytest.mark.anyio
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition by letting others run; the deadline is the caller's or 10 s."""
+    """Wait up to 10 seconds for a condition."""
     with anyio.fail_after(10):
         while not condition():
             await anyio.wait_all_tasks_blocked()
             await anyio.lowlevel.checkpoint()
 
 
-async def test_connections_beyond_the_most_are_closed_at_once_and_told_of_once_a_minute(
+async def test_excess_connections_are_closed_and_logged_once_a_minute(
     host: Any, port: int, run_service: Any, client_for: Any, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
-    monkeypatch.setattr(connection_limit, "MOST", 3)
+    monkeypatch.setattr(connection_limit, "MAX_CONNECTIONS", 3)
     call = client_for(("127.0.0.1", port))
 
     async def refused() -> None:
@@ -49,15 +48,15 @@ async def test_connections_beyond_the_most_are_closed_at_once_and_told_of_once_a
         writer.close()
 
     async with run_service(host, {"listen": [f"http://127.0.0.1:{port}"]}):
-        kept = [await call.open() for _ in range(3)]
+        clients = [await call.open() for _ in range(3)]
         for _ in range(5):
             await refused()
         host.clock.advance(60)
         await refused()
-        kept[0][1].write(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
-        assert (await kept[0][0].readline()).startswith(b"HTTP/1.1 200")
-        kept[1][1].close()
-        kept[2][1].transport.abort()
+        clients[0][1].write(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert (await clients[0][0].readline()).startswith(b"HTTP/1.1 200")
+        clients[1][1].close()
+        clients[2][1].transport.abort()
 
         async def served() -> bool:
             reader, writer = await call.open()
@@ -68,17 +67,17 @@ async def test_connections_beyond_the_most_are_closed_at_once_and_told_of_once_a
                 return answer.endswith(b"2.0.0")
             return False
 
-        while not await served():  # room comes with the next turn of the loop
+        while not await served():  # the closed connections are released in a later loop iteration
             await anyio.lowlevel.checkpoint()
-        kept[0][1].close()
-    said = [record.getMessage() for record in caplog.records if "refused a connection" in record.getMessage()]
-    assert [re.findall(r"\d+", line) for line in said] == [["3", "0"], ["3", "4"]]
+        clients[0][1].close()
+    messages = [record.getMessage() for record in caplog.records if "refused a connection" in record.getMessage()]
+    assert [re.findall(r"\d+", line) for line in messages] == [["3", "0"], ["3", "4"]]
 
 
 async def test_a_handshake_counts_as_a_connection_until_it_fails(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, monkeypatch: Any
 ) -> None:
-    monkeypatch.setattr(connection_limit, "MOST", 1)
+    monkeypatch.setattr(connection_limit, "MAX_CONNECTIONS", 1)
     monkeypatch.setattr(listeners, "HEAD_TIMEOUT", 0.2)
     plain, call = client_for(("127.0.0.1", port)), client_for(("127.0.0.1", port), certificates.client())
     async with run_service(host, {"listen": [f"https://127.0.0.1:{port}"], "tls": certificates.section()}):
@@ -96,7 +95,7 @@ def test_at_least_half_of_the_open_files_are_left_to_the_jobs(
     monkeypatch: pytest.MonkeyPatch, soft: int, most: int
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda which: {resource.RLIMIT_NOFILE: (soft, -1)}[which])
-    assert connection_limit.most_connections() == most
+    assert connection_limit.compute_max_connections() == most
 
 
 async def test_a_taken_port_is_skipped_with_a_warning_and_the_others_serve(
@@ -114,7 +113,7 @@ async def test_a_taken_port_is_skipped_with_a_warning_and_the_others_serve(
     assert f"http://127.0.0.1:{other}" in warnings[0]
 
 
-async def test_when_nothing_can_be_opened_it_is_tried_again_every_minute(
+async def test_failed_listeners_are_retried_every_minute(
     host: Any, run_service: Any, client_for: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     taken = socket.socket()
@@ -132,7 +131,7 @@ async def test_when_nothing_can_be_opened_it_is_tried_again_every_minute(
     assert reply.status == 200
 
 
-async def test_the_same_failure_is_warned_of_once(
+async def test_a_repeated_listen_failure_is_logged_once(
     host: Any, run_service: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     def errors_are(count: int) -> bool:
@@ -183,7 +182,7 @@ async def test_a_socket_of_a_dead_process_is_replaced(
     assert reply.status == 200
 
 
-async def test_a_socket_that_somebody_listens_on_is_left_alone(
+async def test_a_unix_socket_in_use_is_not_replaced(
     host: Any, run_service: Any, socket_dir: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = socket_dir / "c.sock"
@@ -196,7 +195,7 @@ async def test_a_socket_that_somebody_listens_on_is_left_alone(
         assert path.stat().st_ino == inode
 
 
-async def test_a_file_that_is_no_socket_is_left_alone(
+async def test_a_regular_file_at_the_socket_path_is_not_replaced(
     host: Any, run_service: Any, socket_dir: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = socket_dir / "notes.txt"
@@ -216,7 +215,7 @@ async def test_a_socket_that_was_taken_over_is_not_removed(host: Any, run_servic
 
 
 class Certificates:
-    """A throw-away authority and the files of one server."""
+    """A temporary CA and the certificate files of one server."""
 
     def __init__(self, directory: Path) -> None:
         self.ca = trustme.CA()
@@ -253,7 +252,7 @@ async def test_https_is_served_with_the_configured_certificate(
     assert reply.status == 200
 
 
-async def test_a_long_answer_that_is_kept_is_whole_over_https_also_for_who_reads_late(
+async def test_a_slow_https_client_gets_a_large_body_completely(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, make_job: Any
 ) -> None:
     host.add(*(make_job(f"job {n}", command="x" * 9000) for n in range(300)))
@@ -276,7 +275,7 @@ async def test_a_long_answer_that_is_kept_is_whole_over_https_also_for_who_reads
 
 
 @pytest.mark.parametrize("at_once", [True, False])
-async def test_a_reader_over_https_that_takes_nothing_is_dropped_when_it_asks_for_more(
+async def test_an_https_client_that_never_reads_is_dropped(
     host: Any,
     port: int,
     run_service: Any,
@@ -287,18 +286,18 @@ async def test_a_reader_over_https_that_takes_nothing_is_dropped_when_it_asks_fo
     at_once: bool,
 ) -> None:
     pieces: list[bytes] = []
-    original = repeated_requests.Connection.data_received
+    original = connection.Connection.data_received
 
-    def spy(self: repeated_requests.Connection, data: bytes) -> None:
+    def spy(self: connection.Connection, data: bytes) -> None:
         original(self, data)
         pieces.append(data)
 
-    monkeypatch.setattr(repeated_requests.Connection, "data_received", spy)
+    monkeypatch.setattr(connection.Connection, "data_received", spy)
     host.add(*(make_job(f"job {n}", command="x" * 9000) for n in range(1000)))
     long, short = (b"GET /%b HTTP/1.1\r\nHost: x\r\n\r\n" % path for path in (b"jobs", b"version"))
     async with run_service(host, {"listen": [f"https://127.0.0.1:{port}"], "tls": certificates.section()}):
         sock = socket.socket()
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)  # else it may grow until it holds all of it
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)  # keep the buffer smaller than the response
         sock.connect(("127.0.0.1", port))
         reader, writer = await asyncio.open_connection(
             sock=sock, ssl=certificates.client(), server_hostname="127.0.0.1", limit=1 << 24
@@ -309,15 +308,14 @@ async def test_a_reader_over_https_that_takes_nothing_is_dropped_when_it_asks_fo
             length = re.search(rb"Content-Length: (\d+)", head)
             assert length is not None
             await reader.readexactly(int(length[1]))
-        for module in (kept, repeated_requests):
-            monkeypatch.setattr(module, "WRITE_TIMEOUT", 0.05)
+        monkeypatch.setattr(app, "WRITE_TIMEOUT", 0.05)
         transport: Any = writer.transport
         transport.pause_reading()
         for asked in [long + short] if at_once else [long, short]:
             pieces.clear()
             writer.write(asked)
             await until(lambda: bool(pieces))
-        await until(lambda: "does not take its answer" in caplog.text)
+        await until(lambda: "does not read its response" in caplog.text)
         transport.abort()
 
 
@@ -350,7 +348,7 @@ async def test_a_certificate_that_does_not_load_skips_its_listener_only(
     assert str(certificates.cert) in caplog.text
 
 
-async def test_a_renewed_certificate_is_taken_over_and_a_broken_one_is_not(
+async def test_a_renewed_certificate_is_loaded_and_a_broken_one_ignored(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, caplog: Any
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -370,11 +368,11 @@ async def test_a_renewed_certificate_is_taken_over_and_a_broken_one_is_not(
     assert old.status == new.status == 200
 
 
-async def test_nobody_goes_on_under_a_certificate_that_was_replaced(
+async def test_connections_with_a_replaced_certificate_are_closed(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, caplog: Any, monkeypatch: Any
 ) -> None:
     caplog.set_level(logging.INFO)
-    monkeypatch.setattr(streams, "PING", 0.05)
+    monkeypatch.setattr(streams, "PING_INTERVAL", 0.05)
     ask, renewed = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n", trustme.CA()
     call = client_for(("127.0.0.1", port), certificates.client())
     async with run_service(host, {"listen": [f"https://127.0.0.1:{port}"], "tls": certificates.section()}):
@@ -407,7 +405,7 @@ async def test_nobody_goes_on_under_a_certificate_that_was_replaced(
     assert answered.count(b"HTTP/1.1 200") == 1
 
 
-async def test_who_was_shaking_hands_as_the_service_ended_is_not_served_by_it(
+async def test_a_handshake_that_finishes_after_shutdown_is_not_served(
     host: Any, port: int, run_service: Any, certificates: Certificates
 ) -> None:
     loop = asyncio.get_running_loop()
@@ -431,19 +429,19 @@ async def test_who_was_shaking_hands_as_the_service_ended_is_not_served_by_it(
             )
             transport.write(b"GET /version HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer the old one\r\n\r\n")
             answered = await reader.readuntil(b"\r\n\r\n")
-        except (ConnectionError, EOFError):  # as early as the shaking of hands, or on the first byte
+        except (ConnectionError, EOFError):  # during the handshake or at the first byte
             answered = b""
     assert answered == b""
 
 
-async def test_who_was_accepted_and_not_yet_made_as_the_service_ended_is_hung_up_on(
+async def test_a_connection_accepted_just_before_shutdown_is_closed(
     host: Any, port: int, monkeypatch: pytest.MonkeyPatch, run_service: Any
 ) -> None:
-    made: list[Callable[[], asyncio.Protocol]] = []
+    factories: list[Callable[[], asyncio.Protocol]] = []
     original = asyncio.get_running_loop().create_server
 
     async def create_server(factory: Any, *args: Any, **options: Any) -> asyncio.Server:
-        made.append(factory)
+        factories.append(factory)
         return await original(factory, *args, **options)
 
     monkeypatch.setattr(asyncio.get_running_loop(), "create_server", create_server)
@@ -451,7 +449,7 @@ async def test_who_was_accepted_and_not_yet_made_as_the_service_ended_is_hung_up
         pass
     ours, theirs = socket.socketpair()
     theirs.setblocking(False)
-    await asyncio.get_running_loop().connect_accepted_socket(made[-1], ours)
+    await asyncio.get_running_loop().connect_accepted_socket(factories[-1], ours)
     with theirs, anyio.fail_after(20):
         assert await asyncio.get_running_loop().sock_recv(theirs, 1) == b""
 

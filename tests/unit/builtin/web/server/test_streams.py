@@ -1,4 +1,4 @@
-"""Streams: nothing lost, nothing twice, nothing unbounded, and over when the service is."""
+"""Log and event streams: resuming, limits and shutdown."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from cronstable.api import (
     RunStarted,
     Verdict,
 )
-from cronstable.builtin.web.endpoints.log_streams import PENDING, Place, Tail, Written
+from cronstable.builtin.web.endpoints.log_streams import MAX_PENDING_BYTES, LineCache, Position, Tail
 from cronstable.builtin.web.server import connection_limit, event_log, streams
 from cronstable.runs.capture import LineBatch
 from cronstable.runs.recent_output import LINES_PER_RUN
@@ -44,7 +44,7 @@ KEY = RunKey("r1", "a", None)
 
 
 class Reader:
-    """One stream as a client sees it, event by event."""
+    """A client that reads a stream event by event."""
 
     def __init__(self, incoming: Any) -> None:
         self.incoming = incoming
@@ -56,7 +56,7 @@ class Reader:
         self.head = head.decode().lower().split("\r\n")
 
     async def block(self) -> list[str]:
-        """The lines up to the next empty one, chunk framing taken off."""
+        """Return the lines up to the next blank line, without HTTP chunk framing."""
         lines: list[str] = []
         while True:
             raw = (await self.incoming.readline()).decode()
@@ -72,7 +72,7 @@ class Reader:
             lines.append(text)
 
     async def event(self) -> tuple[str, Any]:
-        """The next event and its data; comments and advice to the browser are passed over."""
+        """Return the next event and its data, skipping comments and retry fields."""
         while True:
             fields = dict(line.split(": ", 1) for line in await self.block())
             if "id" in fields:
@@ -106,7 +106,7 @@ def stream() -> Callable[..., Any]:
     return opened
 
 
-def say(host: Any, first: int, *texts: str, stream: str = "stdout", run: str = "r1") -> None:
+def write_lines(host: Any, first: int, *texts: str, stream: str = "stdout", run: str = "r1") -> None:
     host.hub.extend(run, LineBatch(RunKey(run, "a", None), stream, "", first, texts, NOON))
 
 
@@ -114,7 +114,7 @@ def live(host: Any, *runs: str) -> None:
     host.set(live={"a": tuple(LiveRun(RunKey(run, "a", None), 7, NOON) for run in runs)} if runs else {})
 
 
-def over(host: Any, run: str, **kept: Any) -> None:
+def finish_run(host: Any, run: str, **kept: Any) -> None:
     record = RunRecord(RunKey(run, "a", None), Outcome.SUCCESS, 0, NOON, NOON + 1, 1.0, **kept)
     host.set(live={}, history={"a": (*host.state.history.get("a", ()), record)})
 
@@ -125,7 +125,7 @@ async def test_a_tail_has_old_lines_then_new_ones_then_the_end(
     host.add(make_job("a"))
     host.hub.open("r1")
     live(host, "r1")
-    say(host, 1, "one", "two\rlines?")
+    write_lines(host, 1, "one", "two\rlines?")
     mine = {"X-Mine": "yes", "Content-Type": "text/html"}
     async with serve(headers=mine) as call, stream(call, "/jobs/a/logs") as tail:
         assert {
@@ -139,7 +139,7 @@ async def test_a_tail_has_old_lines_then_new_ones_then_the_end(
         assert (kind, data["stream"], data["line"], data["number"]) == ("line", "stdout", "one", 1)
         assert (await tail.event())[1]["line"] == "two\rlines?"
         assert tail.id == "r1:2"
-        say(host, 3, "three", stream="stderr")
+        write_lines(host, 3, "three", stream="stderr")
         assert (await tail.event())[1] == {
             "stream": "stderr",
             "line": "three",
@@ -150,25 +150,25 @@ async def test_a_tail_has_old_lines_then_new_ones_then_the_end(
         assert await tail.rest() == [("end", {})]
 
 
-async def test_a_reader_that_comes_back_loses_nothing_and_sees_nothing_twice_although_the_next_run_lives(
+async def test_a_reconnect_resumes_the_same_run_without_loss_or_duplicates(
     serve: Any, host: Any, make_job: Any, stream: Any
 ) -> None:
     host.add(make_job("a"))
     host.hub.open("r1")
     live(host, "r1")
-    say(host, 1, *[f"line {n}" for n in range(1, 51)])
+    write_lines(host, 1, *[f"line {n}" for n in range(1, 51)])
     async with serve() as call:
         seen = []
         async with stream(call, "/jobs/a/logs") as tail:
             await tail.event()
             seen += [(await tail.event())[1]["number"] for _ in range(20)]
             last = tail.id
-        say(host, 51, *[f"line {n}" for n in range(51, 101)])
+        write_lines(host, 51, *[f"line {n}" for n in range(51, 101)])
         host.hub.close("r1")
-        over(host, "r1")
+        finish_run(host, "r1")
         host.hub.open("r2")
         live(host, "r2")
-        say(host, 1, "of the next run", run="r2")
+        write_lines(host, 1, "of the next run", run="r2")
         async with stream(call, "/jobs/a/logs", last) as tail:
             *lines, end = await tail.rest()
         assert end == ("end", {})
@@ -179,25 +179,21 @@ async def test_a_reader_that_comes_back_loses_nothing_and_sees_nothing_twice_alt
             assert (await tail.event())[1]["line"] == "of the next run"
 
 
-async def test_a_bare_number_is_the_last_line_of_the_run_that_is_shown(
-    serve: Any, host: Any, make_job: Any, stream: Any
-) -> None:
+async def test_a_bare_number_as_id_resumes_the_current_run(serve: Any, host: Any, make_job: Any, stream: Any) -> None:
     host.add(make_job("a"))
     host.hub.open("r1")
-    over(host, "r1")
-    say(host, 1, "one", "two", "three")
+    finish_run(host, "r1")
+    write_lines(host, 1, "one", "two", "three")
     host.hub.close("r1")
     async with serve() as call, stream(call, "/jobs/a/logs", "2") as tail:
         assert [(kind, data.get("line")) for kind, data in await tail.rest()] == [("line", "three"), ("end", None)]
 
 
-async def test_what_was_overwritten_meanwhile_is_a_gap_with_its_numbers(
-    serve: Any, host: Any, make_job: Any, stream: Any
-) -> None:
+async def test_overwritten_lines_are_reported_as_a_gap(serve: Any, host: Any, make_job: Any, stream: Any) -> None:
     host.add(make_job("a"))
     host.hub.open("r1")
-    over(host, "r1")
-    say(host, 1, *["x"] * (LINES_PER_RUN + 10))
+    finish_run(host, "r1")
+    write_lines(host, 1, *["x"] * (LINES_PER_RUN + 10))
     host.hub.close("r1")
     async with serve() as call, stream(call, "/jobs/a/logs", "r1:4") as tail:
         found = await tail.rest()
@@ -205,11 +201,9 @@ async def test_what_was_overwritten_meanwhile_is_a_gap_with_its_numbers(
     assert [data["number"] for kind, data in found if kind == "line"] == list(range(11, LINES_PER_RUN + 11))
 
 
-async def test_a_run_whose_lines_are_forgotten_shows_what_its_record_kept(
-    serve: Any, host: Any, make_job: Any, stream: Any
-) -> None:
+async def test_evicted_output_falls_back_to_the_run_record(serve: Any, host: Any, make_job: Any, stream: Any) -> None:
     host.add(make_job("a"))
-    over(host, "r1", stdout="one\ntwo\n", stderr="bad\n")
+    finish_run(host, "r1", stdout="one\ntwo\n", stderr="bad\n")
     async with serve() as call, stream(call, "/jobs/a/logs?run=r1") as tail:
         found = await tail.rest()
     lines = [(data["number"], data["stream"], data["line"]) for kind, data in found if kind == "line"]
@@ -217,11 +211,11 @@ async def test_a_run_whose_lines_are_forgotten_shows_what_its_record_kept(
     assert found[-1] == ("end", {})
 
 
-async def test_a_reader_of_what_a_record_kept_comes_back_and_loses_nothing(
+async def test_a_reconnect_resumes_the_output_of_a_run_record(
     serve: Any, host: Any, make_job: Any, stream: Any
 ) -> None:
     host.add(make_job("a"))
-    over(host, "r1", stdout="1\n2\n3\n4\n", stderr="5\n6\n")
+    finish_run(host, "r1", stdout="1\n2\n3\n4\n", stderr="5\n6\n")
     seen, last = [], ""
     async with serve() as call:
         for _ in range(3):
@@ -242,32 +236,30 @@ async def test_a_reader_of_what_a_record_kept_comes_back_and_loses_nothing(
 @pytest.mark.parametrize("last", ["r1:3", "r1:kept-3"])
 @pytest.mark.parametrize("target", ["/jobs/a/logs", "/jobs/a/logs?run=r1"])
 @pytest.mark.parametrize("has_a_record", [True, False])
-async def test_a_reader_that_comes_back_to_a_run_that_is_forgotten_is_not_told_that_it_has_all(
+async def test_resuming_an_evicted_run_ends_as_forgotten(
     serve: Any, host: Any, make_job: Any, stream: Any, last: str, target: str, has_a_record: bool
 ) -> None:
     host.add(make_job("a"))
     if has_a_record:
-        over(host, "r1")  # as the state store gives it back: without its output
+        finish_run(host, "r1")  # as the state store gives it back: without its output
     async with serve() as call, stream(call, target, last) as tail:
         assert await tail.rest() == [("end", {"reason": "forgotten"})]
 
 
-async def test_lines_of_a_record_are_not_taken_for_those_that_followed_the_last_one_of_the_run(
+async def test_record_lines_do_not_continue_live_line_numbers(
     serve: Any, host: Any, make_job: Any, stream: Any
 ) -> None:
     host.add(make_job("a"))
-    over(host, "r1", stdout="998\n999\n1000\n")  # the last three of a thousand
+    finish_run(host, "r1", stdout="998\n999\n1000\n")  # the last three of a thousand
     async with serve() as call, stream(call, "/jobs/a/logs", "r1:2") as tail:
         assert await tail.rest() == [("end", {"reason": "forgotten"})]
 
 
-async def test_a_reader_that_has_every_line_of_a_run_that_is_remembered_is_told_so(
-    serve: Any, host: Any, make_job: Any, stream: Any
-) -> None:
+async def test_resuming_after_the_last_line_ends_normally(serve: Any, host: Any, make_job: Any, stream: Any) -> None:
     host.add(make_job("a"))
     host.hub.open("r1")
-    over(host, "r1", stdout="one\ntwo\n")
-    say(host, 1, "one", "two")
+    finish_run(host, "r1", stdout="one\ntwo\n")
+    write_lines(host, 1, "one", "two")
     host.hub.close("r1")
     async with serve() as call, stream(call, "/jobs/a/logs", "r1:2") as tail:
         assert await tail.rest() == [("end", {})]
@@ -279,8 +271,8 @@ async def test_the_run_of_another_job_is_not_shown(
 ) -> None:
     host.add(make_job("a"), make_job("b"))
     host.hub.open("r1")
-    say(host, 1, "of a", "of a, too")
-    over(host, "r1")
+    write_lines(host, 1, "of a", "of a, too")
+    finish_run(host, "r1")
     host.hub.close("r1")
     key = RunKey("r2", "b", None)
     host.hub.open("r2")
@@ -306,7 +298,7 @@ async def test_the_run_of_another_job_is_not_shown(
     assert [data["line"] for kind, data in anew if kind == "line"] == ["of a", "of a, too"]
 
 
-async def test_a_job_without_output_says_so_and_one_that_is_not_there_is_404(
+async def test_logs_report_no_output_and_404_for_an_unknown_job(
     serve: Any, host: Any, make_job: Any, stream: Any
 ) -> None:
     host.add(make_job("a"))
@@ -324,10 +316,10 @@ async def test_a_job_without_output_says_so_and_one_that_is_not_there_is_404(
     assert (head.status, head.headers["content-type"], head.body) == (200, "text/event-stream", b"")
 
 
-async def test_silence_is_broken_by_comments_and_ends_with_the_service(
+async def test_an_idle_stream_gets_pings_and_ends_at_shutdown(
     serve: Any, host: Any, make_job: Any, stream: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(streams, "PING", 0.01)
+    monkeypatch.setattr(streams, "PING_INTERVAL", 0.01)
     host.add(make_job("a"))
     host.hub.open("r1")
     live(host, "r1")
@@ -342,7 +334,7 @@ async def test_silence_is_broken_by_comments_and_ends_with_the_service(
     outgoing.close()
 
 
-async def test_a_reader_that_does_not_read_is_dropped_and_holds_up_nobody(
+async def test_a_stalled_reader_is_dropped_without_blocking_others(
     serve: Any,
     host: Any,
     make_job: Any,
@@ -364,37 +356,37 @@ async def test_a_reader_that_does_not_read_is_dropped_and_holds_up_nobody(
             number = 0
             while "does not read its stream" not in caplog.text:
                 number += 1
-                say(host, number, "x" * 20_000)
+                write_lines(host, number, "x" * 20_000)
                 while (await tail.event())[1].get("number") != number:
                     pass
         deaf.close()
     assert [record.levelname for record in caplog.records if "does not read" in record.message] == ["INFO"]
 
 
-async def test_more_streams_than_there_may_be_are_refused(
+async def test_streams_beyond_the_limit_are_refused(
     serve: Any, host: Any, make_job: Any, stream: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(streams, "MOST", 1)
+    monkeypatch.setattr(streams, "MAX_STREAMS", 1)
     host.add(make_job("a"))
     async with serve() as call, stream(call, "/events") as first:
         await first.event()
         refused = await call("GET", "/events")
         tail = await call("GET", "/jobs/a/logs")
-    assert (refused.status, refused.json) == (503, {"error": "1 streams are open, which is the most"})
+    assert (refused.status, refused.json) == (503, {"error": "the limit of 1 streams is reached"})
     assert (tail.status, tail.json) == (refused.status, refused.json)
 
 
 async def test_streams_leave_a_quarter_of_the_connections_to_others(
     serve: Any, host: Any, stream: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection_limit, "MOST", 4)
+    monkeypatch.setattr(connection_limit, "MAX_CONNECTIONS", 4)
     async with serve() as call, stream(call, "/events") as one, stream(call, "/events") as two:
         async with stream(call, "/events") as three:
             for reader in (one, two, three):
                 await reader.event()
             refused = await call("GET", "/events")
         assert (await call("GET", "/healthz")).status == 200
-    assert (refused.status, refused.json) == (503, {"error": "3 streams are open, which is the most"})
+    assert (refused.status, refused.json) == (503, {"error": "the limit of 3 streams is reached"})
 
 
 def decided(verdict: Verdict, reason: Reason, provisional: bool = False) -> Decided:
@@ -402,7 +394,7 @@ def decided(verdict: Verdict, reason: Reason, provisional: bool = False) -> Deci
     return Decided(record)
 
 
-async def test_events_have_a_name_each_and_the_facts_of_their_documents(serve: Any, host: Any, stream: Any) -> None:
+async def test_each_event_has_its_name_and_data(serve: Any, host: Any, stream: Any) -> None:
     async with serve() as call, stream(call, "/events") as reader:
         assert (await reader.event())[0] == "hello"
         host.bus.emit(RunStarted(LiveRun(KEY, 7, NOON)))
@@ -427,7 +419,7 @@ async def test_events_have_a_name_each_and_the_facts_of_their_documents(serve: A
     assert (found["quorum"]["quorate"], found["reloaded"]["error"]) == (False, "c.yaml:1:1 wrong")
 
 
-async def test_a_reader_hears_of_what_the_node_believes_of_others_and_nobody_looks_while_nobody_reads(
+async def test_cluster_changes_are_polled_only_while_a_client_reads(
     serve: Any, host: Any, stream: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks = 0
@@ -440,7 +432,7 @@ async def test_a_reader_hears_of_what_the_node_believes_of_others_and_nobody_loo
 
     async def tick() -> None:
         while True:
-            host.clock.advance(event_log.LOOK)
+            host.clock.advance(event_log.CLUSTER_POLL_INTERVAL)
             await anyio.wait_all_tasks_blocked()
 
     monkeypatch.setattr(host, "snapshot", counted)
@@ -451,7 +443,7 @@ async def test_a_reader_hears_of_what_the_node_believes_of_others_and_nobody_loo
         await anyio.wait_all_tasks_blocked()
         unread = looks
         for _ in range(20):
-            host.clock.advance(event_log.LOOK)
+            host.clock.advance(event_log.CLUSTER_POLL_INTERVAL)
             await anyio.wait_all_tasks_blocked()
         assert looks == unread
         tasks.start_soon(tick)
@@ -468,7 +460,7 @@ async def test_a_reader_hears_of_what_the_node_believes_of_others_and_nobody_loo
     assert lost == ("cluster", {"leader": None, "quorate": False, "agreed": 0, **same})
 
 
-async def test_a_reader_of_events_goes_on_where_it_was_or_is_told_that_it_cannot(
+async def test_an_event_stream_resumes_or_sends_reset(
     serve: Any, host: Any, stream: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with serve() as call:
@@ -483,7 +475,7 @@ async def test_a_reader_of_events_goes_on_where_it_was_or_is_told_that_it_cannot
         async with stream(call, "/events?kinds=quorum", last) as reader:
             await reader.event()
             assert [(await reader.event())[1]["reason"] for _ in range(298)] == [str(n) for n in range(2, 300)]
-        for n in range(event_log.KEPT):
+        for n in range(event_log.MAX_EVENTS):
             host.bus.emit(QuorumChanged(True, str(n), NOON, "n"))
             if n % 500 == 0:
                 await anyio.lowlevel.checkpoint()
@@ -492,32 +484,32 @@ async def test_a_reader_of_events_goes_on_where_it_was_or_is_told_that_it_cannot
             assert await reader.event() == ("reset", {"reason": "events were missed"})
             assert (await reader.event())[1]["reason"] == "0"
         async with stream(call, "/events", "beef:3") as reader:
-            assert await reader.event() == ("reset", {"reason": "the node or its service started anew"})
+            assert await reader.event() == ("reset", {"reason": "the node or its service restarted"})
         wrong = await call("GET", "/events?kinds=quorum,nothing")
     assert wrong.status == 400
 
 
-async def test_what_waits_for_a_slow_reader_is_bounded_whatever_the_run_writes(host: Any) -> None:
+async def test_the_buffer_of_a_slow_reader_is_bounded(host: Any) -> None:
     host.hub.open("r1")
-    tail = Tail(host, Written(), Place("r1", 0), None)
+    tail = Tail(host, LineCache(), Position("r1", 0), None)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(tail.follow)
         for first in range(1, 5_001, 100):
-            say(host, first, *["x" * 400] * 100)
+            write_lines(host, first, *["x" * 400] * 100)
             await anyio.lowlevel.checkpoint()
         await anyio.wait_all_tasks_blocked()
         chunk = await tail.take()
         assert chunk is not None
-        assert PENDING <= len(chunk) < PENDING + 1_000
+        assert MAX_PENDING_BYTES <= len(chunk) < MAX_PENDING_BYTES + 1_000
         tasks.cancel_scope.cancel()
 
 
-def test_a_line_is_written_once_for_all_its_readers_and_forgotten_in_time() -> None:
-    written = Written()
+def test_encoded_lines_are_shared_and_evicted() -> None:
+    written = LineCache()
     line = Line(1, "stdout", "x" * 1_000, NOON)
-    first = written.line("r1", line)
-    assert written.line("r1", line) is first
-    assert written.line("r2", line) != first
+    first = written.encode("r1", line)
+    assert written.encode("r1", line) is first
+    assert written.encode("r2", line) != first
     for number in range(2, 6_000):
-        written.line("r1", Line(number, "stdout", "x" * 1_000, NOON))
-    assert written.line("r1", line) is not first
+        written.encode("r1", Line(number, "stdout", "x" * 1_000, NOON))
+    assert written.encode("r1", line) is not first

@@ -1,4 +1,4 @@
-"""What the page says before it has heard of something, and that it notices when it has."""
+"""The dashboard's loading states, and its updates when delayed data arrives."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 
-class Held:
-    """Requests of a page for one path that get no answer before a test lets them go."""
+class HeldRequests:
+    """Holds a page's requests for one path until the test releases them."""
 
     def __init__(self, page: Page, path: str) -> None:
         self.routes: list[Route] = []
@@ -33,14 +33,12 @@ class Held:
 # -- the fleet --------------------------------------------------------------------------------------------------------
 
 
-def test_the_fleet_of_a_lease_without_a_channel_names_its_leader_once_the_cluster_is_heard(
-    daemons: Any, open_page: Any, tmp_path: Path
-) -> None:
+def test_fleet_without_a_channel_shows_the_leader_once_loaded(daemons: Any, open_page: Any, tmp_path: Path) -> None:
     cluster = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 60}, "nodeName": "lonely"}
     node = daemons({"name": "a"}, name="lonely", cluster=cluster)
     node.wait_until_ready()
     page = open_page("about:blank")
-    held = Held(page, "cluster")
+    held = HeldRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
     card = page.get_by_label("Fleet")
     expect(card).to_contain_text("The nodes do not tell each other what they run")
@@ -50,9 +48,9 @@ def test_the_fleet_of_a_lease_without_a_channel_names_its_leader_once_the_cluste
     expect(card.get_by_role("status")).to_have_text("Leader: lonely")
 
 
-def test_a_node_that_runs_alone_says_so_once_it_is_known(node: Any, open_page: Any) -> None:
+def test_fleet_shows_a_single_node_once_loaded(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
-    held = Held(page, "cluster")
+    held = HeldRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
     said = page.get_by_label("Fleet").get_by_role("status")
     expect(said).to_have_text("Looking…")
@@ -60,9 +58,7 @@ def test_a_node_that_runs_alone_says_so_once_it_is_known(node: Any, open_page: A
     expect(said).to_have_text("This node runs alone.")
 
 
-def test_the_matrix_follows_the_leader_though_no_node_told_anything_new(
-    node: Any, open_page: Any, fulfilled: Any
-) -> None:
+def test_the_fleet_matrix_follows_a_leader_change(node: Any, open_page: Any, mock_response: Any) -> None:
     said = {"status": "agreed", "as_of": "2026-01-01T00:00:00+00:00", "truncated": False, "node_stats": None}
     nodes = [
         {**said, "node_name": name, "host": name, "self": name == "node-a", "jobs": {"a": {"running": 0, "last": None}}}
@@ -70,22 +66,22 @@ def test_the_matrix_follows_the_leader_though_no_node_told_anything_new(
     ]
     cluster = {"enabled": True, "node_name": "node-a", "elect_leader": True, "quorate": True, "peers": []}
     page = open_page("about:blank")
-    fulfilled(page, "fleet", {"enabled": True, "node_name": "node-a", "nodes": nodes})
-    fulfilled(page, "cluster", {**cluster, "leader": "node-b"})
+    mock_response(page, "fleet", {"enabled": True, "node_name": "node-a", "nodes": nodes})
+    mock_response(page, "cluster", {**cluster, "leader": "node-b"})
     page.goto(f"{node.url}#/fleet")
     heads = page.get_by_role("table", name="Jobs by nodes").get_by_role("columnheader")
     expect(heads.nth(2)).to_contain_text("leads")
-    fulfilled(page, "cluster", {**cluster, "leader": "node-a"})
+    mock_response(page, "cluster", {**cluster, "leader": "node-a"})
     expect(heads.nth(1)).to_contain_text("leads")
     expect(heads.nth(2)).not_to_contain_text("leads")
 
 
-# -- who asks, and what reasons mean ----------------------------------------------------------------------------------
+# -- caller and reason texts --
 
 
 @pytest.mark.parametrize("fault", ["no answer", "an error"])
-def test_who_asks_is_asked_again_until_it_is_known(fault: str, node: Any, open_page: Any, complaints: Any) -> None:
-    complaints.expected = ("ERR_FAILED", "503")
+def test_whoami_is_retried_until_it_succeeds(fault: str, node: Any, open_page: Any, page_errors: Any) -> None:
+    page_errors.expected = ("ERR_FAILED", "503")
     page = open_page("about:blank")
     refused: list[Route] = []
     lost = True
@@ -112,16 +108,16 @@ def test_who_asks_is_asked_again_until_it_is_known(fault: str, node: Any, open_p
     expect(drawer.get_by_role("button", name="Run now")).to_be_visible()
 
 
-def test_a_reason_whose_words_were_lost_gets_them_later(
-    node: Any, open_page: Any, fulfilled: Any, complaints: Any
+def test_reason_texts_are_retried_until_they_load(
+    node: Any, open_page: Any, mock_response: Any, page_errors: Any
 ) -> None:
-    complaints.expected = ("ERR_FAILED",)
+    page_errors.expected = ("ERR_FAILED",)
     page = open_page("about:blank")
     row = {"outcome": "skipped", "skip_reason": "paused", "fail_reason": None, "run_id": None, "trigger": None}
     row |= {"scheduled_at": None, "attempt": None, "exit_code": None, "started_at": None, "node": "node-a"}
     row |= {"finished_at": "2026-01-01T00:00:00+00:00", "duration": None, "resources": None}
     real = node.get("jobs/a/runs")
-    fulfilled(page, "jobs/a/runs", {**real, "runs": [row]})
+    mock_response(page, "jobs/a/runs", {**real, "runs": [row]})
     lost = True
     page.route("**/reasons.json", lambda route: route.abort() if lost else route.continue_())
     page.goto(f"{node.url}#/jobs/job/a/history")
