@@ -50,7 +50,7 @@
   const textNodes = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
   while (textNodes.nextNode()) {
     const element = textNodes.currentNode.parentElement;
-    if (!textNodes.currentNode.data.trim() || !visible(element) || element.closest(".unseen, [aria-disabled=true], .skip, noscript, .lost")) continue;
+    if (!textNodes.currentNode.data.trim() || !visible(element) || element.closest(".visually-hidden, [aria-disabled=true], .skip, noscript, .lost")) continue;
     const style = getComputedStyle(element);
     const back = findBackground(element);
     const front = blend(colour(style.color), back);

@@ -52,7 +52,7 @@ def test_the_empty_state_is_not_shown_while_jobs_load(node: Any, open_page: Any)
     page.route(lambda url: urlsplit(url).path == "/jobs", hold)
     page.goto(node.url)
     expect(page.locator("#node")).not_to_have_text("")
-    expect(page.get_by_text("Looking…")).to_be_visible()
+    expect(page.get_by_text("Loading…")).to_be_visible()
     expect(page.get_by_text("This node has no jobs yet.")).to_have_count(0)
     holds = False
     for route in held:
@@ -68,10 +68,10 @@ def test_a_run_is_started_followed_searched_and_cancelled(node: Any, open_page: 
     assert started.value.status == 200
     expect(row(page, "long")).to_contain_text("running")
     row(page, "long").get_by_role("button", name="Log of long").click()
-    lines = page.locator(".lines .what")
+    lines = page.locator(".lines .content")
     expect(lines).to_have_count(201)
     expect(page.locator(".lines .fg1")).to_have_text("red")
-    expect(page.locator(".s-stderr .what")).to_have_text("red")
+    expect(page.locator(".s-stderr .content")).to_have_text("red")
     expect(page.locator(".lines .line").last).to_be_in_viewport()  # followed to its end
     page.get_by_label("Search the log").fill("line 1[59]$")
     expect(page.locator(".found")).to_have_text("2 of 2 lines")
@@ -114,8 +114,8 @@ def test_the_log_follows_the_next_scheduled_run(node: Any, open_page: Any) -> No
     # New runs shift the rows, so click the run by its id.
     run = newest.locator("button").inner_text()
     page.locator("#panel .scroll tbody").get_by_role("button", name=run, exact=True).click()
-    expect(page.locator(".which")).to_have_text(f"Run {run}: the output is complete.")
-    expect(page.locator(".lines .what")).to_have_text(["tick"])
+    expect(page.locator(".log-status")).to_have_text(f"Run {run}: the output is complete.")
+    expect(page.locator(".lines .content")).to_have_text(["tick"])
 
 
 def test_the_drawer_shows_history_schedule_and_decisions(
@@ -161,11 +161,11 @@ def test_the_why_tab_shows_decisions_and_unanswered_nodes(node: Any, open_page: 
     expect(rows).to_have_count(2)
     expect(rows.nth(0)).to_contain_text("on node-b")
     expect(rows.nth(1)).to_contain_text("on node-a")
-    expect(page.locator("#panel .wrong")).to_have_text("No answer from node-c: no answer in time")
+    expect(page.locator("#panel .error")).to_have_text("No answer from node-c: no answer in time")
     told |= {"decisions": []}
     page.get_by_role("tab", name="Details").click()
     page.get_by_role("tab", name="Why").click()
-    expect(page.locator("#panel .empty")).to_have_text("This node has not decided about it yet.")
+    expect(page.locator("#panel .empty")).to_have_text("This node has no decision for this job yet.")
 
 
 def test_the_keyboard_filters_searches_and_moves(node: Any, open_page: Any) -> None:
@@ -239,7 +239,7 @@ def test_a_reload_that_fails_is_a_banner_with_file_and_line_until_one_succeeds(n
     node.config.write_text(good + "\nnonsense: 1\n", encoding="utf-8")
     node.signal(signal.SIGHUP)
     banner = page.locator(".banner")
-    expect(banner).to_contain_text("The configuration could not be read again")
+    expect(banner).to_contain_text("The configuration could not be reloaded")
     expect(banner).to_contain_text(f"{node.config.name}:{len(good.splitlines()) + 2}:1")
     expect(rows(page)).to_have_count(7)
     node.config.write_text(good.replace("name: idle", "name: another"), encoding="utf-8")
@@ -259,7 +259,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     node = daemons({"name": "one|two", **bad}, {"name": "bad", **bad}, {"name": "good"}, name="incident")
     node.wait_until_ready()
     page = open_page(f"{node.url}#/incidents", permissions=["clipboard-read", "clipboard-write"])
-    expect(page.get_by_text("Nothing fails.")).to_be_visible()
+    expect(page.get_by_text("No failing jobs.")).to_be_visible()
     page.get_by_role("link", name="Jobs").click()
     for name in ("one|two", "bad", "good"):
         row(page, name).get_by_role("button", name="Run").click()
@@ -284,7 +284,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     node.signal(signal.SIGHUP)
     expect(page.locator("#main .decisions li")).to_have_count(1)
     page.get_by_role("button", name="Run now").click()
-    expect(page.get_by_text("Nothing fails.")).to_be_visible()
+    expect(page.get_by_text("No failing jobs.")).to_be_visible()
 
 
 def test_an_incident_is_reported_even_if_its_details_fail_to_load(
@@ -299,7 +299,7 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     lost = "**/jobs/bad/runs"
     page.route(lost, lambda route: route.abort())
     page.get_by_role("link", name="Incidents").click()
-    expect(page.locator("#main .big")).to_have_text("1 job fails; more is not known: the node cannot be reached")
+    expect(page.locator("#main .big")).to_have_text("1 job fails; details are unavailable: the node cannot be reached")
     page.unroute(lost)
     expect(page.locator("#main .big")).to_have_text(re.compile(r"^bad fails, with exit 3, since "))
 
@@ -319,7 +319,7 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     expect(plan.locator("tbody tr").first).to_contain_text("beat")
     expect(plan.locator(".day")).to_have_count(7)
     expect(plan.locator(".day").nth(2)).to_contain_text(f"00:17 {name} and 23 more")
-    expect(plan.get_by_text("Too often to be drawn: beat.")).to_be_visible()
+    expect(plan.get_by_text("Too frequent to show: beat.")).to_be_visible()
     expect(plan.get_by_text("Once a day:")).to_contain_text("(1 start)")
     with page.expect_download() as given:
         plan.get_by_role("button", name="Download as a calendar (iCal)").click()
@@ -331,9 +331,9 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
 WEEK = """async (at) => {
     const [format, planning] = [await import("/ui/format.js"), await import("/ui/planning.js")];
     const now = Date.now;
-    Date.now = () => Date.parse(at); // put back before the page can compare it with the clock of the node
+    Date.now = () => Date.parse(at); // restored before the page can measure the clock skew
     format.useUtc(false);
-    const days = planning.weekOf([], 200).days.map(([day]) => day);
+    const days = planning.groupByDay([], 200).days.map(([day]) => day);
     Date.now = now;
     return days;
 }"""

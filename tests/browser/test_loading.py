@@ -41,8 +41,8 @@ def test_fleet_without_a_channel_shows_the_leader_once_loaded(daemons: Any, open
     held = HeldRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
     card = page.get_by_label("Fleet")
-    expect(card).to_contain_text("The nodes do not tell each other what they run")
-    expect(card.get_by_role("status")).to_have_text("Looking…")
+    expect(card).to_contain_text("The nodes do not share their job status")
+    expect(card.get_by_role("status")).to_have_text("Loading…")
     expect(card).not_to_contain_text("runs alone")
     held.let_go()
     expect(card.get_by_role("status")).to_have_text("Leader: lonely")
@@ -52,16 +52,22 @@ def test_fleet_shows_a_single_node_once_loaded(node: Any, open_page: Any) -> Non
     page = open_page("about:blank")
     held = HeldRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
-    said = page.get_by_label("Fleet").get_by_role("status")
-    expect(said).to_have_text("Looking…")
+    status = page.get_by_label("Fleet").get_by_role("status")
+    expect(status).to_have_text("Loading…")
     held.let_go()
-    expect(said).to_have_text("This node runs alone.")
+    expect(status).to_have_text("This node runs alone.")
 
 
 def test_the_fleet_matrix_follows_a_leader_change(node: Any, open_page: Any, mock_response: Any) -> None:
-    said = {"status": "agreed", "as_of": "2026-01-01T00:00:00+00:00", "truncated": False, "node_stats": None}
+    status = {"status": "agreed", "as_of": "2026-01-01T00:00:00+00:00", "truncated": False, "node_stats": None}
     nodes = [
-        {**said, "node_name": name, "host": name, "self": name == "node-a", "jobs": {"a": {"running": 0, "last": None}}}
+        {
+            **status,
+            "node_name": name,
+            "host": name,
+            "self": name == "node-a",
+            "jobs": {"a": {"running": 0, "last": None}},
+        }
         for name in ("node-a", "node-b")
     ]
     cluster = {"enabled": True, "node_name": "node-a", "elect_leader": True, "quorate": True, "peers": []}
@@ -99,9 +105,9 @@ def test_whoami_is_retried_until_it_succeeds(fault: str, node: Any, open_page: A
     page.route(lambda url: urlsplit(url).path in ("/whoami", "/ui/reasons.json"), refuse)
     page.goto(f"{node.url}#/jobs/job/a/details")
     run = page.get_by_role("button", name="Run a", exact=True)
-    expect(run).to_have_attribute("title", "it is not known yet what you may do")
+    expect(run).to_have_attribute("title", "your permissions are still loading")
     drawer = page.locator("#drawer")
-    expect(drawer).to_contain_text("It is not known yet what you may do.")
+    expect(drawer).to_contain_text("Your permissions are still loading.")
     assert refused
     lost = False
     expect(run).not_to_have_attribute("aria-disabled", "true")
@@ -122,6 +128,6 @@ def test_reason_texts_are_retried_until_they_load(
     page.route("**/reasons.json", lambda route: route.abort() if lost else route.continue_())
     page.goto(f"{node.url}#/jobs/job/a/history")
     runs = page.get_by_role("region", name="Runs")
-    expect(runs).to_contain_text("for a reason whose words are not here yet (paused)")
+    expect(runs).to_contain_text("the explanation is still loading (paused)")
     lost = False
     expect(runs).to_contain_text("the job is paused (paused)")

@@ -44,16 +44,16 @@ def test_the_log_resumes_after_a_lost_connection(node_with_output: Any, open_pag
     [decision] = node_with_output.get("jobs/talker/decisions")["decisions"]
     drop_once(page, "jobs/talker/logs", "1", run=decision["run_id"])
     page.locator('[data-job="talker"]').get_by_role("button", name="Log of talker").click()
-    expect(page.locator(".lines .what")).to_have_text(["1", "2", "3"])  # the first connection had one of them
-    expect(page.locator(".which")).to_have_text(f"Run {decision['run_id']}: live")
+    expect(page.locator(".lines .content")).to_have_text(["1", "2", "3"])  # the first connection had one of them
+    expect(page.locator(".log-status")).to_have_text(f"Run {decision['run_id']}: live")
 
 
 def test_a_forgotten_run_is_not_shown_as_complete(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     drop_once(page, "jobs/idle/logs", "the first of many", run="gone")
     page.goto(f"{node.url}#/jobs/job/idle/log")
-    expect(page.locator(".which")).to_have_text("Run gone: what followed is not kept any more.")
-    expect(page.locator(".lines .what")).to_have_text(["the first of many"])
+    expect(page.locator(".log-status")).to_have_text("Run gone: the remaining output is no longer available.")
+    expect(page.locator(".lines .content")).to_have_text(["the first of many"])
 
 
 def test_the_drawer_uses_the_selected_time_zone(node_with_output: Any, open_page: Any) -> None:

@@ -196,7 +196,7 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     expect(asked).to_be_focused()
     page.keyboard.press("Escape")
     expect(page.get_by_text("This node shows nothing without a token.")).to_be_visible()
-    page.get_by_role("button", name="Give a token").click()
+    page.get_by_role("button", name="Enter a token").click()
     asked.fill("wrong")
     page.keyboard.press("Enter")
     expect(page.get_by_role("alert")).to_contain_text("That token was not accepted.")
@@ -305,12 +305,12 @@ def test_the_page_polls_when_events_are_unavailable(node: Any, open_page: Any, p
 
 def test_a_hidden_page_closes_its_event_stream(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
-    page.add_init_script("Object.defineProperty(document, 'hidden', { get: () => window.unseen === true })")
+    page.add_init_script("Object.defineProperty(document, 'hidden', { get: () => window.tabHidden === true })")
     page.goto(node.url)
     expect(page.locator("#link")).to_have_text("live")
-    page.evaluate("window.unseen = true; document.dispatchEvent(new Event('visibilitychange'))")
+    page.evaluate("window.tabHidden = true; document.dispatchEvent(new Event('visibilitychange'))")
     expect(page.locator("#link")).to_have_text("polling")
-    page.evaluate("window.unseen = false; document.dispatchEvent(new Event('visibilitychange'))")
+    page.evaluate("window.tabHidden = false; document.dispatchEvent(new Event('visibilitychange'))")
     expect(page.locator("#link")).to_have_text("live")
 
 
@@ -339,7 +339,7 @@ def test_every_view_has_names_roles_and_contrast(scheme: Any, node: Any, open_pa
         page.goto(f"{node.url}#/{view}")
         expect(page.locator(".banner")).to_contain_text("Conflict")
         expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
-        expect(page.locator("text=Looking… >> visible=true")).to_have_count(0)
+        expect(page.locator("text=Loading… >> visible=true")).to_have_count(0)
         page.evaluate(ANIMATIONS_DONE)
         assert page.evaluate(CHECKS) == [], view
 
@@ -370,7 +370,7 @@ def test_nothing_overflows_at_phone_width(node: Any, open_page: Any, mock_respon
     for view in VIEWS:
         page.goto(f"{node.url}#/{view}")
         expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
-        expect(page.locator("text=Looking… >> visible=true")).to_have_count(0)
+        expect(page.locator("text=Loading… >> visible=true")).to_have_count(0)
         assert page.evaluate("document.documentElement.scrollWidth - window.innerWidth") <= 0, view
         assert page.evaluate(TOO_TALL) == [], view
     page.goto(f"{node.url}#/jobs")
@@ -391,7 +391,7 @@ def test_the_fleet_matrix_shows_runs_and_silent_nodes(node: Any, open_page: Any,
     table = page.get_by_role("table", name="Jobs by nodes")
     expect(table.get_by_role("columnheader").nth(2)).to_contain_text("node-b")
     expect(table.get_by_role("columnheader").nth(2)).to_contain_text("leads")
-    expect(table.get_by_role("columnheader").nth(3)).to_contain_text("unreachable, never heard of")
+    expect(table.get_by_role("columnheader").nth(3)).to_contain_text("unreachable, never seen")
     bad = table.locator('[data-job="bad"] [role=cell]')
     expect(bad).to_have_text(["no run yetno run yet", re.compile("^failed.* ago$"), "?"])
     expect(table.locator('[data-job="only-b"] [role=cell]').nth(1)).to_contain_text("running")
@@ -407,7 +407,7 @@ def test_the_timeline_shows_where_the_failures_are(node: Any, open_page: Any) ->
     )
     expect(page.locator('[data-job="ticker"] .strip .o-ok')).not_to_have_count(0)
     # This test started the node, so the earlier hours are shown as unknown.
-    expect(page.locator('[data-job="ticker"] .strip .not-known')).not_to_have_count(0)
+    expect(page.locator('[data-job="ticker"] .strip .no-data')).not_to_have_count(0)
     expect(page.get_by_text("complete since")).to_be_visible()
 
 
@@ -427,9 +427,7 @@ def test_the_timeline_uses_the_daily_counts(node: Any, open_page: Any, mock_resp
     whole, late = page.locator('[data-job="whole"] .strip'), page.locator('[data-job="late"] .strip')
     expect(whole).to_have_attribute("aria-label", re.compile(r"^whole: 14(25|40) in 24 hours, 1 failed$"))
     expect(whole.locator(".o-failed")).to_have_count(1)
-    expect(whole.locator(".not-known")).to_have_count(0)
+    expect(whole.locator(".no-data")).to_have_count(0)
     expect(late).to_have_attribute("aria-label", re.compile(r"^late: 0 since \d{4}-\d\d-\d\d .*, 0 failed, 7 skipped$"))
-    expect(late.locator(".not-known").first).to_have_attribute(
-        "title", re.compile("^not known: this node remembers since ")
-    )
+    expect(late.locator(".no-data").first).to_have_attribute("title", re.compile("^no data before "))
     expect(late.locator(".o-skipped")).to_have_count(1)

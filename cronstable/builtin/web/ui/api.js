@@ -1,12 +1,12 @@
-// The HTTP API of the node that served this page: requests with the token, entity tags, and event streams.
+// The client for this node's HTTP API: authenticated requests, ETag caching and event streams.
 
-const PATIENCE = 10_000; // ms that an answer may take
-const SILENCE = 45_000; // ms that a stream may be silent: the node sends a comment every 15 s
-const AGAIN = [250, 500, 1000, 2000, 5000]; // ms before a stream is opened again
-const KEPT = "cronstable-token";
+const REQUEST_TIMEOUT_MS = 10_000;
+const STREAM_TIMEOUT_MS = 45_000; // the node sends a ping every 15 s
+const RECONNECT_DELAYS_MS = [250, 500, 1000, 2000, 5000];
+const TOKEN_KEY = "cronstable-token";
 
-/** An answer other than success. `status` is 0 when there was none. */
-export class Refusal extends Error {
+/** A failed request. `status` is 0 if no response arrived. */
+export class ApiError extends Error {
   constructor(status, reason) {
     super(reason);
     this.status = status;
@@ -15,111 +15,111 @@ export class Refusal extends Error {
 
 export class Api extends EventTarget {
   #base = new URL(".", document.baseURI);
-  #kept = new Map();
+  #cache = new Map();
 
-  /** The token lives as long as this tab, and is sent to this node only. */
+  /** The bearer token. It is stored for this tab only and sent to this node only. */
   get token() {
-    return sessionStorage.getItem(KEPT);
+    return sessionStorage.getItem(TOKEN_KEY);
   }
 
   set token(token) {
-    if (token) sessionStorage.setItem(KEPT, token);
-    else sessionStorage.removeItem(KEPT);
-    this.#kept.clear();
+    if (token) sessionStorage.setItem(TOKEN_KEY, token);
+    else sessionStorage.removeItem(TOKEN_KEY);
+    this.#cache.clear();
   }
 
-  /** The JSON at `path`. Of what did not change the very object that was given before. */
+  /** Fetch JSON. If it has not changed, return the same object as the last time. */
   async get(path) {
-    const kept = this.#kept.get(path);
-    const answer = await this.#ask("GET", path, kept ? { "If-None-Match": kept.etag } : {});
-    if (answer.status === 304) return kept.body;
-    const body = await whole(answer);
-    const etag = answer.headers.get("ETag");
-    if (etag) this.#kept.set(path, { etag, body });
+    const cached = this.#cache.get(path);
+    const response = await this.#request("GET", path, cached ? { "If-None-Match": cached.etag } : {});
+    if (response.status === 304) return cached.body;
+    const body = await readJson(response);
+    const etag = response.headers.get("ETag");
+    if (etag) this.#cache.set(path, { etag, body });
     return body;
   }
 
-  /** The text at `path`. */
+  /** Fetch plain text. */
   async text(path) {
-    const answer = await this.#ask("GET", path, { Accept: "*/*" });
-    return answer.text().catch((error) => { throw lost(error); });
+    const response = await this.#request("GET", path, { Accept: "*/*" });
+    return response.text().catch((error) => { throw toApiError(error); });
   }
 
-  /** Do something; `body` is sent as JSON. */
+  /** Send a POST request with an optional JSON body. */
   async post(path, body = null) {
     const headers = body === null ? {} : { "Content-Type": "application/json" };
-    const answer = await this.#ask("POST", path, headers, body === null ? null : JSON.stringify(body));
-    return whole(answer);
+    const response = await this.#request("POST", path, headers, body === null ? null : JSON.stringify(body));
+    return readJson(response);
   }
 
-  /** Follow a stream until `signal` ends it, across lost connections; `hear` gets {event, data, id}.
+  /** Read an event stream and reconnect until `signal` aborts. `onMessage` receives {event, data, id}.
    *
-   * Ends by itself when `hear` returns "over", or when the node refuses (then with a Refusal). `state` is told
-   * whether the connection stands. */
-  async follow(path, { signal, hear, state = () => {} }) {
-    let last = null;
+   * Returns when `onMessage` returns "stop", and throws an ApiError on a 4xx status.
+   * `onConnection` receives true after a connect and false after a disconnect. */
+  async follow(path, { signal, onMessage, onConnection = () => {} }) {
+    let lastId = null;
     for (let tries = 0; !signal.aborted; tries += 1) {
-      const watch = new AbortController();
-      const stop = () => watch.abort();
+      const connection = new AbortController();
+      const stop = () => connection.abort();
       signal.addEventListener("abort", stop, { once: true });
       try {
-        const headers = { Accept: "text/event-stream", ...(last === null ? {} : { "Last-Event-ID": last }) };
-        const answer = await this.#ask("GET", path, headers, null, watch.signal);
-        state(true);
-        for await (const message of messages(answer.body, () => watch.abort())) {
+        const headers = { Accept: "text/event-stream", ...(lastId === null ? {} : { "Last-Event-ID": lastId }) };
+        const response = await this.#request("GET", path, headers, null, connection.signal);
+        onConnection(true);
+        for await (const message of readMessages(response.body, () => connection.abort())) {
           tries = 0;
-          if (message.id !== null) last = message.id;
-          if (message.event !== "ping" && hear(message) === "over") return;
+          if (message.id !== null) lastId = message.id;
+          if (message.event !== "ping" && onMessage(message) === "stop") return;
         }
       } catch (error) {
-        if (error instanceof Refusal && error.status >= 400 && error.status < 500) throw error;
+        if (error instanceof ApiError && error.status >= 400 && error.status < 500) throw error;
       } finally {
         signal.removeEventListener("abort", stop);
-        watch.abort();
+        connection.abort();
       }
       if (signal.aborted) return;
-      state(false);
-      await pause(AGAIN[Math.min(tries, AGAIN.length - 1)], signal);
+      onConnection(false);
+      await sleep(RECONNECT_DELAYS_MS[Math.min(tries, RECONNECT_DELAYS_MS.length - 1)], signal);
     }
   }
 
-  async #ask(method, path, headers, body = null, signal = AbortSignal.timeout(PATIENCE)) {
+  async #request(method, path, headers, body = null, signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)) {
     const token = this.token;
-    const all = { Accept: "application/json", ...headers, ...(token ? { Authorization: `Bearer ${token}` } : {}) };
-    let answer;
+    const allHeaders = { Accept: "application/json", ...headers, ...(token ? { Authorization: `Bearer ${token}` } : {}) };
+    let response;
     try {
-      answer = await fetch(new URL(path, this.#base), { method, headers: all, body, signal, cache: "no-store", credentials: "same-origin" });
+      response = await fetch(new URL(path, this.#base), { method, headers: allHeaders, body, signal, cache: "no-store", credentials: "same-origin" });
     } catch (error) {
-      throw lost(error);
+      throw toApiError(error);
     }
-    if (answer.ok || answer.status === 304) return answer;
-    const said = await answer.json().catch(() => ({}));
-    if (answer.status === 401) this.dispatchEvent(new Event("unauthorized"));
-    throw new Refusal(answer.status, typeof said.error === "string" ? said.error : `status ${answer.status}`);
+    if (response.ok || response.status === 304) return response;
+    const problem = await response.json().catch(() => ({}));
+    if (response.status === 401) this.dispatchEvent(new Event("unauthorized"));
+    throw new ApiError(response.status, typeof problem.error === "string" ? problem.error : `status ${response.status}`);
   }
 }
 
-/** The JSON of an answer, whose end may be lost like its beginning. */
-async function whole(answer) {
+/** Read a JSON body. Throws an ApiError if the connection breaks. */
+async function readJson(response) {
   try {
-    return await answer.json();
+    return await response.json();
   } catch (error) {
-    throw lost(error);
+    throw toApiError(error);
   }
 }
 
-function lost(error) {
-  return new Refusal(0, error.name === "TimeoutError" ? "the node does not answer" : "the node cannot be reached");
+function toApiError(error) {
+  return new ApiError(0, error.name === "TimeoutError" ? "the node does not answer" : "the node cannot be reached");
 }
 
-/** The messages of a text/event-stream (HTML standard, 9.2.6), and `ping` for a comment. */
-async function* messages(body, silent) {
+/** Yield the messages of a text/event-stream (HTML standard, 9.2.6). A comment becomes a `ping` event. */
+async function* readMessages(body, onTimeout) {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
-  let message = fresh();
+  let message = createMessage();
   try {
     for (;;) {
-      const timer = setTimeout(silent, SILENCE);
+      const timer = setTimeout(onTimeout, STREAM_TIMEOUT_MS);
       const { done, value } = await reader.read().finally(() => clearTimeout(timer));
       if (done) return;
       const lines = (rest + value).split(/\r\n|\n|\r(?!$)/);
@@ -127,11 +127,11 @@ async function* messages(body, silent) {
       for (const line of lines) {
         if (line === "") {
           if (message.event !== "message" || message.data.length) yield { ...message, data: message.data.join("\n") };
-          message = fresh(message.id);
+          message = createMessage(message.id);
         } else if (line.startsWith(":")) {
           yield { event: "ping", data: "", id: null };
         } else {
-          take(message, line);
+          parseField(message, line);
         }
       }
     }
@@ -140,11 +140,11 @@ async function* messages(body, silent) {
   }
 }
 
-function fresh(id = null) {
+function createMessage(id = null) {
   return { event: "message", data: [], id };
 }
 
-function take(message, line) {
+function parseField(message, line) {
   const colon = line.indexOf(":");
   const name = colon < 0 ? line : line.slice(0, colon);
   const value = colon < 0 ? "" : line.slice(colon + 1).replace(/^ /, "");
@@ -153,14 +153,14 @@ function take(message, line) {
   else if (name === "id") message.id = value;
 }
 
-function pause(delay, signal) {
+function sleep(delay, signal) {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, delay);
     signal.addEventListener("abort", () => { clearTimeout(timer); resolve(); }, { once: true });
   });
 }
 
-/** The path of a job's resource: names may hold anything. */
+/** Return the API path of a job, with its name percent-encoded. */
 export function jobPath(name, rest = "") {
   return `jobs/${encodeURIComponent(name)}${rest}`;
 }

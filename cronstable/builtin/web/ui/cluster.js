@@ -1,25 +1,25 @@
-// The view of the cluster as this node believes it to be.
+// The Cluster view: this node's role, quorum, lease and peers.
 
-import { h, icon } from "./dom.js";
-import { ago, now, span, time, when } from "./format.js";
+import { h, renderIcon } from "./dom.js";
+import { formatAge, now, formatSpan, renderTime, formatTime } from "./format.js";
 
-const PEERS = {
-  self: ["ok", "good", "this node"], agreed: ["ok", "good", "agrees"], syncing: ["waiting", "run", "is coming into step"], drifted: ["warn", "warn", "has another job set"],
-  conflict: ["warn", "bad", "conflicts"], unreachable: ["failed", "bad", "cannot be reached"], untrusted: ["failed", "bad", "cannot be trusted"], unknown: ["unknown", "dim", "not heard of yet"],
+const PEER_STATUSES = {
+  self: ["ok", "good", "this node"], agreed: ["ok", "good", "agrees"], syncing: ["waiting", "run", "is synchronizing"], drifted: ["warn", "warn", "has a different job set"],
+  conflict: ["warn", "bad", "conflicts"], unreachable: ["failed", "bad", "cannot be reached"], untrusted: ["failed", "bad", "cannot be trusted"], unknown: ["unknown", "dim", "not contacted yet"],
 };
-const LEASE = { holder: "Holder", fence: "Fence", expiry: "Expires", identity: "This node is", leaseId: "Lease", path: "Path", electionName: "Election" };
+const LEASE_LABELS = { holder: "Holder", fence: "Fence", expiry: "Expires", identity: "This node is", leaseId: "Lease", path: "Path", electionName: "Election" };
 
-/** What a node is, in one line for the top of the page: words, tone and sign. */
-export function roleOf(cluster) {
-  if (!cluster) return { words: "", tone: "dim", sign: "waiting" };
-  if (!cluster.enabled) return { words: "single node", tone: "dim", sign: "ok" };
-  if (cluster.error) return { words: "no cluster backend", tone: "bad", sign: "failed" };
-  if (cluster.conflict) return { words: "conflict", tone: "bad", sign: "warn" };
-  if (!cluster.elect_leader) return { words: "no election", tone: "dim", sign: "ok" };
-  if (!cluster.quorate) return { words: "no quorum", tone: "bad", sign: "warn" };
-  if (cluster.distribution === "spread") return { words: "jobs are spread", tone: "good", sign: "ok" };
-  if (cluster.is_leader) return { words: "this node leads", tone: "good", sign: "star" };
-  return cluster.leader ? { words: `${cluster.leader} leads`, tone: "run", sign: "star" } : { words: "nobody leads", tone: "bad", sign: "warn" };
+/** Return the label, colour tone and icon for this node's role. */
+export function describeRole(cluster) {
+  if (!cluster) return { text: "", tone: "dim", icon: "waiting" };
+  if (!cluster.enabled) return { text: "single node", tone: "dim", icon: "ok" };
+  if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
+  if (cluster.conflict) return { text: "conflict", tone: "bad", icon: "warn" };
+  if (!cluster.elect_leader) return { text: "no election", tone: "dim", icon: "ok" };
+  if (!cluster.quorate) return { text: "no quorum", tone: "bad", icon: "warn" };
+  if (cluster.distribution === "spread") return { text: "jobs are spread", tone: "good", icon: "ok" };
+  if (cluster.is_leader) return { text: "this node leads", tone: "good", icon: "star" };
+  return cluster.leader ? { text: `${cluster.leader} leads`, tone: "run", icon: "star" } : { text: "no leader", tone: "bad", icon: "warn" };
 }
 
 export class ClusterView {
@@ -36,129 +36,128 @@ export class ClusterView {
     return this.view;
   }
 
-  refresh(what) {
-    if (!this.view || !["cluster", "moved", "handover", "who", "zone"].includes(what)) return;
-    const { cluster, moves, handover, reasons } = this.#model;
+  refresh(change) {
+    if (!this.view || !["cluster", "moved", "handover", "caller", "zone"].includes(change)) return;
+    const { cluster, transitions, handover, reasons } = this.#model;
     if (!cluster) return;
-    const facts = JSON.stringify([cluster, moves[0], handover[0], reasons === null]);
-    if (facts === this.facts && what !== "zone" && this.view.children.length) return;
+    const facts = JSON.stringify([cluster, transitions[0], handover[0], reasons === null]);
+    if (facts === this.facts && change !== "zone" && this.view.children.length) return;
     this.facts = facts;
-    exchange(this.view, (cluster.enabled ? this.#cards(cluster) : [this.#alone()]).filter(Boolean));
+    replaceCards(this.view, (cluster.enabled ? this.#renderCards(cluster) : [this.#renderSingleNode()]).filter(Boolean));
   }
 
-  /** Once a second: what counts down or grows old. */
+  /** Update the countdowns and ages. Called once a second. */
   tick() {
     for (const element of this.view?.querySelectorAll("[data-at]") ?? []) {
       const at = Number(element.dataset.at);
-      element.textContent = element.dataset.way === "left" ? (at > now() ? `in ${span((at - now()) / 1000)}` : `${ago(at)}: over`) : ago(at);
+      element.textContent = element.dataset.way === "left" ? (at > now() ? `in ${formatSpan((at - now()) / 1000)}` : `${formatAge(at)}: expired`) : formatAge(at);
     }
   }
 
-  #alone() {
-    return h("div", { class: "card wide" }, h("h2", {}, "This node runs alone"), h("p", {}, "Its configuration has no cluster section, so it runs all its jobs itself."), h("p", { class: "dim" }, "With a cluster section several nodes agree on who runs each occurrence."));
+  #renderSingleNode() {
+    return h("div", { class: "card wide" }, h("h2", {}, "This node runs alone"), h("p", {}, "Its configuration has no cluster section, so it runs all its jobs itself."), h("p", { class: "dim" }, "With a cluster section several nodes agree on caller runs each occurrence."));
   }
 
-  #cards(cluster) {
-    const { words, tone, sign } = roleOf(cluster);
-    if (cluster.error) return [h("div", { class: "card wide bad" }, h("h2", {}, icon("failed"), "The cluster backend does not work"), h("p", {}, cluster.error), h("p", { class: "dim" }, "Until it does, Leader jobs do not run on this node; PreferLeader and EveryNode jobs do."))];
+  #renderCards(cluster) {
+    const { text, tone, icon } = describeRole(cluster);
+    if (cluster.error) return [h("div", { class: "card wide bad" }, h("h2", {}, renderIcon("failed"), "The cluster backend does not work"), h("p", {}, cluster.error), h("p", { class: "dim" }, "Until it does, Leader jobs do not run on this node; PreferLeader and EveryNode jobs do."))];
     const names = [
       ["This node", cluster.node_name], ["Leader", cluster.distribution === "spread" ? "each job has its owner" : (cluster.leader ?? "none")], ["Backend", cluster.backend],
       ["Distribution", cluster.distribution], ["Election", cluster.elect_leader ? "on" : "off"],
     ];
     return [
-      h("div", { class: `card ${tone}` }, h("h2", {}, "Role"), h("p", { class: "big" }, icon(sign), words), list(names)),
-      this.#quorum(cluster),
-      cluster.lease ? this.#lease(cluster.lease) : null,
-      cluster.claims ? this.#claims(cluster.claims) : null,
-      this.#history(),
-      cluster.lease ? null : this.#peers(cluster.peers),
+      h("div", { class: `card ${tone}` }, h("h2", {}, "Role"), h("p", { class: "big" }, renderIcon(icon), text), renderDetails(names)),
+      this.#renderQuorum(cluster),
+      cluster.lease ? this.#renderLease(cluster.lease) : null,
+      cluster.claims ? this.#renderClaims(cluster.claims) : null,
+      this.#renderHistory(),
+      cluster.lease ? null : this.#renderPeers(cluster.peers),
     ];
   }
 
-  #quorum(cluster) {
-    const good = cluster.peers.filter((peer) => peer.status === "agreed" || peer.status === "self").length;
+  #renderQuorum(cluster) {
+    const agreeing = cluster.peers.filter((peer) => peer.status === "agreed" || peer.status === "self").length;
     const rows = cluster.lease
-      ? [["Store", cluster.quorate ? "answers" : "no fresh contact"]]
-      : [["Nodes", String(cluster.cluster_size)], ["Needed", String(cluster.quorum)], ["In agreement", String(good + (cluster.peers.some((peer) => peer.status === "self") ? 0 : 1))]];
-    return h("div", { class: `card ${cluster.quorate ? "good" : "bad"}` }, h("h2", {}, "Quorum"), h("p", { class: "big" }, icon(cluster.quorate ? "ok" : "warn"), cluster.quorate ? "quorate" : "not quorate"), list([...rows, ["Job set", h("code", { title: cluster.job_set_id }, short(cluster.job_set_id))]]));
+      ? [["Store", cluster.quorate ? "answers" : "no recent contact"]]
+      : [["Nodes", String(cluster.cluster_size)], ["Needed", String(cluster.quorum)], ["In agreement", String(agreeing + (cluster.peers.some((peer) => peer.status === "self") ? 0 : 1))]];
+    return h("div", { class: `card ${cluster.quorate ? "good" : "bad"}` }, h("h2", {}, "Quorum"), h("p", { class: "big" }, renderIcon(cluster.quorate ? "ok" : "warn"), cluster.quorate ? "quorate" : "not quorate"), renderDetails([...rows, ["Job set", h("code", { title: cluster.job_set_id }, shortenId(cluster.job_set_id))]]));
   }
 
-  #lease(lease) {
-    const rows = Object.entries(lease).filter(([, value]) => value !== null).map(([name, value]) => [LEASE[name] ?? name, name === "expiry" ? [until(value), h("div", { class: "dim" }, time(value))] : shown(value)]);
-    return h("div", { class: "card" }, h("h2", {}, "Lease"), h("p", { class: "big" }, lease.holder ?? "not held"), list(rows));
+  #renderLease(lease) {
+    const rows = Object.entries(lease).filter(([, value]) => value !== null).map(([name, value]) => [LEASE_LABELS[name] ?? name, name === "expiry" ? [renderCountdown(value), h("div", { class: "dim" }, renderTime(value))] : formatValue(value)]);
+    return h("div", { class: "card" }, h("h2", {}, "Lease"), h("p", { class: "big" }, lease.holder ?? "not held"), renderDetails(rows));
   }
 
-  /** What this node wrote to the claim log since its start. */
-  #claims(claims) {
+  #renderClaims(claims) {
     const rows = [["Won", String(claims.won)], ["Not won", String(claims.other)], ["Started late", String(claims.catch_ups)]];
-    return h("div", { class: "card" }, h("h2", {}, "Claims of this node"), list(rows), h("p", { class: "dim" }, "Each occurrence is claimed before it starts, so that no two nodes start it."));
+    return h("div", { class: "card" }, h("h2", {}, "Claims of this node"), renderDetails(rows), h("p", { class: "dim" }, "Each occurrence is claimed before it starts, so that no two nodes start it."));
   }
 
-  #history() {
-    const { moves } = this.#model;
-    const changes = moves.length ? h("ol", { class: "moves" }, moves.slice(0, 8).map((move) => h("li", {}, time(move.at, when(move.at).slice(11)), ` ${move.words}`))) : h("p", { class: "dim" }, "No change.");
+  #renderHistory() {
+    const { transitions } = this.#model;
+    const changes = transitions.length ? h("ol", { class: "transitions" }, transitions.slice(0, 8).map((transition) => h("li", {}, renderTime(transition.at, formatTime(transition.at).slice(11)), ` ${transition.text}`))) : h("p", { class: "dim" }, "No change.");
     return h("div", { class: "card wide" }, h("h2", {}, "Since this page was opened"),
-      h("div", { class: "beside" }, h("div", {}, h("h3", {}, "Leadership and quorum"), changes), h("div", {}, this.#handover())));
+      h("div", { class: "columns" }, h("div", {}, h("h3", {}, "Leadership and quorum"), changes), h("div", {}, this.#renderHandover())));
   }
 
-  /** What the rules on claims made of occurrences around a change of leadership. */
-  #handover() {
+  /** List the occurrences that were started late or skipped during a handover. */
+  #renderHandover() {
     const { handover, reasons } = this.#model;
-    const row = ({ reason, job, due }) => h("li", {}, due ? time(due, when(due).slice(11)) : "", " ", h("b", {}, job), `: ${reason === "catch-up" ? "started late" : (reasons?.[reason] ?? reason)}`);
-    return [h("h3", {}, "Handover"), handover.length ? h("ol", { class: "moves" }, handover.slice(0, 8).map(row)) : h("p", { class: "dim" }, "Nothing was started late or skipped around a handover.")];
+    const row = ({ reason, job, due }) => h("li", {}, due ? renderTime(due, formatTime(due).slice(11)) : "", " ", h("b", {}, job), `: ${reason === "catch-up" ? "started late" : (reasons?.[reason] ?? reason)}`);
+    return [h("h3", {}, "Handover"), handover.length ? h("ol", { class: "transitions" }, handover.slice(0, 8).map(row)) : h("p", { class: "dim" }, "Nothing was started late or skipped around a handover.")];
   }
 
-  #peers(peers) {
+  #renderPeers(peers) {
     const row = (peer) => {
-      const [sign, tone, words] = PEERS[peer.status] ?? ["unknown", "dim", peer.status];
+      const [icon, tone, text] = PEER_STATUSES[peer.status] ?? ["unknown", "dim", peer.status];
       return h("tr", {},
         h("th", { scope: "row" }, peer.node_name ?? "–", h("div", { class: "dim" }, peer.host)),
-        h("td", {}, h("span", { class: `chip ${tone}` }, icon(sign), peer.status), h("div", { class: "dim" }, words)),
-        h("td", {}, peer.last_seen ? h("span", { data: { at: Date.parse(peer.last_seen), way: "ago" } }, ago(peer.last_seen)) : "never"),
-        h("td", {}, peer.job_set_id ? h("code", { title: peer.job_set_id }, short(peer.job_set_id)) : "–"),
-        h("td", { class: peer.last_error ? "wrong" : "" }, peer.last_error ?? ""));
+        h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), peer.status), h("div", { class: "dim" }, text)),
+        h("td", {}, peer.last_seen ? h("span", { data: { at: Date.parse(peer.last_seen), way: "ago" } }, formatAge(peer.last_seen)) : "never"),
+        h("td", {}, peer.job_set_id ? h("code", { title: peer.job_set_id }, shortenId(peer.job_set_id)) : "–"),
+        h("td", { class: peer.last_error ? "error" : "" }, peer.last_error ?? ""));
     };
     return h("div", { class: "card wide" }, h("h2", {}, "Peers"), peers.length
-      ? h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "Peers" }, h("table", { class: "plain" }, h("thead", {}, h("tr", {}, ["Node", "Status", "Seen", "Job set", "Last error"].map((words) => h("th", { scope: "col" }, words)))), h("tbody", {}, peers.map(row))))
+      ? h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "Peers" }, h("table", { class: "plain" }, h("thead", {}, h("tr", {}, ["Node", "Status", "Seen", "Job set", "Last error"].map((text) => h("th", { scope: "col" }, text)))), h("tbody", {}, peers.map(row))))
       : h("p", { class: "dim" }, "None."));
   }
 }
 
-/** What stands in the banner when the nodes disagree. */
-export function conflictWords(cluster) {
-  const words = [];
-  if (cluster.conflict_names?.length) words.push(`more than one node is called ${cluster.conflict_names.join(", ")}`);
-  if (cluster.conflicting_sizes?.length) words.push(`other nodes count ${cluster.conflicting_sizes.join(", ")} members, this one ${cluster.cluster_size}`);
-  if (cluster.conflicting_policies?.length) words.push(cluster.conflicting_policies.join(", "));
-  return words.join("; ");
+/** Return the banner text for a conflict between nodes. */
+export function describeConflict(cluster) {
+  const text = [];
+  if (cluster.conflict_names?.length) text.push(`more than one node is called ${cluster.conflict_names.join(", ")}`);
+  if (cluster.conflicting_sizes?.length) text.push(`other nodes count ${cluster.conflicting_sizes.join(", ")} members, this one ${cluster.cluster_size}`);
+  if (cluster.conflicting_policies?.length) text.push(cluster.conflicting_policies.join(", "));
+  return text.join("; ");
 }
 
-/** Put `cards` in the place of those in `view`; one that says the same stays, with what is selected or focused in it. */
-function exchange(view, cards) {
+/** Replace the cards in `view`. Unchanged cards stay, so that they keep their selection and focus. */
+function replaceCards(view, cards) {
   cards.forEach((card, index) => {
     const old = view.children[index];
     if (!old) view.append(card);
     else if (!old.isEqualNode(card)) {
-      const held = old.contains(document.activeElement);
+      const hadFocus = old.contains(document.activeElement);
       old.replaceWith(card);
-      if (held) card.querySelector("[tabindex]")?.focus({ preventScroll: true });
+      if (hadFocus) card.querySelector("[tabindex]")?.focus({ preventScroll: true });
     }
   });
   while (view.children.length > cards.length) view.lastChild.remove();
 }
 
-function list(rows) {
+function renderDetails(rows) {
   return h("dl", { class: "details" }, rows.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
 }
 
-function until(iso) {
-  return h("span", { data: { at: Date.parse(iso), way: "left" } }, Date.parse(iso) > now() ? `in ${span((Date.parse(iso) - now()) / 1000)}` : "over");
+function renderCountdown(iso) {
+  return h("span", { data: { at: Date.parse(iso), way: "left" } }, Date.parse(iso) > now() ? `in ${formatSpan((Date.parse(iso) - now()) / 1000)}` : "expired");
 }
 
-function shown(value) {
+function formatValue(value) {
   return value === null ? "–" : typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
-function short(id) {
+function shortenId(id) {
   return id ? id.replace(/^(v\d+:)?(.{10}).*$/s, "$1$2…") : "–";
 }

@@ -1,38 +1,38 @@
-// Questions to whoever looks, in the browser's own dialogs: the focus stays inside, Escape ends them.
+// Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
-import { button, h } from "./dom.js";
+import { renderButton, h } from "./dom.js";
 
-/** Show a dialog; the promise gives what `answer` returns when it is confirmed, null when it is left. */
-export function ask({ title, body, yes, no = "Cancel", danger = false, answer = () => true }) {
+/** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed. */
+export function showDialog({ title, body, yes, no = "Cancel", danger = false, answer = () => true }) {
   return new Promise((resolve) => {
-    const before = document.activeElement;
-    const label = h("h2", { id: "asked" }, title);
-    let given = null;
+    const previousFocus = document.activeElement;
+    const label = h("h2", { id: "dialog-title" }, title);
+    let result = null;
     const end = () => dialog.close();
     const form = h(
       "form",
-      { on: { submit: (event) => { event.preventDefault(); given = answer(); if (given !== null) end(); } } },
+      { on: { submit: (event) => { event.preventDefault(); result = answer(); if (result !== null) end(); } } },
       label,
-      h("div", { class: "asked" }, body),
-      h("div", { class: "answers" }, no ? button(null, no, end, { quiet: true }) : null, h("button", { type: "submit", class: danger ? "danger" : "primary" }, yes)),
+      h("div", { class: "dialog-body" }, body),
+      h("div", { class: "buttons" }, no ? renderButton(null, no, end, { quiet: true }) : null, h("button", { type: "submit", class: danger ? "danger" : "primary" }, yes)),
     );
-    const dialog = h("dialog", { "aria-labelledby": "asked", on: { close: () => { dialog.remove(); before?.isConnected && before.focus(); resolve(given); } } }, form);
+    const dialog = h("dialog", { "aria-labelledby": "dialog-title", on: { close: () => { dialog.remove(); previousFocus?.isConnected && previousFocus.focus(); resolve(result); } } }, form);
     document.body.append(dialog);
     dialog.showModal();
     (form.querySelector("[autofocus]") ?? form.querySelector("[type=submit]")).focus();
   });
 }
 
-const SPANS = [["1 hour", 3600], ["4 hours", 14400], ["12 hours", 43200], ["1 day", 86400], ["1 week", 604800]];
+const PAUSE_LENGTHS = [["1 hour", 3600], ["4 hours", 14400], ["12 hours", 43200], ["1 day", 86400], ["1 week", 604800]];
 
-/** How long to pause and why: the body of POST /jobs/{name}/pause, or null. */
+/** Ask for the length and note of a pause. Resolves to the request body, or to null. */
 export function askPause(name) {
-  const length = h("select", { autofocus: true, id: "pause-length" }, SPANS.map(([words, seconds]) => h("option", { value: seconds }, words)));
-  const note = h("input", { id: "pause-note", maxlength: 500, placeholder: "optional: why", autocomplete: "off" });
-  return ask({
+  const length = h("select", { autofocus: true, id: "pause-length" }, PAUSE_LENGTHS.map(([text, seconds]) => h("option", { value: seconds }, text)));
+  const note = h("input", { id: "pause-note", maxlength: 500, placeholder: "optional reason", autocomplete: "off" });
+  return showDialog({
     title: `Pause ${name}`,
     body: [
-      h("p", { class: "dim" }, "What comes due meanwhile is skipped; running it by hand stays possible."),
+      h("p", { class: "dim" }, "Scheduled runs are skipped during the pause. You can still start the job manually."),
       h("label", { for: "pause-length" }, "For"), length,
       h("label", { for: "pause-note" }, "Note"), note,
     ],
@@ -41,17 +41,17 @@ export function askPause(name) {
   });
 }
 
-/** A token, or null. `refused`: the one before was not accepted. */
+/** Ask for a token. Resolves to null if dismissed. `refused` is true if the last token was wrong. */
 export function askToken(node, refused) {
   const token = h("input", { id: "token", type: "password", autofocus: true, required: true, autocomplete: "off", "aria-describedby": "token-help" });
-  return ask({
-    title: "This node asks for a token",
+  return showDialog({
+    title: "This node requires a token",
     body: [
-      refused ? h("p", { class: "wrong", role: "alert" }, "That token was not accepted.") : null,
+      refused ? h("p", { class: "error", role: "alert" }, "That token was not accepted.") : null,
       h("label", { for: "token" }, `Token for ${node}`), token,
-      h("p", { id: "token-help", class: "dim" }, "One of web.authToken or web.authTokens of its configuration. It is kept in this tab only, and sent to this node only."),
+      h("p", { id: "token-help", class: "dim" }, "Enter a token from web.authToken or web.authTokens. It is kept in this tab only, and sent to this node only."),
     ],
-    yes: "Use it",
+    yes: "Sign in",
     no: "Not now",
     answer: () => token.value.trim() || null,
   });
@@ -59,13 +59,13 @@ export function askToken(node, refused) {
 
 const KEYS = [
   ["/", "search"], ["1 … 6", "filter by state"], ["j k ↓ ↑", "next and previous job"], ["Enter", "open the job"], ["r", "run it"], ["c", "cancel it"],
-  ["p", "pause or resume it"], ["g then j c f t s i", "go to jobs, cluster, fleet, timeline, schedule, incidents"], ["Esc", "close what is open"], ["?", "this list"],
+  ["p", "pause or resume it"], ["g then j c f t s i", "go to jobs, cluster, fleet, timeline, schedule, incidents"], ["Esc", "close the drawer or dialog"], ["?", "this list"],
 ];
 
 export function showKeys() {
-  return ask({
+  return showDialog({
     title: "Keys",
-    body: h("dl", { class: "keys" }, KEYS.map(([key, words]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, words)])),
+    body: h("dl", { class: "keys" }, KEYS.map(([key, text]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, text)])),
     yes: "Close",
     no: null,
   });

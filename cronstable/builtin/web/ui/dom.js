@@ -1,15 +1,15 @@
-// Elements, made from data. Whatever the API says becomes text here: no markup is ever parsed, and the page's
-// Content-Security-Policy (trusted types) would refuse it.
+// Builds DOM elements. API data always becomes text and is never parsed as markup.
+// The page's Content-Security-Policy enforces this with trusted types.
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** An element. `props`: attributes, `class`, `on` (listeners), `data`; null and false leave an attribute out. */
+/** Create an HTML element. `props` holds attributes (null and false are omitted), `on` listeners and `data`. */
 export function h(tag, props = {}, ...children) {
   return fill(document.createElement(tag), props, children);
 }
 
-/** The same for SVG. */
-export function s(tag, props = {}, ...children) {
+/** Create an SVG element, with the same arguments as `h`. */
+export function svg(tag, props = {}, ...children) {
   return fill(document.createElementNS(SVG, tag), props, children);
 }
 
@@ -24,18 +24,18 @@ function fill(element, props, children) {
   return element;
 }
 
-/** Put `children` in the place of everything in `element`. */
-export function put(element, ...children) {
+/** Replace the children of `element`. */
+export function setChildren(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
   return element;
 }
 
-/** Change an element's text only when it differs: nothing blinks, and no screen reader repeats itself. */
-export function text(element, words) {
-  if (element.textContent !== words) element.textContent = words;
+/** Set an element's text only if it differs, so that screen readers do not repeat it. */
+export function setText(element, text) {
+  if (element.textContent !== text) element.textContent = text;
 }
 
-const PATHS = {
+const ICON_PATHS = {
   ok: "M3 8.5l3.2 3.2L13 4.8",
   failed: "M4 4l8 8M12 4l-8 8",
   running: "M5 3.2l8 4.8-8 4.8z",
@@ -58,29 +58,29 @@ const PATHS = {
   down: "M8 3v8M4.5 7.8L8 11.3l3.5-3.5M3.5 13.5h9",
 };
 
-/** A drawn sign, said by nobody: the words beside it, or the label of its button, say it. */
-export function icon(name) {
+/** Create an icon. Screen readers ignore it, so it needs a label next to it. */
+export function renderIcon(name) {
   const solid = name === "running" || name === "stop" ? " solid" : "";
-  return s(
+  return svg(
     "svg",
     { class: `icon${solid}`, viewBox: "0 0 16 16", "aria-hidden": "true", focusable: "false" },
-    s("path", { d: PATHS[name] ?? PATHS.unknown }),
+    svg("path", { d: ICON_PATHS[name] ?? ICON_PATHS.unknown }),
   );
 }
 
-/** A button with a sign. `words`: what it says, or what it is called when only the sign is shown. */
-export function button(sign, words, press, { quiet = false, bare = false, ...props } = {}) {
+/** Create a button. With `iconOnly`, the label becomes its tooltip and accessible name. */
+export function renderButton(icon, text, onClick, { quiet = false, iconOnly = false, ...props } = {}) {
   return h(
     "button",
     {
       type: "button",
-      class: `${quiet ? "quiet" : ""}${bare ? " icon-only" : ""}`.trim() || null,
-      "aria-label": bare ? words : null,
-      title: bare ? words : null,
+      class: `${quiet ? "quiet" : ""}${iconOnly ? " icon-only" : ""}`.trim() || null,
+      "aria-label": iconOnly ? text : null,
+      title: iconOnly ? text : null,
       ...props,
-      on: { click: press },
+      on: { click: onClick },
     },
-    sign ? icon(sign) : null,
-    bare ? null : h("span", {}, words),
+    icon ? renderIcon(icon) : null,
+    iconOnly ? null : h("span", {}, text),
   );
 }

@@ -1,213 +1,213 @@
-// The output of a job's run, live: numbered lines with terminal colours, a search, and what to do with them.
+// The log tab: the live output of a run, with colours, search and download.
 
 import { jobPath } from "./api.js";
-import { coloured, plain } from "./ansi.js";
-import { button, h, put, text } from "./dom.js";
-import { clock, when } from "./format.js";
+import { renderAnsi, stripEscapes } from "./ansi.js";
+import { renderButton, h, setChildren, setText } from "./dom.js";
+import { formatClock, formatTime } from "./format.js";
 
-const MOST = 5_000; // lines that are kept on the page
-const STILL = 40; // px from the end within which the log counts as followed
+const MAX_LINES = 5_000;
+const FOLLOW_MARGIN_PX = 40; // scrolling further from the end stops following
 
 export class Log {
   #api;
   #name;
-  #only;
-  #ending = null;
+  #fixedRun;
+  #abortController = null;
   #lines = []; // { number, stream, line, at, element }
-  #waiting = [];
+  #pending = [];
   #pattern = null;
   #hits = [];
   #hit = -1;
   #dropped = 0;
   #run = null;
-  #says = "Connecting…"; // what stands above the lines while the connection does
-  #over = false;
+  #statusText = "Connecting…"; // the status line while connected
+  #ended = false;
   #frame = 0;
 
-  /** `only`: the id of the run to show; null for the one that lives or was the last, and then those that follow. */
-  constructor(api, name, only) {
+  /** `fixedRun` is the id of the run to show. With null, the log follows the latest run. */
+  constructor(api, name, fixedRun) {
     this.#api = api;
     this.#name = name;
-    this.#only = only;
+    this.#fixedRun = fixedRun;
   }
 
-  /** The elements; the stream is open until `close`. */
+  /** Return the log's element and open its stream until `close` is called. */
   open() {
-    this.find = h("input", { type: "search", placeholder: "Search (regex)", "aria-label": "Search the log with a regular expression", spellcheck: "false", on: { input: () => this.#search(), keydown: (event) => this.#step(event) } });
-    this.found = h("span", { class: "dim found", role: "status" });
-    this.following = h("input", { type: "checkbox", id: "follow", checked: true, on: { change: () => this.#toEnd() } });
+    this.searchInput = h("input", { type: "search", placeholder: "Search (regex)", "aria-label": "Search the log with a regular expression", spellcheck: "false", on: { input: () => this.#search(), keydown: (event) => this.#handleSearchKey(event) } });
+    this.matchCount = h("span", { class: "dim found", role: "status" });
+    this.following = h("input", { type: "checkbox", id: "follow", checked: true, on: { change: () => this.#scrollToEnd() } });
     this.wrap = h("input", { type: "checkbox", id: "wrap", checked: true, on: { change: () => this.list.classList.toggle("nowrap", !this.wrap.checked) } });
-    this.which = h("p", { class: "dim which", role: "status" }, this.#says);
+    this.status = h("p", { class: "dim log-status", role: "status" }, this.#statusText);
     this.list = h("ol", { class: "lines", tabindex: "0", "aria-label": `Output of ${this.#name}` });
     this.list.addEventListener("scroll", () => {
-      const end = this.list.scrollHeight - this.list.scrollTop - this.list.clientHeight < STILL;
-      if (!end && this.following.checked && !this.steering) this.following.checked = false;
-      this.steering = false;
+      const end = this.list.scrollHeight - this.list.scrollTop - this.list.clientHeight < FOLLOW_MARGIN_PX;
+      if (!end && this.following.checked && !this.autoScrolling) this.following.checked = false;
+      this.autoScrolling = false;
     }, { passive: true });
-    this.begin();
+    this.connect();
     return h(
       "div",
       { class: "log" },
-      h("div", { class: "bar" }, this.find, this.found, h("label", { for: "follow" }, this.following, "follow"), h("label", { for: "wrap" }, this.wrap, "wrap"), button("down", "Download", () => this.#download(), { quiet: true })),
-      this.which,
+      h("div", { class: "bar" }, this.searchInput, this.matchCount, h("label", { for: "follow" }, this.following, "follow"), h("label", { for: "wrap" }, this.wrap, "wrap"), renderButton("down", "Download", () => this.#download(), { quiet: true })),
+      this.status,
       this.list,
     );
   }
 
   close() {
-    this.#ending?.abort();
+    this.#abortController?.abort();
   }
 
-  /** Times are shown in another zone from now on. */
-  rezone() {
+  /** Redraw all times after the time zone has changed. */
+  refreshTimes() {
     for (const { at, element } of this.#lines) {
       if (!at) continue;
-      element.querySelector(".n").title = when(at);
-      text(element.querySelector(".t"), clock(at));
+      element.querySelector(".n").title = formatTime(at);
+      setText(element.querySelector(".t"), formatClock(at));
     }
   }
 
-  /** A run of the job began: go on with it when the one before is over. */
-  started() {
-    if (this.#only === null && this.#over && this.following.checked) this.begin();
+  /** Switch to a run that has just started, if the previous one has ended. */
+  handleRunStart() {
+    if (this.#fixedRun === null && this.#ended && this.following.checked) this.connect();
   }
 
-  /** Read the run that lives, or the last one. */
-  begin() {
+  /** Open the log stream. */
+  connect() {
     this.close();
-    this.#ending = new AbortController();
-    this.#over = false;
-    const { signal } = this.#ending;
-    const hear = (message) => this.#hear(message);
-    const state = (ok) => text(this.which, ok ? this.#says : "Connection lost; coming back…");
-    this.#api.follow(jobPath(this.#name, `/logs${this.#only === null ? "" : `?run=${encodeURIComponent(this.#only)}`}`), { signal, hear, state }).catch((error) => text(this.which, `No log: ${error.message}`));
+    this.#abortController = new AbortController();
+    this.#ended = false;
+    const { signal } = this.#abortController;
+    const onMessage = (message) => this.#onMessage(message);
+    const onConnection = (ok) => setText(this.status, ok ? this.#statusText : "Connection lost; reconnecting…");
+    this.#api.follow(jobPath(this.#name, `/logs${this.#fixedRun === null ? "" : `?run=${encodeURIComponent(this.#fixedRun)}`}`), { signal, onMessage, onConnection }).catch((error) => setText(this.status, `No log: ${error.message}`));
   }
 
-  #hear({ event, data }) {
-    const fact = JSON.parse(data || "{}");
-    if (event === "run") this.#newRun(fact.run_id, fact.started_at);
-    else if (event === "line") this.#add(fact);
-    else if (event === "gap") this.#add({ number: "", stream: "note", line: `lines ${fact.from} to ${fact.to} were overwritten before they could be read` });
+  #onMessage({ event, data }) {
+    const payload = JSON.parse(data || "{}");
+    if (event === "run") this.#beginRun(payload.run_id, payload.started_at);
+    else if (event === "line") this.#add(payload);
+    else if (event === "gap") this.#add({ number: "", stream: "note", line: `lines ${payload.from} to ${payload.to} were overwritten before they could be read` });
     else if (event === "end") {
-      this.#over = true;
-      const none = fact.reason === "no-output" || !(this.#lines.length + this.#waiting.length);
-      const words = fact.reason === "forgotten" ? "what followed is not kept any more" : none ? "no output was kept" : "the output is complete";
-      text(this.which, `${this.#called()}: ${words}.`);
-      return "over";
+      this.#ended = true;
+      const none = payload.reason === "no-output" || !(this.#lines.length + this.#pending.length);
+      const text = payload.reason === "forgotten" ? "the remaining output is no longer available" : none ? "no output was kept" : "the output is complete";
+      setText(this.status, `${this.#describeRun()}: ${text}.`);
+      return "stop";
     }
     return null;
   }
 
-  #newRun(run, startedAt) {
-    if (run && this.#run && run !== this.#run && this.#lines.length + this.#waiting.length) this.#add({ number: "", stream: "note", line: `run ${run}${startedAt ? ` of ${when(startedAt)}` : ""}` });
+  #beginRun(run, startedAt) {
+    if (run && this.#run && run !== this.#run && this.#lines.length + this.#pending.length) this.#add({ number: "", stream: "note", line: `run ${run}${startedAt ? ` of ${formatTime(startedAt)}` : ""}` });
     else this.#clear(); // another run, or the same one from its first line
     this.#run = run;
-    this.#says = run ? `${this.#called()}: ${this.#only === null ? "live" : "reading"}` : "No run yet.";
-    text(this.which, this.#says);
+    this.#statusText = run ? `${this.#describeRun()}: ${this.#fixedRun === null ? "live" : "reading"}` : "No run yet.";
+    setText(this.status, this.#statusText);
   }
 
-  #called() {
+  #describeRun() {
     return this.#run ? `Run ${this.#run}` : "No run yet";
   }
 
   #clear() {
     this.#lines = [];
-    this.#waiting = [];
+    this.#pending = [];
     this.#dropped = 0;
-    put(this.list);
-    this.#mark();
+    setChildren(this.list);
+    this.#updateMatchCount();
   }
 
   #add(line) {
-    this.#waiting.push(line);
-    if (this.#waiting.length > MOST) this.#waiting.shift();
+    this.#pending.push(line);
+    if (this.#pending.length > MAX_LINES) this.#pending.shift();
     if (!this.#frame) this.#frame = requestAnimationFrame(() => { this.#frame = 0; this.#flush(); });
   }
 
   #flush() {
-    const fresh = this.#waiting.splice(0).map((line) => ({ ...line, element: this.#row(line) }));
+    const fresh = this.#pending.splice(0).map((line) => ({ ...line, element: this.#renderLine(line) }));
     this.#lines.push(...fresh);
-    const extra = this.#lines.length - MOST;
+    const extra = this.#lines.length - MAX_LINES;
     if (extra > 0) {
       for (const gone of this.#lines.splice(0, extra)) gone.element.remove();
       this.#dropped += extra;
     }
     this.list.append(...fresh.map((line) => line.element));
     if (this.#pattern) {
-      this.#hits.push(...fresh.filter((line) => this.#test(line)));
-      this.#mark();
+      this.#hits.push(...fresh.filter((line) => this.#markIfMatch(line)));
+      this.#updateMatchCount();
     }
-    if (this.following.checked) this.#toEnd();
+    if (this.following.checked) this.#scrollToEnd();
   }
 
-  #row({ number, stream, line, at }) {
+  #renderLine({ number, stream, line, at }) {
     return h(
       "li",
       { class: `line s-${stream === "stderr" || stream === "note" ? stream : "stdout"}` },
-      h("span", { class: "n", title: at ? when(at) : null }, String(number ?? "")),
-      h("span", { class: "t" }, at ? clock(at) : ""),
-      stream === "stderr" ? h("span", { class: "unseen" }, "stderr: ") : null,
-      h("span", { class: "what" }, coloured(String(line))),
+      h("span", { class: "n", title: at ? formatTime(at) : null }, String(number ?? "")),
+      h("span", { class: "t" }, at ? formatClock(at) : ""),
+      stream === "stderr" ? h("span", { class: "visually-hidden" }, "stderr: ") : null,
+      h("span", { class: "content" }, renderAnsi(String(line))),
     );
   }
 
-  #toEnd() {
+  #scrollToEnd() {
     if (!this.following.checked) return;
-    this.steering = true;
+    this.autoScrolling = true;
     this.list.scrollTop = this.list.scrollHeight;
   }
 
   // -- search ---------------------------------------------------------------------------------------------------------
 
   #search() {
-    const words = this.find.value;
+    const text = this.searchInput.value;
     try {
-      this.#pattern = words ? new RegExp(words, "i") : null;
-      this.find.setAttribute("aria-invalid", "false");
+      this.#pattern = text ? new RegExp(text, "i") : null;
+      this.searchInput.setAttribute("aria-invalid", "false");
     } catch {
-      this.#pattern = null; // not finished yet, or none: nothing is marked
-      this.find.setAttribute("aria-invalid", "true");
+      this.#pattern = null; // an invalid or incomplete pattern matches nothing
+      this.searchInput.setAttribute("aria-invalid", "true");
     }
     this.#hits = [];
     this.#hit = -1;
-    for (const line of this.#lines) if (this.#test(line)) this.#hits.push(line);
-    this.#mark();
-    if (this.#hits.length) this.#show(this.#hits.length - 1);
+    for (const line of this.#lines) if (this.#markIfMatch(line)) this.#hits.push(line);
+    this.#updateMatchCount();
+    if (this.#hits.length) this.#showMatch(this.#hits.length - 1);
   }
 
-  #test(line) {
-    const hit = this.#pattern !== null && this.#pattern.test(plain(String(line.line)));
+  #markIfMatch(line) {
+    const hit = this.#pattern !== null && this.#pattern.test(stripEscapes(String(line.line)));
     line.element.classList.toggle("hit", hit);
     line.element.classList.remove("now");
     return hit;
   }
 
-  #mark() {
+  #updateMatchCount() {
     const count = this.#hits.length;
     const note = this.#dropped ? `${this.#dropped} earlier lines not shown` : "";
-    text(this.found, this.#pattern ? `${this.#hit >= 0 ? `${this.#hit + 1} of ` : ""}${count} ${count === 1 ? "line" : "lines"}` : note);
+    setText(this.matchCount, this.#pattern ? `${this.#hit >= 0 ? `${this.#hit + 1} of ` : ""}${count} ${count === 1 ? "line" : "lines"}` : note);
   }
 
-  #step(event) {
+  #handleSearchKey(event) {
     if (event.key !== "Enter" || !this.#hits.length) return;
     event.preventDefault();
     const by = event.shiftKey ? -1 : 1;
-    this.#show((this.#hit + by + this.#hits.length) % this.#hits.length);
+    this.#showMatch((this.#hit + by + this.#hits.length) % this.#hits.length);
   }
 
-  #show(index) {
+  #showMatch(index) {
     this.#hits[this.#hit]?.element.classList.remove("now");
     this.#hit = index;
     const { element } = this.#hits[index];
     element.classList.add("now");
     this.following.checked = false;
     element.scrollIntoView({ block: "center" });
-    this.#mark();
+    this.#updateMatchCount();
   }
 
   #download() {
-    const words = this.#lines.map(({ at, stream, line }) => `${at ?? ""}\t${stream}\t${plain(String(line))}`).join("\n");
-    const link = h("a", { href: URL.createObjectURL(new Blob([`${words}\n`], { type: "text/plain" })), download: `${this.#name.replace(/[^\w.-]+/g, "_")}-${this.#run ?? "log"}.txt` });
+    const text = this.#lines.map(({ at, stream, line }) => `${at ?? ""}\t${stream}\t${stripEscapes(String(line))}`).join("\n");
+    const link = h("a", { href: URL.createObjectURL(new Blob([`${text}\n`], { type: "text/plain" })), download: `${this.#name.replace(/[^\w.-]+/g, "_")}-${this.#run ?? "log"}.txt` });
     link.click();
     setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
   }

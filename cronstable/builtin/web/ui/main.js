@@ -1,12 +1,12 @@
-// The page: which view is open, what stands above it, and what keys and buttons do.
+// The entry point: routing, the page header, job actions and keyboard shortcuts.
 
-import { Api, Refusal } from "./api.js";
-import { ClusterView, conflictWords, roleOf } from "./cluster.js";
-import { ask, askPause, askToken, showKeys } from "./dialogs.js";
-import { button, h, icon, put, text } from "./dom.js";
+import { Api, ApiError } from "./api.js";
+import { ClusterView, describeConflict, describeRole } from "./cluster.js";
+import { showDialog, askPause, askToken, showKeys } from "./dialogs.js";
+import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
-import { ago, clock, inUtc, localZone, now, time, useUtc } from "./format.js";
+import { formatAge, formatClock, isUtc, getLocalZone, now, renderTime, useUtc } from "./format.js";
 import { IncidentsView } from "./incidents.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
@@ -14,34 +14,34 @@ import { JobsView } from "./table.js";
 import { TimelineView } from "./timeline.js";
 
 const THEMES = ["auto", "light", "dark"];
-const at = (id) => document.getElementById(id);
+const getElement = (id) => document.getElementById(id);
 
 const api = new Api();
 const model = new Model(api);
-const acts = { open: (name, tab) => show(name, tab), run, cancel, pause, resume, close: () => go(current), show, opened: () => drawer.name };
+const actions = { open: (name, tab) => show(name, tab), run, cancel, pause, resume, close: () => navigate(current), show, getOpenJob: () => drawer.name };
 const views = {
-  jobs: new JobsView(model, acts),
+  jobs: new JobsView(model, actions),
   cluster: new ClusterView(model),
-  fleet: new FleetView(model, api, acts),
-  timeline: new TimelineView(model, api, acts),
-  schedule: new PlanningView(model, api, acts),
-  incidents: new IncidentsView(model, api, acts),
+  fleet: new FleetView(model, api, actions),
+  timeline: new TimelineView(model, api, actions),
+  schedule: new PlanningView(model, api, actions),
+  incidents: new IncidentsView(model, api, actions),
 };
-const drawer = new Drawer(at("drawer"), model, api, { ...acts });
+const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
 let current = null;
-let waitsForG = false;
+let afterGKey = false;
 let asking = false;
 
-// -- where we are: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN -------------------------------------------------------------
+// -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN --
 
-function go(view, job = null, tab = null, run = null) {
+function navigate(view, job = null, tab = null, run = null) {
   const hash = `#/${view}${job === null ? "" : `/job/${encodeURIComponent(job)}/${tab ?? "log"}`}${run === null ? "" : `/${encodeURIComponent(run)}`}`;
   if (location.hash !== hash) history.pushState(null, "", hash);
   route();
 }
 
 function show(name, tab, run = null) {
-  go(current, name, tab, run);
+  navigate(current, name, tab, run);
 }
 
 function route() {
@@ -49,16 +49,16 @@ function route() {
   const view = Object.hasOwn(views, name) ? name : "jobs";
   if (view !== current) {
     current = view;
-    put(at("main"), views[view].open());
-    for (const link of at("views").children) link.setAttribute("aria-current", link.dataset.view === view ? "page" : "false");
+    setChildren(getElement("main"), views[view].open());
+    for (const link of getElement("views").children) link.setAttribute("aria-current", link.dataset.view === view ? "page" : "false");
   }
-  if (job) drawer.open(decoded(job), tab, run ? decoded(run) : null);
+  if (job) drawer.open(decode(job), tab, run ? decode(run) : null);
   else drawer.close();
   views.jobs.refresh("jobs");
-  titled();
+  updateTitle();
 }
 
-function decoded(piece) {
+function decode(piece) {
   try {
     return decodeURIComponent(piece);
   } catch {
@@ -66,23 +66,23 @@ function decoded(piece) {
   }
 }
 
-// -- what is done to jobs ---------------------------------------------------------------------------------------------
+// -- job actions --
 
 async function run(name) {
-  await act(name, "start", null, (answer) => `Started ${name}${answer.run_id ? ` (run ${answer.run_id})` : ""}`);
+  await act(name, "start", null, (response) => `Started ${name}${response.run_id ? ` (run ${response.run_id})` : ""}`);
 }
 
 async function cancel(name) {
-  if (model.refused !== null) return say(model.refused, true);
-  if (!model.jobs.get(name)?.running) return say(`${name} does not run`);
-  const sure = await ask({ title: `Cancel ${name}?`, body: h("p", {}, "Its living runs are ended: SIGTERM, and SIGKILL after killTimeout. They are neither reported nor retried."), yes: "Cancel the run", no: "Keep it", danger: true });
-  if (sure) await act(name, "cancel", null, (answer) => `Cancelled ${name}: ${answer.instances} ${answer.instances === 1 ? "run" : "runs"}`);
+  if (model.refused !== null) return showToast(model.refused, true);
+  if (!model.jobs.get(name)?.running) return showToast(`${name} is not running`);
+  const confirmed = await showDialog({ title: `Cancel ${name}?`, body: h("p", {}, "Its active runs get SIGTERM, then SIGKILL after killTimeout. They are neither reported nor retried."), yes: "Cancel the run", no: "Keep it", danger: true });
+  if (confirmed) await act(name, "cancel", null, (response) => `Cancelled ${name}: ${response.instances} ${response.instances === 1 ? "run" : "runs"}`);
   return null;
 }
 
 async function pause(name) {
   if (model.refused !== null) {
-    say(model.refused, true);
+    showToast(model.refused, true);
     return;
   }
   const body = await askPause(name);
@@ -93,109 +93,109 @@ async function resume(name) {
   await act(name, "resume", null, () => `Resumed ${name}`);
 }
 
-async function act(name, verb, body, words) {
-  if (model.refused !== null) return say(model.refused, true);
+async function act(name, verb, body, describe) {
+  if (model.refused !== null) return showToast(model.refused, true);
   try {
-    say(words(await model.act(name, verb, body)));
+    showToast(describe(await model.act(name, verb, body)));
   } catch (error) {
-    if (!(error instanceof Refusal)) throw error;
-    say(`${name}: ${error.message}`, true);
+    if (!(error instanceof ApiError)) throw error;
+    showToast(`${name}: ${error.message}`, true);
   }
   return null;
 }
 
-/** A line that goes away by itself; a failure stays longer. */
-function say(words, wrong = false) {
-  const toast = h("p", { class: wrong ? "toast wrong" : "toast" }, icon(wrong ? "warn" : "ok"), words);
-  at("toasts").append(toast);
-  setTimeout(() => toast.remove(), wrong ? 10_000 : 4_000);
+/** Show a temporary message. Errors stay longer. */
+function showToast(text, isError = false) {
+  const toast = h("p", { class: isError ? "toast error" : "toast" }, renderIcon(isError ? "warn" : "ok"), text);
+  getElement("toasts").append(toast);
+  setTimeout(() => toast.remove(), isError ? 10_000 : 4_000);
 }
 
-// -- what stands above ------------------------------------------------------------------------------------------------
+// -- header and banners --
 
-function lead() {
-  const { words, tone, sign } = roleOf(model.cluster);
+function drawRole() {
+  const { text, tone, icon } = describeRole(model.cluster);
   const { cluster } = model;
-  if (at("lead").dataset.words === words) return;
-  at("lead").dataset.words = words;
-  at("lead").className = `lead ${tone}`;
-  put(at("lead"), words ? [icon(sign), h("span", {}, words)] : null);
-  at("lead").title = cluster?.lease?.fence ? `fence ${cluster.lease.fence}` : "";
+  if (getElement("lead").dataset.text === text) return;
+  getElement("lead").dataset.text = text;
+  getElement("lead").className = `lead ${tone}`;
+  setChildren(getElement("lead"), text ? [renderIcon(icon), h("span", {}, text)] : null);
+  getElement("lead").title = cluster?.lease?.fence ? `fence ${cluster.lease.fence}` : "";
 }
 
-function banners() {
+function drawBanners() {
   const { summary, cluster, contact } = model;
   const all = [];
-  if (!contact.ok) all.push(["contact", "bad", "failed", ["No contact with ", summary?.node_name ?? "the node", " since ", time(contact.since, clock(contact.since)), `: ${contact.reason}. Trying again; what you see is as old as that.`]]);
+  if (!contact.ok) all.push(["contact", "bad", "failed", ["No contact with ", summary?.node_name ?? "the node", " since ", renderTime(contact.since, formatClock(contact.since)), `: ${contact.reason}. Retrying. The data shown is from that time.`]]);
   if (summary?.reload && !summary.reload.ok) {
     const { reload } = summary;
-    all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be read again"), " (", time(reload.at, ago(reload.at)), "). The job set of ", time(reload.last_success), " stays in force.", h("pre", {}, reload.error ?? "")]]);
+    all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be reloaded"), " (", renderTime(reload.at, formatAge(reload.at)), "). The job set of ", renderTime(reload.last_success), " stays active.", h("pre", {}, reload.error ?? "")]]);
   }
   if (cluster?.error) all.push(["backend", "bad", "failed", ["The cluster backend does not work: ", cluster.error]]);
-  if (cluster?.conflict) all.push(["conflict", "bad", "warn", [h("b", {}, "Conflict: "), conflictWords(cluster), ". Leader jobs do not run until it is resolved."]]);
+  if (cluster?.conflict) all.push(["conflict", "bad", "warn", [h("b", {}, "Conflict: "), describeConflict(cluster), ". Leader jobs do not run until it is resolved."]]);
   else if (cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error) all.push(["quorum", "bad", "warn", "No quorum: Leader jobs do not run on this node."]);
   const wanted = new Set(all.map(([key]) => key));
-  for (const banner of [...at("banners").children]) if (!wanted.has(banner.dataset.key)) banner.remove();
-  for (const [key, tone, sign, body] of all) {
-    const content = h("div", { class: "what" }, body);
-    const banner = [...at("banners").children].find((one) => one.dataset.key === key);
-    if (!banner) at("banners").append(h("div", { class: `banner ${tone}`, role: "alert", data: { key } }, icon(sign), content));
+  for (const banner of [...getElement("banners").children]) if (!wanted.has(banner.dataset.key)) banner.remove();
+  for (const [key, tone, icon, body] of all) {
+    const content = h("div", { class: "content" }, body);
+    const banner = [...getElement("banners").children].find((element) => element.dataset.key === key);
+    if (!banner) getElement("banners").append(h("div", { class: `banner ${tone}`, role: "alert", data: { key } }, renderIcon(icon), content));
     else if (banner.lastChild.textContent !== content.textContent) banner.lastChild.replaceWith(content);
   }
   document.body.classList.toggle("lost", !contact.ok);
 }
 
-function link() {
+function drawConnection() {
   const { contact } = model;
-  const [words, tone, title] = !contact.ok ? ["no contact", "bad", "the node does not answer"] : contact.streaming ? ["live", "good", "what happens is shown as it happens"] : ["polling", "warn", "events do not arrive, so the node is asked every few seconds"];
-  at("link").className = `link ${tone}`;
-  at("link").title = title;
-  if (at("link").textContent !== words) put(at("link"), h("span", { class: "dot", "aria-hidden": "true" }), words);
+  const [text, tone, title] = !contact.ok ? ["no contact", "bad", "the node does not answer"] : contact.streaming ? ["live", "good", "changes appear immediately"] : ["polling", "warn", "the event stream is unavailable, so the node is polled every few seconds"];
+  getElement("link").className = `link ${tone}`;
+  getElement("link").title = title;
+  if (getElement("link").textContent !== text) setChildren(getElement("link"), h("span", { class: "dot", "aria-hidden": "true" }), text);
 }
 
-function titled() {
+function updateTitle() {
   const failing = [...model.jobs.values()].filter((job) => job.failing).length;
   const node = model.summary?.node_name;
   document.title = `${failing ? `(${failing} failing) ` : ""}${drawer.name ? `${drawer.name} · ` : ""}${node ? `${node} · ` : ""}cronstable`;
   const colour = !model.contact.ok ? "%23888" : failing ? "%23c4320a" : "%230b7a5b";
-  const sign = failing ? `<text x="8" y="12" font-size="10" font-family="sans-serif" font-weight="bold" text-anchor="middle" fill="white">${Math.min(failing, 99)}</text>` : '<path d="M8 4v4.4l2.8 1.8" fill="none" stroke="white" stroke-width="1.8" stroke-linecap="round"/>';
-  const href = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><circle cx="8" cy="8" r="8" fill="${colour}"/>${sign}</svg>`;
-  const found = document.querySelector("link[rel=icon]");
-  if (found.href !== href) found.setAttribute("href", href);
+  const icon = failing ? `<text x="8" y="12" font-size="10" font-family="sans-serif" font-weight="bold" text-anchor="middle" fill="white">${Math.min(failing, 99)}</text>` : '<path d="M8 4v4.4l2.8 1.8" fill="none" stroke="white" stroke-width="1.8" stroke-linecap="round"/>';
+  const href = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><circle cx="8" cy="8" r="8" fill="${colour}"/>${icon}</svg>`;
+  const favicon = document.querySelector("link[rel=icon]");
+  if (favicon.href !== href) favicon.setAttribute("href", href);
 }
 
-function clockNow() {
-  text(at("zone"), `${clock(now())} ${inUtc() ? "UTC" : localZone()}`);
+function drawClock() {
+  setText(getElement("zone"), `${formatClock(now())} ${isUtc() ? "UTC" : getLocalZone()}`);
 }
 
-function theme(next = localStorage.getItem("cronstable-theme") ?? "auto") {
+function applyTheme(next = localStorage.getItem("cronstable-theme") ?? "auto") {
   const known = THEMES.includes(next) ? next : "auto";
   localStorage.setItem("cronstable-theme", known);
   document.documentElement.dataset.theme = known;
-  put(at("theme"), icon({ auto: "auto", light: "sun", dark: "moon" }[known]));
-  const label = `Colours: ${known === "auto" ? "as the system" : known}`;
-  at("theme").setAttribute("aria-label", label);
-  at("theme").title = label;
+  setChildren(getElement("theme"), renderIcon({ auto: "auto", light: "sun", dark: "moon" }[known]));
+  const label = `Colours: ${known === "auto" ? "system default" : known}`;
+  getElement("theme").setAttribute("aria-label", label);
+  getElement("theme").title = label;
 }
 
-function access() {
-  const { who } = model;
-  at("access").hidden = !who || (!who.authenticated && who.allScopes);
-  if (who) text(at("access"), who.authenticated ? who.label : "sign in");
-  at("access").title = who?.authenticated ? "another token" : "give a token";
+function drawAccess() {
+  const { caller } = model;
+  getElement("access").hidden = !caller || (!caller.authenticated && caller.allScopes);
+  if (caller) setText(getElement("access"), caller.authenticated ? caller.label : "sign in");
+  getElement("access").title = caller?.authenticated ? "change the token" : "enter a token";
 }
 
-async function token(refused) {
+async function promptForToken(refused) {
   if (asking) return;
   asking = true;
-  const given = await askToken(location.host, refused);
+  const token = await askToken(location.host, refused);
   asking = false;
-  if (given) {
-    api.token = given;
+  if (token) {
+    api.token = token;
     await begin();
   } else if (model.locked) {
     drawer.close();
-    put(at("main"), h("div", { class: "empty" }, h("p", {}, "This node shows nothing without a token."), button(null, "Give a token", () => token(false), { class: "primary" })));
+    setChildren(getElement("main"), h("div", { class: "empty" }, h("p", {}, "This node shows nothing without a token."), renderButton(null, "Enter a token", () => promptForToken(false), { class: "primary" })));
     current = null;
   }
 }
@@ -205,49 +205,49 @@ async function begin() {
   await model.start();
 }
 
-// -- listening --------------------------------------------------------------------------------------------------------
+// -- event listeners --
 
-model.addEventListener("change", ({ detail: { what, more } }) => {
-  if (what === "locked") {
+model.addEventListener("change", ({ detail: { change, payload } }) => {
+  if (change === "locked") {
     const refused = api.token !== null;
     api.token = null;
-    token(refused);
+    promptForToken(refused);
     return;
   }
-  if (what === "event") {
-    drawer.event(more);
+  if (change === "event") {
+    drawer.handleEvent(payload);
     return;
   }
-  if (what === "moved") text(at("said"), more);
-  if (what === "summary") {
-    text(at("node"), model.summary.node_name);
-    at("node").title = `cronstable ${model.summary.version}`;
+  if (change === "moved") setText(getElement("announcement"), payload);
+  if (change === "summary") {
+    setText(getElement("node"), model.summary.node_name);
+    getElement("node").title = `cronstable ${model.summary.version}`;
   }
-  lead();
-  banners();
-  link();
-  access();
-  titled();
+  drawRole();
+  drawBanners();
+  drawConnection();
+  drawAccess();
+  updateTitle();
   drawer.refresh();
-  views[current]?.refresh(what);
-  if (what === "summary" && current === "jobs" && !model.jobs.size) views.jobs.refresh("set");
+  views[current]?.refresh(change);
+  if (change === "summary" && current === "jobs" && !model.jobs.size) views.jobs.refresh("set");
 });
 
 document.addEventListener("keydown", (event) => {
   const typing = event.target.closest("input, select, textarea, dialog");
-  if (event.key === "Escape" && !typing && drawer.name !== null) go(current);
+  if (event.key === "Escape" && !typing && drawer.name !== null) navigate(current);
   if (event.ctrlKey || event.metaKey || event.altKey || (typing && event.target.type !== "checkbox")) return;
-  if (waitsForG) {
-    waitsForG = false;
+  if (afterGKey) {
+    afterGKey = false;
     const view = { j: "jobs", c: "cluster", f: "fleet", t: "timeline", s: "schedule", i: "incidents" }[event.key];
-    if (view) go(view);
+    if (view) navigate(view);
     event.preventDefault();
   } else if (event.key === "g") {
-    waitsForG = true;
-    setTimeout(() => { waitsForG = false; }, 1500);
+    afterGKey = true;
+    setTimeout(() => { afterGKey = false; }, 1500);
   } else if (event.key === "?") {
     showKeys();
-  } else if (!at("drawer").contains(event.target) && views[current]?.key?.(event)) {
+  } else if (!getElement("drawer").contains(event.target) && views[current]?.handleKey?.(event)) {
     event.preventDefault();
   }
 });
@@ -256,28 +256,28 @@ window.addEventListener("popstate", route);
 window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => (document.hidden ? model.sleep() : model.wake()));
 
-put(at("views"), Object.entries(views).map(([name, view]) => h("a", { href: `#/${name}`, data: { view: name }, on: { click: (event) => { event.preventDefault(); go(name); } } }, view.title)));
-put(at("help"), icon("help"));
-at("help").setAttribute("aria-label", "Keys");
-at("help").title = "Keys (?)";
-at("help").addEventListener("click", showKeys);
-at("zone").title = "the zone of all times: press to change";
-at("zone").addEventListener("click", () => {
-  useUtc(!inUtc());
-  clockNow();
-  banners();
+setChildren(getElement("views"), Object.entries(views).map(([name, view]) => h("a", { href: `#/${name}`, data: { view: name }, on: { click: (event) => { event.preventDefault(); navigate(name); } } }, view.title)));
+setChildren(getElement("help"), renderIcon("help"));
+getElement("help").setAttribute("aria-label", "Keys");
+getElement("help").title = "Keys (?)";
+getElement("help").addEventListener("click", showKeys);
+getElement("zone").title = "switch between UTC and local time";
+getElement("zone").addEventListener("click", () => {
+  useUtc(!isUtc());
+  drawClock();
+  drawBanners();
   for (const element of document.querySelectorAll("[data-due]")) delete element.dataset.due;
-  drawer.rezone();
+  drawer.refreshTimes();
   views[current]?.refresh("zone");
 });
-at("theme").addEventListener("click", () => theme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]));
-at("access").addEventListener("click", () => token(false));
+getElement("theme").addEventListener("click", () => applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]));
+getElement("access").addEventListener("click", () => promptForToken(false));
 
-theme();
-clockNow();
-link();
+applyTheme();
+drawClock();
+drawConnection();
 setInterval(() => {
-  clockNow();
+  drawClock();
   views[current]?.tick?.();
 }, 1000);
 route();

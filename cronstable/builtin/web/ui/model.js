@@ -1,37 +1,37 @@
-// What the page knows: the node, its jobs, its cluster. Views listen for `change`; nothing here draws.
+// The page's data about the node, its jobs and its cluster. Views listen for the `change` event.
 
-import { Refusal, jobPath } from "./api.js";
-import { learnClock, now } from "./format.js";
+import { ApiError, jobPath } from "./api.js";
+import { syncClock, now } from "./format.js";
 
-const SLOW = 30_000; // ms between two looks at all jobs, when there are many
-const FEW = 500; // jobs, up to which the list is looked at every QUICK
-const QUICK = 4_000; // ms
-const ONE_BY_ONE = 12; // jobs that are asked for by name; of more the whole list is asked for
-const CLUSTER = 1_000; // ms between two looks at the cluster, for its ages and where no events arrive
-const SUMMARY = 5_000; // ms between two looks at the figures
+const SLOW_POLL_MS = 30_000;
+const MAX_JOBS_FOR_FAST_POLL = 500; // with more jobs, the list is polled slowly
+const FAST_POLL_MS = 4_000;
+const MAX_SINGLE_FETCHES = 12; // if more jobs are stale, the whole list is fetched
+const CLUSTER_POLL_MS = 1_000; // updates ages, and covers for missing events
+const SUMMARY_POLL_MS = 5_000;
 
-const HANDOVER = new Set(["catch-up-off", "claim-taken", "claimed-not-started", "coalesced", "due-before-term", "fenced", "log-full", "outside-window", "started-unclaimed", "store-unavailable"]);
-const KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded";
+const HANDOVER_REASONS = new Set(["catch-up-off", "claim-taken", "claimed-not-started", "coalesced", "due-before-term", "fenced", "log-full", "outside-window", "started-unclaimed", "store-unavailable"]);
+const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded";
 
-/** What a job is doing, in one word, and the sign and colour for it. */
+/** The label, icon and colour tone of each job state. */
 export const STATES = {
-  running: { words: "running", sign: "running", tone: "run" },
-  failed: { words: "failed", sign: "failed", tone: "bad" },
-  retrying: { words: "retrying", sign: "waiting", tone: "bad" },
-  ok: { words: "ok", sign: "ok", tone: "good" },
-  cancelled: { words: "cancelled", sign: "cancelled", tone: "warn" },
-  unknown: { words: "unknown", sign: "unknown", tone: "warn" },
-  skipped: { words: "skipped", sign: "skipped", tone: "dim" },
-  waiting: { words: "waiting", sign: "waiting", tone: "run" },
-  pending: { words: "no run yet", sign: "waiting", tone: "dim" },
-  paused: { words: "paused", sign: "paused", tone: "warn" },
-  off: { words: "disabled", sign: "off", tone: "dim" },
+  running: { text: "running", icon: "running", tone: "run" },
+  failed: { text: "failed", icon: "failed", tone: "bad" },
+  retrying: { text: "retrying", icon: "waiting", tone: "bad" },
+  ok: { text: "ok", icon: "ok", tone: "good" },
+  cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
+  unknown: { text: "unknown", icon: "unknown", tone: "warn" },
+  skipped: { text: "skipped", icon: "skipped", tone: "dim" },
+  waiting: { text: "waiting", icon: "waiting", tone: "run" },
+  pending: { text: "no run yet", icon: "waiting", tone: "dim" },
+  paused: { text: "paused", icon: "paused", tone: "warn" },
+  off: { text: "disabled", icon: "off", tone: "dim" },
 };
 
 export const OUTCOMES = { success: "ok", failure: "failed", cancelled: "cancelled", unknown: "unknown", skipped: "skipped" };
 
-/** The state of a job, from its entry. */
-export function stateOf(entry) {
+/** Return the key in STATES for a job entry. */
+export function getState(entry) {
   if (entry.running) return "running";
   if (!entry.enabled) return "off";
   if (entry.paused) return "paused";
@@ -41,19 +41,19 @@ export function stateOf(entry) {
 }
 
 export class Model extends EventTarget {
-  jobs = new Map(); // name to entry, each with `due` (ms by the clock of the node, null) and `state`
+  jobs = new Map(); // entries by name, with `state` and `due` (ms on the node's clock, or null) added
   summary = null;
   cluster = null;
-  who = null; // null as long as the node has not said who asks
-  reasons = null; // what codes of reasons mean; null as long as the node has not said so
-  handover = []; // what was started late or skipped around changes of leadership, newest first
-  moves = []; // changes of leadership and quorum since the page was opened, newest first
+  caller = null; // the response of GET /whoami; null until loaded
+  reasons = null; // explanations by reason code; null until loaded
+  handover = []; // occurrences started late or skipped during handovers, newest first
+  transitions = []; // changes of leadership and quorum since the page was opened, newest first
   contact = { ok: true, since: now(), streaming: false, reason: "" };
-  version = 0; // counts changes of the set or the entries of jobs
+  version = 0; // incremented whenever a job changes
   #api;
-  #wanted = new Set();
+  #stale = new Set();
   #locked = false;
-  #ending = null;
+  #abortController = null;
   #stream = null;
   #busy = false;
 
@@ -63,238 +63,238 @@ export class Model extends EventTarget {
     api.addEventListener("unauthorized", () => this.#lock());
   }
 
-  /** Begin to look, and go on until the page is left or a token is needed. */
+  /** Poll the node until the page is closed or a token is needed. */
   async start() {
-    this.#ending?.abort();
-    this.#ending = new AbortController();
+    this.#abortController?.abort();
+    this.#abortController = new AbortController();
     this.#locked = false;
-    const { signal } = this.#ending;
-    this.who = null;
-    await this.#attempt(() => this.#meet(signal));
+    const { signal } = this.#abortController;
+    this.caller = null;
+    await this.#attempt(() => this.#fetchCallerAndReasons(signal));
     if (this.#locked) return;
-    this.#every(() => QUICK, () => this.#meet(signal), signal);
-    await this.#attempt(() => this.#lookAtSummary()); // first, for its clock
-    this.#every(() => SUMMARY, () => this.#lookAtSummary(), signal);
-    this.#every(() => CLUSTER, () => this.#lookAtCluster(), signal);
-    this.#every(() => (this.jobs.size > FEW ? SLOW : QUICK), () => this.lookAtJobs(), signal);
-    this.#every(() => 1_000, () => this.#lookAtWanted(), signal);
+    this.#poll(() => FAST_POLL_MS, () => this.#fetchCallerAndReasons(signal), signal);
+    await this.#attempt(() => this.#fetchSummary()); // first, for its clock
+    this.#poll(() => SUMMARY_POLL_MS, () => this.#fetchSummary(), signal);
+    this.#poll(() => CLUSTER_POLL_MS, () => this.#fetchCluster(), signal);
+    this.#poll(() => (this.jobs.size > MAX_JOBS_FOR_FAST_POLL ? SLOW_POLL_MS : FAST_POLL_MS), () => this.fetchJobs(), signal);
+    this.#poll(() => 1_000, () => this.#fetchStaleJobs(), signal);
     if (!document.hidden) this.#listen();
   }
 
-  /** Nobody looks: give the stream's connection back, of which a browser has six for all its pages of one node. */
+  /** Close the event stream while the tab is hidden. Browsers allow only six connections per host. */
   sleep() {
     this.#stream?.abort();
   }
 
-  /** Somebody looks again. */
+  /** Reopen the event stream and refresh the data when the tab becomes visible. */
   wake() {
-    if (this.#locked || this.#ending === null) return;
+    if (this.#locked || this.#abortController === null) return;
     this.#listen();
-    for (const look of [() => this.#lookAtCluster(), () => this.#lookAtSummary(), () => this.lookAtJobs()]) this.#attempt(look);
+    for (const load of [() => this.#fetchCluster(), () => this.#fetchSummary(), () => this.fetchJobs()]) this.#attempt(load);
   }
 
-  /** Whether a token is needed first. */
+  /** True while the page waits for a token. */
   get locked() {
     return this.#locked;
   }
 
-  /** Why this caller may not start, cancel and pause; null when it may. */
+  /** The reason why the user may not start, cancel or pause jobs, or null if they may. */
   get refused() {
-    if (this.who === null) return "it is not known yet what you may do";
-    return this.who.scopes.includes("control") ? null : "your token may only look";
+    if (this.caller === null) return "your permissions are still loading";
+    return this.caller.scopes.includes("control") ? null : "your token is read-only";
   }
 
-  /** A code of a reason in words. */
-  because(reason) {
-    if (this.reasons === null) return "for a reason whose words are not here yet";
-    return this.reasons[reason] ?? "for a reason that this page has no words for";
+  /** Return the explanation of a reason code. */
+  explainReason(reason) {
+    if (this.reasons === null) return "the explanation is still loading";
+    return this.reasons[reason] ?? "unknown reason";
   }
 
-  /** Ask for a job's entry soon. */
-  want(name) {
-    this.#wanted.add(name);
+  /** Mark a job's entry as stale, so that it is fetched soon. */
+  invalidate(name) {
+    this.#stale.add(name);
   }
 
-  /** Do something to a job; its entry is asked for at once. Throws Refusal. */
+  /** Send a command for a job and refresh its entry. Throws an ApiError. */
   async act(name, verb, body = null) {
-    const answer = await this.#api.post(jobPath(name, `/${verb}`), body);
-    await this.#lookAt(name);
-    return answer;
+    const response = await this.#api.post(jobPath(name, `/${verb}`), body);
+    await this.#fetchJob(name);
+    return response;
   }
 
-  /** Take over the whole list. */
-  async lookAtJobs() {
-    const asked = now();
+  /** Fetch the whole job list. */
+  async fetchJobs() {
+    const requestedAt = now();
     const list = await this.#api.get("jobs?words=true");
     if (list === this.list) return;
     this.list = list;
     const before = this.jobs;
-    this.jobs = new Map(list.map((entry) => [entry.name, this.#dress(entry, asked)]));
+    this.jobs = new Map(list.map((entry) => [entry.name, this.#addDerivedFields(entry, requestedAt)]));
     const first = !this.version;
     this.version += 1;
-    this.#tell(!first && before.size === this.jobs.size && list.every((entry) => before.has(entry.name)) ? "jobs" : "set");
+    this.#notify(!first && before.size === this.jobs.size && list.every((entry) => before.has(entry.name)) ? "jobs" : "set");
   }
 
-  #dress(entry, asked) {
-    const due = typeof entry.scheduled_in === "number" ? Math.round(asked / 1000 + entry.scheduled_in) * 1000 : null;
-    return { ...entry, due, state: stateOf(entry), late: entry.sla?.state === "late" };
+  #addDerivedFields(entry, requestedAt) {
+    const due = typeof entry.scheduled_in === "number" ? Math.round(requestedAt / 1000 + entry.scheduled_in) * 1000 : null;
+    return { ...entry, due, state: getState(entry), late: entry.sla?.state === "late" };
   }
 
-  async #lookAt(name) {
-    const asked = now();
+  async #fetchJob(name) {
+    const requestedAt = now();
     try {
       const entry = await this.#api.get(jobPath(name));
-      this.jobs.set(name, this.#dress(entry, asked));
+      this.jobs.set(name, this.#addDerivedFields(entry, requestedAt));
       this.list = null;
     } catch (error) {
       if (error.status !== 404) throw error;
       this.jobs.delete(name);
     }
     this.version += 1;
-    this.#tell("jobs");
+    this.#notify("jobs");
   }
 
-  async #lookAtWanted() {
-    const names = [...this.#wanted].filter((name) => this.jobs.has(name));
-    this.#wanted.clear();
-    const many = names.length > ONE_BY_ONE;
-    if (!names.length || (many && this.#busy)) return false; // nothing is asked
+  async #fetchStaleJobs() {
+    const names = [...this.#stale].filter((name) => this.jobs.has(name));
+    this.#stale.clear();
+    const many = names.length > MAX_SINGLE_FETCHES;
+    if (!names.length || (many && this.#busy)) return false; // no request was sent
     if (many) {
-      this.#busy = true; // a long list costs the node something: never two at a time, and a rest in between
-      setTimeout(() => { this.#busy = false; }, Math.max(QUICK, this.jobs.size * 3));
-      await this.lookAtJobs();
+      this.#busy = true; // a long list is expensive for the node, so wait between fetches
+      setTimeout(() => { this.#busy = false; }, Math.max(FAST_POLL_MS, this.jobs.size * 3));
+      await this.fetchJobs();
     } else {
-      await Promise.all(names.map((name) => this.#lookAt(name)));
+      await Promise.all(names.map((name) => this.#fetchJob(name)));
     }
     return true;
   }
 
-  /** Who asks and what reasons mean does not change: it is asked for until it is known. */
-  async #meet(signal) {
-    if (this.who !== null && this.reasons !== null) return false; // nothing is asked
-    const [who, reasons] = await Promise.allSettled([this.who ?? this.#api.get("whoami"), this.reasons ?? this.#api.get("ui/reasons.json")]);
-    if (signal.aborted) return false; // it was asked with another token
-    this.who = who.value ?? null;
+  /** Fetch the caller and the reason texts, unless both are already loaded. */
+  async #fetchCallerAndReasons(signal) {
+    if (this.caller !== null && this.reasons !== null) return false; // no request was sent
+    const [caller, reasons] = await Promise.allSettled([this.caller ?? this.#api.get("whoami"), this.reasons ?? this.#api.get("ui/reasons.json")]);
+    if (signal.aborted) return false; // the token has changed
+    this.caller = caller.value ?? null;
     this.reasons = reasons.value ?? null;
-    this.#tell("who");
-    for (const { reason } of [who, reasons]) if (reason) throw reason;
+    this.#notify("caller");
+    for (const { reason } of [caller, reasons]) if (reason) throw reason;
     return true;
   }
 
-  async #lookAtSummary() {
-    const asked = Date.now();
+  async #fetchSummary() {
+    const requestedAt = Date.now();
     this.summary = await this.#api.get("summary");
-    learnClock(this.summary.generated_at, asked);
-    this.#tell("summary");
+    syncClock(this.summary.generated_at, requestedAt);
+    this.#notify("summary");
   }
 
-  async #lookAtCluster() {
-    const seen = await this.#api.get("cluster");
+  async #fetchCluster() {
+    const current = await this.#api.get("cluster");
     const before = this.cluster;
-    this.cluster = seen;
-    if (before) this.#note(before, seen);
-    this.#tell("cluster");
+    this.cluster = current;
+    if (before) this.#recordTransitions(before, current);
+    this.#notify("cluster");
   }
 
-  #note(before, after) {
+  #recordTransitions(before, after) {
     const at = new Date(now()).toISOString();
     const notes = [];
-    if (before.leader !== after.leader) notes.push(after.leader ? `${after.leader} leads` : "nobody leads");
+    if (before.leader !== after.leader) notes.push(after.leader ? `${after.leader} leads` : "no leader");
     if (before.quorate !== after.quorate) notes.push(after.quorate ? "this node has quorum" : "this node has no quorum");
     if (before.conflict !== after.conflict) notes.push(after.conflict ? "the nodes disagree" : "the nodes agree again");
     if (!notes.length) return;
-    this.moves.unshift(...notes.map((words) => ({ at, words })));
-    this.moves.length = Math.min(this.moves.length, 50);
-    this.#tell("moved", notes.join(", "));
+    this.transitions.unshift(...notes.map((text) => ({ at, text })));
+    this.transitions.length = Math.min(this.transitions.length, 50);
+    this.#notify("moved", notes.join(", "));
   }
 
-  /** Events only say where to look: what is shown is always what the documents say. */
+  /** Listen for events. An event only triggers a fetch, so missed events need no replay. */
   #listen() {
     this.#stream?.abort();
-    const mine = new AbortController();
-    this.#stream = mine;
-    const signal = AbortSignal.any([mine.signal, this.#ending.signal]);
-    const hear = ({ event, data }) => {
-      const fact = parsed(data);
-      if (typeof fact.job === "string") {
-        this.want(fact.job);
-        if (fact.trigger === "catchup" && event === "started") this.#remember("catch-up", fact);
-        if (event === "skipped" && HANDOVER.has(fact.reason)) this.#remember(fact.reason, fact);
-        this.#tell("event", { event, ...fact });
+    const controller = new AbortController();
+    this.#stream = controller;
+    const signal = AbortSignal.any([controller.signal, this.#abortController.signal]);
+    const onMessage = ({ event, data }) => {
+      const payload = parsePayload(data);
+      if (typeof payload.job === "string") {
+        this.invalidate(payload.job);
+        if (payload.trigger === "catchup" && event === "started") this.#recordHandover("catch-up", payload);
+        if (event === "skipped" && HANDOVER_REASONS.has(payload.reason)) this.#recordHandover(payload.reason, payload);
+        this.#notify("event", { event, ...payload });
       } else if (event === "leadership" || event === "quorum" || event === "cluster") {
-        this.#attempt(() => this.#lookAtCluster());
+        this.#attempt(() => this.#fetchCluster());
       } else if (event === "reloaded" || event === "reset") {
-        this.#attempt(() => this.#lookAtSummary());
-        this.#attempt(() => this.lookAtJobs());
+        this.#attempt(() => this.#fetchSummary());
+        this.#attempt(() => this.fetchJobs());
       }
     };
-    const state = (streaming) => {
+    const onConnection = (streaming) => {
       if (signal.aborted && streaming) return;
-      if (streaming && !this.contact.streaming) this.#attempt(() => this.lookAtJobs()); // what was missed meanwhile
+      if (streaming && !this.contact.streaming) this.#attempt(() => this.fetchJobs()); // catch up on missed changes
       this.contact = { ...this.contact, streaming };
-      this.#tell("contact");
-      if (!streaming) this.#attempt(() => this.#lookAtCluster()); // is the node still there?
+      this.#notify("contact");
+      if (!streaming) this.#attempt(() => this.#fetchCluster()); // check that the node is reachable
     };
-    this.#api.follow(`events?kinds=${KINDS}`, { signal, hear, state }).catch(() => {}).finally(() => {
-      if (mine !== this.#stream) return; // another one took over
-      state(false);
+    this.#api.follow(`events?kinds=${EVENT_KINDS}`, { signal, onMessage, onConnection }).catch(() => {}).finally(() => {
+      if (controller !== this.#stream) return; // a newer stream has replaced this one
+      onConnection(false);
     });
   }
 
-  #remember(reason, { job, scheduled_at: due }) {
+  #recordHandover(reason, { job, scheduled_at: due }) {
     this.handover.unshift({ reason, job, due, at: new Date(now()).toISOString() });
     this.handover.length = Math.min(this.handover.length, 100);
-    this.#tell("handover");
+    this.#notify("handover");
   }
 
-  /** Look again and again; a page that nobody sees looks seldom. */
-  async #every(delay, look, signal) {
+  /** Call `load` repeatedly. A hidden tab polls ten times less often. */
+  async #poll(delay, load, signal) {
     while (!signal.aborted) {
-      await this.#attempt(look);
+      await this.#attempt(load);
       const rest = document.hidden ? 10 * delay() : delay();
       await new Promise((resolve) => setTimeout(resolve, rest));
     }
   }
 
-  async #attempt(look) {
+  async #attempt(load) {
     if (this.#locked) return;
     try {
-      const asked = await look();
-      if (!this.contact.ok && asked !== false) {
+      const requested = await load();
+      if (!this.contact.ok && requested !== false) {
         this.contact = { ...this.contact, ok: true, since: now(), reason: "" };
-        this.#tell("contact");
-        this.#tell("back");
+        this.#notify("contact");
+        this.#notify("back");
       }
     } catch (error) {
-      this.#lost(error);
+      this.#handleError(error);
     }
   }
 
-  #lost(error) {
-    if (!(error instanceof Refusal)) throw error;
+  #handleError(error) {
+    if (!(error instanceof ApiError)) throw error;
     if (error.status === 401) return;
     if (this.contact.ok && (error.status === 0 || error.status >= 500)) {
       this.contact = { ...this.contact, ok: false, since: now(), reason: error.message };
-      this.#tell("contact");
+      this.#notify("contact");
     }
   }
 
   #lock() {
     if (this.#locked) return;
     this.#locked = true;
-    this.#ending?.abort();
-    this.#tell("locked");
+    this.#abortController?.abort();
+    this.#notify("locked");
   }
 
-  #tell(what, more = null) {
-    this.dispatchEvent(new CustomEvent("change", { detail: { what, more } }));
+  #notify(change, payload = null) {
+    this.dispatchEvent(new CustomEvent("change", { detail: { change, payload } }));
   }
 }
 
-function parsed(data) {
+function parsePayload(data) {
   try {
-    const fact = JSON.parse(data);
-    return typeof fact === "object" && fact !== null ? fact : {};
+    const payload = JSON.parse(data);
+    return typeof payload === "object" && payload !== null ? payload : {};
   } catch {
     return {};
   }

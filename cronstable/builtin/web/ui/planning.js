@@ -1,142 +1,142 @@
-// The view of what comes: the next runs, how crowded each minute of the next day is and where there is room, the week.
+// The Schedule view: the next runs, starts per minute, free slots and the coming week.
 
-import { button, h, put, text } from "./dom.js";
-import { clock, inUtc, localZone, now, span, time, when } from "./format.js";
+import { renderButton, h, setChildren, setText } from "./dom.js";
+import { formatClock, isUtc, getLocalZone, now, formatSpan, renderTime, formatTime } from "./format.js";
 
-const SHOWN = 12; // runs that come next
-const EVERY = 60; // seconds between two looks
-const DAY = 86_400_000; // ms
+const MAX_NEXT_RUNS = 12;
+const POLL_SECONDS = 60;
+const DAY_MS = 86_400_000;
 const DAYS = 7;
-const OFTEN = 200; // events of one job that are asked for: one that fills them is due too often to be drawn
-const ALL = 5_000; // events that a node gives at most
-const A_DAY = 10; // jobs that are shown in one day
-const HOUR = 3_600_000; // ms
+const MAX_EVENTS_PER_JOB = 200; // a job that reaches this limit is left out of the week
+const MAX_EVENTS = 5_000; // the API's limit
+const MAX_JOBS_PER_DAY = 10;
+const HOUR_MS = 3_600_000;
 
 export class PlanningView {
   title = "Schedule";
   #model;
   #api;
-  #acts;
-  #count = 0;
+  #actions;
+  #ticks = 0;
   #plan = null;
   #shown = [];
 
-  constructor(model, api, acts) {
+  constructor(model, api, actions) {
     this.#model = model;
     this.#api = api;
-    this.#acts = acts;
+    this.#actions = actions;
   }
 
   open() {
-    this.#count = 0;
+    this.#ticks = 0;
     this.#plan = null;
     this.next = h("tbody", {});
     this.grid = h("div", { class: "minutes" });
-    this.note = h("p", { class: "dim", role: "status" }, "Looking…");
+    this.note = h("p", { class: "dim", role: "status" }, "Loading…");
     this.room = h("div", {});
     this.week = h("div", { class: "week" });
     this.often = h("p", { class: "dim" });
     this.refresh("jobs");
-    this.#look();
+    this.#load();
     return h("section", { "aria-label": "Schedule" },
       h("div", { class: "cards" },
-        h("div", { class: "card wide" }, h("h2", {}, "Next"), h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "The next runs" }, h("table", { class: "plain" }, h("thead", {}, h("tr", {}, ["Job", "In", "At"].map((words) => h("th", { scope: "col" }, words)))), this.next))),
+        h("div", { class: "card wide" }, h("h2", {}, "Next"), h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "The next runs" }, h("table", { class: "plain" }, h("thead", {}, h("tr", {}, ["Job", "In", "At"].map((text) => h("th", { scope: "col" }, text)))), this.next))),
         h("div", { class: "card wide" }, h("h2", {}, "Starts in each minute of the next day"), this.grid, this.note),
-        h("div", { class: "card wide" }, h("h2", {}, "Where there is room"), this.room),
-        h("div", { class: "card wide" }, h("h2", {}, "The next seven days"), this.week, this.often, h("p", {}, button("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true })))));
+        h("div", { class: "card wide" }, h("h2", {}, "Least busy times"), this.room),
+        h("div", { class: "card wide" }, h("h2", {}, "The next seven days"), this.week, this.often, h("p", {}, renderButton("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true })))));
   }
 
-  refresh(what) {
+  refresh(change) {
     if (!this.next) return;
-    if (what === "zone" && this.#plan) this.#look();
-    if (what !== "jobs" && what !== "set" && what !== "zone") return;
-    const due = [...this.#model.jobs.values()].filter((job) => job.due !== null && !job.paused).sort((a, b) => a.due - b.due || a.name.localeCompare(b.name, "en", { numeric: true })).slice(0, SHOWN);
+    if (change === "zone" && this.#plan) this.#load();
+    if (change !== "jobs" && change !== "set" && change !== "zone") return;
+    const due = [...this.#model.jobs.values()].filter((job) => job.due !== null && !job.paused).sort((a, b) => a.due - b.due || a.name.localeCompare(b.name, "en", { numeric: true })).slice(0, MAX_NEXT_RUNS);
     this.#shown = due;
-    const key = JSON.stringify([due.map((job) => [job.name, job.due]), inUtc(), this.#model.version > 0]);
+    const key = JSON.stringify([due.map((job) => [job.name, job.due]), isUtc(), this.#model.version > 0]);
     if (this.next.dataset.key === key) return;
     this.next.dataset.key = key;
-    put(this.next, due.length ? due.map((job) => h("tr", {}, h("th", { scope: "row" }, this.#name(job.name)), h("td", { class: "number" }, h("span", { data: { until: job.due } }, left(job.due))), h("td", {}, time(job.due))))
-      : h("tr", {}, h("td", { class: "dim" }, this.#model.version ? "Nothing is due." : "Looking…")));
+    setChildren(this.next, due.length ? due.map((job) => h("tr", {}, h("th", { scope: "row" }, this.#renderJobLink(job.name)), h("td", { class: "number" }, h("span", { data: { until: job.due } }, formatCountdown(job.due))), h("td", {}, renderTime(job.due))))
+      : h("tr", {}, h("td", { class: "dim" }, this.#model.version ? "Nothing is due." : "Loading…")));
   }
 
   tick() {
     for (const element of this.next?.querySelectorAll("[data-until]") ?? []) {
-      text(element, left(Number(element.dataset.until)));
+      setText(element, formatCountdown(Number(element.dataset.until)));
     }
-    for (const { name, due } of this.#shown) if (due <= now() - 1_000) this.#model.want(name);
-    this.#count += 1;
-    if (this.#count % EVERY === 0) this.#look();
+    for (const { name, due } of this.#shown) if (due <= now() - 1_000) this.#model.invalidate(name);
+    this.#ticks += 1;
+    if (this.#ticks % POLL_SECONDS === 0) this.#load();
   }
 
-  #name(name) {
-    return h("button", { type: "button", class: "name", on: { click: () => this.#acts.open(name, "schedule") } }, name);
+  #renderJobLink(name) {
+    return h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "schedule") } }, name);
   }
 
-  async #look() {
-    const zone = encodeURIComponent(inUtc() ? "UTC" : localZone());
+  async #load() {
+    const zone = encodeURIComponent(isUtc() ? "UTC" : getLocalZone());
     try {
       const [pressure, hourly, daily, calendar] = await Promise.all([
         this.#api.get("schedule/pressure"), this.#api.get(`schedule/suggest?every=hour&count=3&timezone=${zone}`), this.#api.get(`schedule/suggest?every=day&count=3&timezone=${zone}`),
-        this.#api.text(`calendar.ics?days=${DAYS}&limit=${OFTEN}`),
+        this.#api.text(`calendar.ics?days=${DAYS}&limit=${MAX_EVENTS_PER_JOB}`),
       ]);
-      this.#plan = { pressure, hourly, daily, events: eventsOf(calendar) };
+      this.#plan = { pressure, hourly, daily, events: parseCalendar(calendar) };
     } catch (error) {
-      put(this.note, error.message);
+      setChildren(this.note, error.message);
       return;
     }
     if (this.grid.isConnected) this.#draw();
   }
 
-  /** With the token of this tab, which a plain link would not send. */
+  /** Download the calendar with fetch, because a plain link would not send the token. */
   async #download() {
     try {
       const link = h("a", { href: URL.createObjectURL(new Blob([await this.#api.text(`calendar.ics?days=${DAYS}`)], { type: "text/calendar" })), download: "cronstable.ics" });
       link.click();
       setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
     } catch (error) {
-      put(this.often, error.message);
+      setChildren(this.often, error.message);
     }
   }
 
   #draw() {
     const { pressure, hourly, daily, events } = this.#plan;
-    put(this.grid, hours(pressure));
-    const [most] = pressure.busiest;
-    put(this.note, most ? ["The fullest minute is ", time(most.at), ` with ${most.count} ${most.count === 1 ? "job" : "jobs"}: ${most.jobs.slice(0, 3).join(", ")}${most.count > Math.min(most.jobs.length, 3) ? " and others" : ""}.`, pressure.whole ? "" : " There are too many schedules to look at all of them."] : "Nothing starts in the next day.");
-    put(this.room, [["Once an hour", hourly], ["Once a day", daily]].map(([words, { suggestions, timezone }]) => h("p", {}, `${words}: `, suggestions.map(({ schedule, load }, index) => [index ? ", " : "", h("code", {}, schedule), h("span", { class: "dim" }, ` (${load ? `${load} ${load === 1 ? "start" : "starts"}` : "free"})`)]), h("span", { class: "dim" }, ` in ${timezone}`))));
-    const { days, often } = weekOf(events, OFTEN);
-    put(this.week, days.map(([day, jobs]) => this.#day(day, jobs)));
-    put(this.often, often.length ? `Too often to be drawn: ${often.slice(0, A_DAY).join(", ")}${often.length > A_DAY ? ` and ${often.length - A_DAY} more` : ""}.` : null, events.length >= ALL ? ` Only the first ${ALL} runs are looked at.` : null);
+    setChildren(this.grid, renderHeatMap(pressure));
+    const [peak] = pressure.busiest;
+    setChildren(this.note, peak ? ["The busiest minute is ", renderTime(peak.at), ` with ${peak.count} ${peak.count === 1 ? "job" : "jobs"}: ${peak.jobs.slice(0, 3).join(", ")}${peak.count > Math.min(peak.jobs.length, 3) ? " and others" : ""}.`, pressure.whole ? "" : " There are too many schedules to count them all."] : "Nothing starts in the next day.");
+    setChildren(this.room, [["Once an hour", hourly], ["Once a day", daily]].map(([text, { suggestions, timezone }]) => h("p", {}, `${text}: `, suggestions.map(({ schedule, load }, index) => [index ? ", " : "", h("code", {}, schedule), h("span", { class: "dim" }, ` (${load ? `${load} ${load === 1 ? "start" : "starts"}` : "free"})`)]), h("span", { class: "dim" }, ` in ${timezone}`))));
+    const { days, often } = groupByDay(events, MAX_EVENTS_PER_JOB);
+    setChildren(this.week, days.map(([day, jobs]) => this.#renderDay(day, jobs)));
+    setChildren(this.often, often.length ? `Too frequent to show: ${often.slice(0, MAX_JOBS_PER_DAY).join(", ")}${often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : ""}.` : null, events.length >= MAX_EVENTS ? ` Only the first ${MAX_EVENTS} runs are included.` : null);
   }
 
-  #day(day, jobs) {
-    const rest = jobs.length - A_DAY;
-    return h("div", { class: "day" }, h("h3", {}, day), jobs.length ? h("ul", {}, jobs.slice(0, A_DAY).map(([name, times]) => h("li", {}, h("span", { class: "dim mono" }, clock(times[0]).slice(0, 5)), " ", this.#name(name), times.length > 1 ? h("span", { class: "dim" }, ` and ${times.length - 1} more`) : null)), rest > 0 ? h("li", { class: "dim" }, `${rest} more jobs`) : null) : h("p", { class: "dim" }, "nothing"));
+  #renderDay(day, jobs) {
+    const rest = jobs.length - MAX_JOBS_PER_DAY;
+    return h("div", { class: "day" }, h("h3", {}, day), jobs.length ? h("ul", {}, jobs.slice(0, MAX_JOBS_PER_DAY).map(([name, times]) => h("li", {}, h("span", { class: "dim mono" }, formatClock(times[0]).slice(0, 5)), " ", this.#renderJobLink(name), times.length > 1 ? h("span", { class: "dim" }, ` and ${times.length - 1} more`) : null)), rest > 0 ? h("li", { class: "dim" }, `${rest} more jobs`) : null) : h("p", { class: "dim" }, "nothing"));
   }
 }
 
-function left(due) {
-  return due <= now() ? "now" : `in ${span((due - now()) / 1000)}`;
+function formatCountdown(due) {
+  return due <= now() ? "now" : `in ${formatSpan((due - now()) / 1000)}`;
 }
 
-/** A row for each hour by the clock, a piece for each minute; the darker, the more jobs start in it. */
-function hours({ from, minutes }) {
+/** Return a heat map of job starts, with a row per hour and a cell per minute. */
+function renderHeatMap({ from, minutes }) {
   const start = Date.parse(from);
-  const most = Math.max(...minutes, 1);
-  const first = start - (start % HOUR);
+  const peak = Math.max(...minutes, 1);
+  const first = start - (start % HOUR_MS);
   const rows = [];
-  for (let hour = first; hour < start + DAY; hour += HOUR) {
+  for (let hour = first; hour < start + DAY_MS; hour += HOUR_MS) {
     const cells = Array.from({ length: 60 }, (_, minute) => minutes[(hour + minute * 60_000 - start) / 60_000] ?? null);
     const total = cells.reduce((sum, count) => sum + (count ?? 0), 0);
     const top = Math.max(...cells.map((count) => count ?? 0));
-    const label = `${when(hour).slice(0, 16)}: ${total} starts${total ? `, at most ${top} in the minute ${when(hour + cells.indexOf(top) * 60_000).slice(11, 16)}` : ""}`;
-    rows.push(h("span", { class: "dim mono", "aria-hidden": "true" }, clock(hour).slice(0, 5)), h("div", { class: "minute", role: "img", "aria-label": label }, cells.map((count, minute) => h("span", { class: count === null ? "none" : `l${count ? Math.max(1, Math.ceil((4 * count) / most)) : 0}`, title: count === null ? null : `${when(hour + minute * 60_000).slice(0, 16)}: ${count} ${count === 1 ? "job" : "jobs"}` }))));
+    const label = `${formatTime(hour).slice(0, 16)}: ${total} starts${total ? `, at most ${top} in the minute ${formatTime(hour + cells.indexOf(top) * 60_000).slice(11, 16)}` : ""}`;
+    rows.push(h("span", { class: "dim mono", "aria-hidden": "true" }, formatClock(hour).slice(0, 5)), h("div", { class: "minute", role: "img", "aria-label": label }, cells.map((count, minute) => h("span", { class: count === null ? "none" : `l${count ? Math.max(1, Math.ceil((4 * count) / peak)) : 0}`, title: count === null ? null : `${formatTime(hour + minute * 60_000).slice(0, 16)}: ${count} ${count === 1 ? "job" : "jobs"}` }))));
   }
   return rows;
 }
 
-/** The events of a calendar (RFC 5545) as [name, ms]; only what a node of ours writes is understood. */
-export function eventsOf(calendar) {
+/** Parse cronstable's own iCalendar output into [job name, time in ms] pairs. */
+export function parseCalendar(calendar) {
   const events = [];
   let at = null;
   let name = null;
@@ -151,15 +151,15 @@ export function eventsOf(calendar) {
   return events;
 }
 
-/** The days with [name, times] of the jobs due in them, by their first time; and the jobs that are due too often. */
-export function weekOf(events, often) {
+/** Group calendar events by day and job. Jobs with `often` or more events are listed separately. */
+export function groupByDay(events, often) {
   const counts = new Map();
   for (const [name] of events) counts.set(name, (counts.get(name) ?? 0) + 1);
   const days = new Map();
-  // In steps of less than a day: one in which clocks change has 23 hours, or 25.
-  for (let at = now(); days.size < DAYS; at += DAY / 4) days.set(when(at).slice(0, 10), new Map());
+  // Step by less than a day, because a day with a clock change has 23 or 25 hours.
+  for (let at = now(); days.size < DAYS; at += DAY_MS / 4) days.set(formatTime(at).slice(0, 10), new Map());
   for (const [name, at] of events) {
-    const day = days.get(when(at).slice(0, 10));
+    const day = days.get(formatTime(at).slice(0, 10));
     if (day && counts.get(name) < often) day.set(name, [...(day.get(name) ?? []), at]);
   }
   return { days: [...days].map(([day, jobs]) => [day, [...jobs].sort(([, a], [, b]) => a[0] - b[0])]), often: [...counts].filter(([, count]) => count >= often).map(([name]) => name) };

@@ -1,27 +1,27 @@
-// A list of any length of which only the rows in sight exist. Rows have one height; the page itself scrolls.
+// A virtual list: only the visible rows exist in the DOM. All rows have the same height.
 
-const BEYOND = 8; // rows above and below what is seen
+const OVERSCAN_ROWS = 8; // extra rows above and below the viewport
 
-export class Rows {
+export class VirtualList {
   #body;
   #height;
   #make;
   #update;
   #items = [];
   #shown = new Map(); // key to { element, item }
-  #due = false;
+  #drawScheduled = false;
 
-  /** `body`: the element for the rows. `height()`: px of a row now. `make(item)`: its element; `update(element, item, index)`. */
+  /** `body` holds the rows. `height()` returns the row height in px; `make` creates a row and `update` fills it. */
   constructor(body, { height, make, update }) {
     this.#body = body;
     this.#height = height;
     this.#make = make;
     this.#update = update;
     this.draw = this.draw.bind(this);
-    for (const event of ["scroll", "resize"]) window.addEventListener(event, () => this.soon(), { passive: true });
+    for (const event of ["scroll", "resize"]) window.addEventListener(event, () => this.scheduleDraw(), { passive: true });
   }
 
-  /** The items in sight and a few around them. */
+  /** The items that currently have a row in the DOM. */
   get shown() {
     return [...this.#shown.values()].map(({ item }) => item);
   }
@@ -33,18 +33,18 @@ export class Rows {
   }
 
   /** Draw with the next frame. */
-  soon() {
-    if (this.#due) return;
-    this.#due = true;
-    requestAnimationFrame(() => { this.#due = false; this.draw(); });
+  scheduleDraw() {
+    if (this.#drawScheduled) return;
+    this.#drawScheduled = true;
+    requestAnimationFrame(() => { this.#drawScheduled = false; this.draw(); });
   }
 
   draw() {
     if (!this.#body.isConnected) return;
     const height = this.#height();
     const top = -this.#body.getBoundingClientRect().top;
-    const first = Math.max(0, Math.floor(top / height) - BEYOND);
-    const last = Math.min(this.#items.length, Math.ceil((top + window.innerHeight) / height) + BEYOND);
+    const first = Math.max(0, Math.floor(top / height) - OVERSCAN_ROWS);
+    const last = Math.min(this.#items.length, Math.ceil((top + window.innerHeight) / height) + OVERSCAN_ROWS);
     this.#body.style.height = `${this.#items.length * height}px`;
     const wanted = new Map();
     for (let index = first; index < last; index += 1) wanted.set(this.#items[index].key, index);
@@ -57,7 +57,7 @@ export class Rows {
     }
     let before = null;
     for (const [key, index] of wanted) {
-      const row = this.#row(key, this.#items[index]);
+      const row = this.#ensureRow(key, this.#items[index]);
       row.element.style.transform = `translateY(${index * height}px)`;
       this.#update(row.element, row.item, index);
       const next = before === null ? this.#body.firstChild : before.nextSibling;
@@ -66,20 +66,20 @@ export class Rows {
     }
   }
 
-  #row(key, item) {
+  #ensureRow(key, item) {
     const row = this.#shown.get(key) ?? { element: this.#make(item) };
     row.item = item;
     this.#shown.set(key, row);
     return row;
   }
 
-  /** Bring the item at `index` into sight and give the focus to `selector` in it. */
+  /** Scroll to the item at `index` and focus the element in it that matches `selector`. */
   focus(index, selector) {
     const item = this.#items[index];
     if (!item) return;
     const top = this.#body.getBoundingClientRect().top + window.scrollY + index * this.#height();
-    const room = 150; // what stands fixed at the top, and the edge at the bottom
-    if (top < window.scrollY + room) window.scrollTo({ top: Math.max(0, top - room) });
+    const margin = 150; // px covered by the fixed header
+    if (top < window.scrollY + margin) window.scrollTo({ top: Math.max(0, top - margin) });
     else if (top + this.#height() > window.scrollY + window.innerHeight) {
       window.scrollTo({ top: top + 2 * this.#height() - window.innerHeight });
     }

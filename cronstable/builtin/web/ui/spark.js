@@ -1,36 +1,36 @@
-// Small pictures of runs. Colour says the outcome, and so does the shape: a failure stands on a notch, a skip is a dot.
+// Sparklines of recent runs. Shape repeats the colour: a failure is underlined, and a skip is a dot.
 
-import { h, s } from "./dom.js";
+import { h, svg } from "./dom.js";
 import { OUTCOMES } from "./model.js";
-import { took } from "./format.js";
+import { formatDuration } from "./format.js";
 
-const WIDE = 5;
-const TALL = 24;
+const BAR_WIDTH = 5;
+const HEIGHT = 24;
 
-/** The last runs of a job as bars: height is how long each took, by its logarithm. */
-export function sparkline(history, most = 20) {
-  const runs = history.slice(-most);
+/** Return a bar chart of a job's latest run durations, on a logarithmic scale. */
+export function renderSparkline(history, limit = 20) {
+  const runs = history.slice(-limit);
   if (!runs.length) return h("span", { class: "dim" }, "–");
   const longest = Math.max(...runs.map((run) => Math.log1p((run.duration ?? 0) * 1000)), 1);
-  const bars = runs.map((run, index) => bar(run, index, longest));
-  return s(
+  const bars = runs.map((run, index) => renderBar(run, index, longest));
+  return svg(
     "svg",
-    { class: "spark", viewBox: `0 0 ${most * WIDE} ${TALL}`, width: most * WIDE, height: TALL, role: "img", "aria-label": told(runs) },
+    { class: "spark", viewBox: `0 0 ${limit * BAR_WIDTH} ${HEIGHT}`, width: limit * BAR_WIDTH, height: HEIGHT, role: "img", "aria-label": describeRuns(runs) },
     bars,
   );
 }
 
-function bar(run, index, longest) {
+function renderBar(run, index, longest) {
   const kind = OUTCOMES[run.outcome] ?? "unknown";
-  const x = index * WIDE;
-  const title = s("title", {}, `${kind}${run.duration === null ? "" : `, ${took(run.duration)}`}`);
-  if (kind === "skipped") return s("circle", { class: `o-${kind}`, cx: x + 2, cy: TALL - 3, r: 1.5 }, title);
-  const tall = Math.max(3, (Math.log1p((run.duration ?? 0) * 1000) / longest) * (TALL - 7));
-  const body = s("rect", { class: `o-${kind}`, x, y: TALL - 4 - tall, width: WIDE - 1, height: tall, rx: 1 }, title);
-  return kind === "failed" ? s("g", {}, body, s("rect", { class: "o-failed", x, y: TALL - 2, width: WIDE - 1, height: 2 })) : body;
+  const x = index * BAR_WIDTH;
+  const title = svg("title", {}, `${kind}${run.duration === null ? "" : `, ${formatDuration(run.duration)}`}`);
+  if (kind === "skipped") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: HEIGHT - 3, r: 1.5 }, title);
+  const barHeight = Math.max(3, (Math.log1p((run.duration ?? 0) * 1000) / longest) * (HEIGHT - 7));
+  const body = svg("rect", { class: `o-${kind}`, x, y: HEIGHT - 4 - barHeight, width: BAR_WIDTH - 1, height: barHeight, rx: 1 }, title);
+  return kind === "failed" ? svg("g", {}, body, svg("rect", { class: "o-failed", x, y: HEIGHT - 2, width: BAR_WIDTH - 1, height: 2 })) : body;
 }
 
-function told(runs) {
+function describeRuns(runs) {
   const count = {};
   for (const run of runs) count[OUTCOMES[run.outcome] ?? "unknown"] = (count[OUTCOMES[run.outcome] ?? "unknown"] ?? 0) + 1;
   return `last ${runs.length}: ${Object.entries(count).map(([kind, number]) => `${number} ${kind}`).join(", ")}`;

@@ -1,10 +1,10 @@
-// The view of all jobs: pills that count and filter, a search, and the table.
+// The Jobs view: filters, search and the job table.
 
-import { button, h, icon, put, text } from "./dom.js";
-import { ago, exit, now, span, time, took, when } from "./format.js";
+import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
+import { formatAge, formatExit, now, formatSpan, renderTime, formatDuration, formatTime } from "./format.js";
 import { STATES } from "./model.js";
-import { Rows } from "./rows.js";
-import { sparkline } from "./spark.js";
+import { VirtualList } from "./rows.js";
+import { renderSparkline } from "./spark.js";
 
 const FILTERS = [
   ["all", "all", () => true],
@@ -15,43 +15,43 @@ const FILTERS = [
   ["off", "off", (job) => !job.enabled || job.never_fires],
 ];
 const URGENCY = ["failed", "retrying", "running", "waiting", "unknown", "cancelled", "paused", "skipped", "pending", "ok", "off"];
-const last = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
+const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => URGENCY.indexOf(a.state) - URGENCY.indexOf(b.state)],
   ["name", "Job", (a, b) => a.name.localeCompare(b.name, "en", { numeric: true })],
   ["schedule", "Schedule", (a, b) => a.schedule_words.localeCompare(b.schedule_words)],
-  ["last", "Last run", (a, b) => last(b) - last(a)],
+  ["last", "Last run", (a, b) => getLastRunTime(b) - getLastRunTime(a)],
   ["next", "Next", (a, b) => (a.due ?? Infinity) - (b.due ?? Infinity) || 0],
   ["recent", "Recent runs", null],
-  ["acts", "", null],
+  ["actions", "", null],
 ];
-const WIDE = window.matchMedia("(min-width: 62rem)");
+const WIDE_SCREEN = window.matchMedia("(min-width: 62rem)");
 
 export class JobsView {
   title = "Jobs";
   #model;
-  #acts;
+  #actions;
   #filter = "all";
-  #words = "";
+  #query = "";
   #sort = { by: "name", down: false };
   #rows = null;
   #order = [];
-  #pointed = false;
+  #hovered = false;
 
-  /** `acts`: open, run, cancel, pause, resume, each with a job's name; opened: which one is open. */
-  constructor(model, acts) {
+  /** `actions` holds open, run, cancel, pause and resume, which take a job name, and getOpenJob. */
+  constructor(model, actions) {
     this.#model = model;
-    this.#acts = acts;
+    this.#actions = actions;
   }
 
-  /** The elements of the view. */
+  /** Create and return the view's element. */
   open() {
     this.pills = h("div", { class: "pills", role: "group", "aria-label": "Filter by state" });
     this.search = h("input", {
       type: "search", id: "search", placeholder: "Search jobs", "aria-label": "Search by name, command or schedule", autocomplete: "off", spellcheck: "false",
-      value: this.#words, on: { input: () => { this.#words = this.search.value; this.#anew(); }, keydown: (event) => this.#leave(event) },
+      value: this.#query, on: { input: () => { this.#query = this.search.value; this.#resetView(); }, keydown: (event) => this.#handleSearchKey(event) },
     });
-    this.count = h("p", { class: "unseen", role: "status" });
+    this.count = h("p", { class: "visually-hidden", role: "status" });
     this.head = h("div", { role: "row", class: "row head" });
     this.body = h("div", { role: "rowgroup", class: "rows" });
     this.empty = h("div", { class: "empty", hidden: true });
@@ -61,60 +61,60 @@ export class JobsView {
       h("div", { role: "rowgroup", class: "thead" }, this.head),
       this.body,
     );
-    this.body.addEventListener("pointerenter", () => { this.#pointed = true; });
-    this.body.addEventListener("pointerleave", () => { this.#pointed = false; this.refresh("jobs"); });
-    this.#rows = new Rows(this.body, {
-      height: () => (WIDE.matches ? 52 : 118),
-      make: (item) => this.#make(item.key),
+    this.body.addEventListener("pointerenter", () => { this.#hovered = true; });
+    this.body.addEventListener("pointerleave", () => { this.#hovered = false; this.refresh("jobs"); });
+    this.#rows = new VirtualList(this.body, {
+      height: () => (WIDE_SCREEN.matches ? 52 : 118),
+      make: (item) => this.#createRow(item.key),
       update: (element, item, index) => this.#update(element, item.key, index),
     });
-    this.#heads();
-    const view = h("section", { "aria-label": "Jobs" }, h("div", { class: "bar" }, this.pills, h("label", { class: "search" }, icon("search"), this.search)), this.count, this.table, this.empty);
+    this.#drawHeader();
+    const view = h("section", { "aria-label": "Jobs" }, h("div", { class: "bar" }, this.pills, h("label", { class: "search" }, renderIcon("search"), this.search)), this.count, this.table, this.empty);
     requestAnimationFrame(() => this.#arrange());
     return view;
   }
 
-  /** Take in what changed; the order stays while a pointer or the keyboard is in the table. */
-  refresh(what) {
+  /** Redraw after a change. Rows keep their order while the pointer or the focus is in the table. */
+  refresh(change) {
     if (!this.body?.isConnected) return;
-    if (what === "set" || (what === "jobs" && !this.#busy())) this.#arrange();
-    else if (what === "jobs" || what === "zone" || what === "who") { this.#count(); this.#rows.draw(); }
+    if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
+    else if (change === "jobs" || change === "zone" || change === "caller") { this.#drawCounts(); this.#rows.draw(); }
   }
 
-  /** Once a second: the countdowns of the rows in sight; what came due is asked for. */
+  /** Update the visible countdowns and refresh overdue jobs. Called once a second. */
   tick() {
     if (!this.body?.isConnected) return;
     for (const element of this.body.children) {
       const job = this.#model.jobs.get(element.dataset.job);
       if (!job) continue;
-      this.#times(element, job);
-      if (job.due !== null && job.due < now() - 1500) this.#model.want(job.name);
+      this.#drawTimes(element, job);
+      if (job.due !== null && job.due < now() - 1500) this.#model.invalidate(job.name);
     }
   }
 
-  /** Keys of this view; true when one was meant for it. */
-  key(event) {
+  /** Handle a keyboard shortcut, and return true if it belongs to this view. */
+  handleKey(event) {
     const at = this.#order.findIndex((item) => item.key === document.activeElement?.closest?.("[data-job]")?.dataset.job);
     const name = at < 0 ? null : this.#order[at].key;
     const steps = { j: 1, ArrowDown: 1, k: -1, ArrowUp: -1, PageDown: 10, PageUp: -10, Home: -Infinity, End: Infinity };
     if (event.key === "/") this.search.focus();
     else if (event.key in steps && (name !== null || event.key === "j" || event.key === "ArrowDown")) {
       this.#rows.focus(Math.min(this.#order.length - 1, Math.max(0, name === null ? 0 : at + steps[event.key])), ".name");
-    } else if (name !== null && event.key === "r") this.#acts.run(name);
-    else if (name !== null && event.key === "c") this.#acts.cancel(name);
-    else if (name !== null && event.key === "p") this.#pause(name);
-    else if (/^[1-6]$/.test(event.key)) this.#choose(FILTERS[Number(event.key) - 1][0]);
+    } else if (name !== null && event.key === "r") this.#actions.run(name);
+    else if (name !== null && event.key === "c") this.#actions.cancel(name);
+    else if (name !== null && event.key === "p") this.#togglePause(name);
+    else if (/^[1-6]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return false;
     return true;
   }
 
-  #busy() {
-    return this.#pointed || this.body.contains(document.activeElement);
+  #isInUse() {
+    return this.#hovered || this.body.contains(document.activeElement);
   }
 
-  #leave(event) {
+  #handleSearchKey(event) {
     if (event.key === "Escape" && this.search.value) {
-      this.search.value = this.#words = "";
+      this.search.value = this.#query = "";
       this.#arrange();
     } else if (event.key === "ArrowDown" || event.key === "Enter") {
       this.#rows.focus(0, ".name");
@@ -123,178 +123,178 @@ export class JobsView {
     event.stopPropagation();
   }
 
-  #choose(filter) {
+  #setFilter(filter) {
     this.#filter = filter;
-    this.#anew();
+    this.#resetView();
   }
 
-  /** Another choice or order is looked at from its beginning. */
-  #anew() {
+  /** Scroll to the top and apply a new filter or order. */
+  #resetView() {
     window.scrollTo({ top: 0 });
     this.#arrange();
   }
 
-  #sorted(by) {
+  #sortBy(by) {
     this.#sort = { by, down: this.#sort.by === by && !this.#sort.down };
-    this.#anew();
-    this.#heads();
+    this.#resetView();
+    this.#drawHeader();
     this.head.querySelector(`[data-by="${by}"]`)?.focus();
   }
 
-  #heads() {
-    put(this.head, COLUMNS.map(([by, words, compare]) => {
-      const mine = this.#sort.by === by;
-      const order = mine ? (this.#sort.down ? "descending" : "ascending") : "none";
+  #drawHeader() {
+    setChildren(this.head, COLUMNS.map(([by, text, compare]) => {
+      const isSorted = this.#sort.by === by;
+      const order = isSorted ? (this.#sort.down ? "descending" : "ascending") : "none";
       return h(
         "div",
         { role: "columnheader", class: `c-${by}`, "aria-sort": compare ? order : null },
-        compare ? h("button", { type: "button", class: "quiet", data: { by }, on: { click: () => this.#sorted(by) } }, words, h("span", { class: "arrow", "aria-hidden": "true" }, mine ? (this.#sort.down ? "↓" : "↑") : "")) : words || h("span", { class: "unseen" }, "Actions"),
+        compare ? h("button", { type: "button", class: "quiet", data: { by }, on: { click: () => this.#sortBy(by) } }, text, h("span", { class: "arrow", "aria-hidden": "true" }, isSorted ? (this.#sort.down ? "↓" : "↑") : "")) : text || h("span", { class: "visually-hidden" }, "Actions"),
       );
     }));
   }
 
   #arrange() {
-    const words = this.#words.trim().toLowerCase().split(/\s+/).filter(Boolean);
-    const [, , fits] = FILTERS.find(([name]) => name === this.#filter);
+    const terms = this.#query.trim().toLowerCase().split(/\s+/).filter(Boolean);
+    const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const compare = COLUMNS.find(([by]) => by === this.#sort.by)[2];
-    const found = [...this.#model.jobs.values()].filter((job) => fits(job) && words.every((word) => haystack(job).includes(word)));
-    found.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || a.name.localeCompare(b.name, "en", { numeric: true }));
-    this.#order = found.map((job) => ({ key: job.name }));
-    this.table.setAttribute("aria-rowcount", found.length + 1);
-    this.#count();
+    const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && terms.every((word) => getSearchText(job).includes(word)));
+    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || a.name.localeCompare(b.name, "en", { numeric: true }));
+    this.#order = matching.map((job) => ({ key: job.name }));
+    this.table.setAttribute("aria-rowcount", matching.length + 1);
+    this.#drawCounts();
     this.#rows.items = this.#order;
-    this.empty.hidden = found.length > 0;
-    this.table.hidden = !found.length;
-    if (!found.length) put(this.empty, this.#nothing());
+    this.empty.hidden = matching.length > 0;
+    this.table.hidden = !matching.length;
+    if (!matching.length) setChildren(this.empty, this.#renderEmptyState());
   }
 
-  #nothing() {
-    if (this.#model.jobs.size) return [h("p", {}, "No job fits."), button(null, "Show all jobs", () => { this.search.value = this.#words = ""; this.#choose("all"); })];
-    if (!this.#model.version) return h("p", {}, "Looking…");
+  #renderEmptyState() {
+    if (this.#model.jobs.size) return [h("p", {}, "No matching jobs."), renderButton(null, "Show all jobs", () => { this.search.value = this.#query = ""; this.#setFilter("all"); })];
+    if (!this.#model.version) return h("p", {}, "Loading…");
     return [h("p", {}, "This node has no jobs yet."), h("p", { class: "dim" }, "Add some to its configuration; it is read again within a minute, or at once on SIGHUP.")];
   }
 
-  #count() {
+  #drawCounts() {
     const jobs = [...this.#model.jobs.values()];
-    const shown = FILTERS.map(([name, words, fits]) => [name, words, jobs.filter(fits).length]);
+    const shown = FILTERS.map(([name, text, predicate]) => [name, text, jobs.filter(predicate).length]);
     if (!this.pills.children.length) {
-      put(this.pills, shown.map(([name, words], index) => h("button", { type: "button", class: `pill t-${name}`, data: { filter: name }, title: `key ${index + 1}`, on: { click: () => this.#choose(name) } }, h("span", {}, words), h("b", {}))));
+      setChildren(this.pills, shown.map(([name, text], index) => h("button", { type: "button", class: `pill t-${name}`, data: { filter: name }, title: `key ${index + 1}`, on: { click: () => this.#setFilter(name) } }, h("span", {}, text), h("b", {}))));
     }
     shown.forEach(([name, , count], index) => {
       const pill = this.pills.children[index];
-      text(pill.lastChild, String(count));
+      setText(pill.lastChild, String(count));
       pill.classList.toggle("some", count > 0);
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
-    text(this.count, this.#order.length === jobs.length ? `${jobs.length} jobs` : `${this.#order.length} of ${jobs.length} jobs`);
+    setText(this.count, this.#order.length === jobs.length ? `${jobs.length} jobs` : `${this.#order.length} of ${jobs.length} jobs`);
   }
 
   // -- rows -----------------------------------------------------------------------------------------------------------
 
-  #make(name) {
+  #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
       cell("state"),
-      cell("name", h("button", { type: "button", class: "name", on: { click: () => this.#acts.open(name, "log") } }, name), h("code", { class: "command" }), h("span", { class: "tags" })),
+      cell("name", h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "log") } }, name), h("code", { class: "command" }), h("span", { class: "tags" })),
       cell("schedule", h("span", { class: "words" }), h("code", { class: "dim" })),
       cell("last", h("span", { class: "age" }), h("span", { class: "outcome" })),
       cell("next", h("span", { class: "count" }), h("span", { class: "dim at" })),
       cell("recent"),
-      cell("acts"),
+      cell("actions"),
     );
   }
 
   #update(element, name, index) {
     const job = this.#model.jobs.get(name);
     element.setAttribute("aria-rowindex", index + 2);
-    element.classList.toggle("open", name === this.#acts.opened());
+    element.classList.toggle("open", name === this.#actions.getOpenJob());
     if (!job) return;
-    if (element.made !== job || element.refused !== this.#model.refused || element.reasons !== this.#model.reasons) this.#fill(element, job);
-    this.#times(element, job);
+    if (element.renderedJob !== job || element.refused !== this.#model.refused || element.reasons !== this.#model.reasons) this.#fill(element, job);
+    this.#drawTimes(element, job);
   }
 
   #fill(element, job) {
-    element.made = job;
+    element.renderedJob = job;
     element.refused = this.#model.refused;
     element.reasons = this.#model.reasons;
-    const [state, name, schedule, lastRun, , recent, acts] = element.children;
-    element.className = `row is-${STATES[job.state].tone}${job.state === "off" ? " dimmed" : ""}${job.name === this.#acts.opened() ? " open" : ""}`;
-    put(state, chip(job.state), job.state === "skipped" ? h("span", { class: "why", title: this.#model.reasons?.[job.last_run.skip_reason] ?? null }, job.last_run.skip_reason) : null);
-    text(name.children[1], job.command);
+    const [state, name, schedule, lastRun, , recent, actions] = element.children;
+    element.className = `row is-${STATES[job.state].tone}${job.state === "off" ? " dimmed" : ""}${job.name === this.#actions.getOpenJob() ? " open" : ""}`;
+    setChildren(state, renderChip(job.state), job.state === "skipped" ? h("span", { class: "why", title: this.#model.reasons?.[job.last_run.skip_reason] ?? null }, job.last_run.skip_reason) : null);
+    setText(name.children[1], job.command);
     name.children[1].title = job.command;
-    put(name.children[2], tags(job));
-    text(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
-    text(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
+    setChildren(name.children[2], renderTags(job));
+    setText(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
+    setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
     schedule.title = job.schedule_findings.map((finding) => finding.message).join("\n");
-    put(lastRun.children[1], job.last_run ? [h("span", { class: `exit o-${job.last_run.outcome}` }, exit(job.last_run)), job.last_run.duration === null ? null : h("span", { class: "dim" }, ` in ${took(job.last_run.duration)}`)] : null);
-    put(recent, sparkline(job.history));
-    put(acts, this.#buttons(job));
+    setChildren(lastRun.children[1], job.last_run ? [h("span", { class: `exit o-${job.last_run.outcome}` }, formatExit(job.last_run)), job.last_run.duration === null ? null : h("span", { class: "dim" }, ` in ${formatDuration(job.last_run.duration)}`)] : null);
+    setChildren(recent, renderSparkline(job.history));
+    setChildren(actions, this.#renderButtons(job));
   }
 
-  #buttons(job) {
-    const at = document.activeElement?.closest?.(".c-acts") && document.activeElement.dataset.act;
-    const one = (act, sign, words, press, off) => button(sign, words, press, { bare: true, "data-act": act, "aria-disabled": off ? "true" : null, ...(off ? { title: off } : {}) });
+  #renderButtons(job) {
+    const at = document.activeElement?.closest?.(".c-actions") && document.activeElement.dataset.act;
+    const createButton = (act, icon, text, onClick, disabledReason) => renderButton(icon, text, onClick, { iconOnly: true, "data-act": act, "aria-disabled": disabledReason ? "true" : null, ...(disabledReason ? { title: disabledReason } : {}) });
     const { refused } = this.#model;
-    const made = [
-      one("run", "running", `Run ${job.name}`, () => this.#acts.run(job.name), refused ?? (job.enabled ? null : "the job is disabled")),
-      one("cancel", "stop", `Cancel ${job.name}`, () => this.#acts.cancel(job.name), refused ?? (job.running ? null : "the job does not run")),
-      one("pause", job.paused ? "ok" : "paused", `${job.paused ? "Resume" : "Pause"} ${job.name}`, () => this.#pause(job.name), refused),
-      one("log", "log", `Log of ${job.name}`, () => this.#acts.open(job.name, "log"), null),
+    const buttons = [
+      createButton("run", "running", `Run ${job.name}`, () => this.#actions.run(job.name), refused ?? (job.enabled ? null : "the job is disabled")),
+      createButton("cancel", "stop", `Cancel ${job.name}`, () => this.#actions.cancel(job.name), refused ?? (job.running ? null : "the job is not running")),
+      createButton("pause", job.paused ? "ok" : "paused", `${job.paused ? "Resume" : "Pause"} ${job.name}`, () => this.#togglePause(job.name), refused),
+      createButton("log", "log", `Log of ${job.name}`, () => this.#actions.open(job.name, "log"), null),
     ];
-    // The buttons are made anew while one of them may have the focus.
-    if (at) requestAnimationFrame(() => document.activeElement === document.body && made.find((act) => act.dataset.act === at)?.focus());
-    return made;
+    // Restore the focus if it was on a button that is being replaced.
+    if (at) requestAnimationFrame(() => document.activeElement === document.body && buttons.find((act) => act.dataset.act === at)?.focus());
+    return buttons;
   }
 
-  #pause(name) {
-    if (this.#model.jobs.get(name)?.paused) this.#acts.resume(name);
-    else this.#acts.pause(name);
+  #togglePause(name) {
+    if (this.#model.jobs.get(name)?.paused) this.#actions.resume(name);
+    else this.#actions.pause(name);
   }
 
-  #times(element, job) {
+  #drawTimes(element, job) {
     const [age] = element.children[3].children;
-    const words = job.last_run ? ago(job.last_run.finished_at) : "never";
-    if (age.textContent !== words) put(age, job.last_run ? time(job.last_run.finished_at, words) : words);
+    const text = job.last_run ? formatAge(job.last_run.finished_at) : "never";
+    if (age.textContent !== text) setChildren(age, job.last_run ? renderTime(job.last_run.finished_at, text) : text);
     const [count, at] = element.children[4].children;
-    const [countdown, there] = nextWords(job);
-    text(count, countdown);
-    if (at.dataset.due !== String(there)) {
-      at.dataset.due = String(there);
-      put(at, there === null ? null : time(there, when(there).slice(there - now() > 72_000_000 ? 5 : 11, 19)));
+    const [countdown, dueAt] = describeNextRun(job);
+    setText(count, countdown);
+    if (at.dataset.due !== String(dueAt)) {
+      at.dataset.due = String(dueAt);
+      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(dueAt - now() > 72_000_000 ? 5 : 11, 19)));
     }
   }
 }
 
-/** When it is due: in words, and as a time (ms) or null. */
-export function nextWords(job) {
+/** Return the job's next run as [text, time in ms or null]. */
+export function describeNextRun(job) {
   if (!job.enabled) return ["–", null];
-  if (job.retry) return [`retry ${job.retry.attempt} in ${span((Date.parse(job.retry.nextRetryAt) - now()) / 1000)}`, Date.parse(job.retry.nextRetryAt)];
+  if (job.retry) return [`retry ${job.retry.attempt} in ${formatSpan((Date.parse(job.retry.nextRetryAt) - now()) / 1000)}`, Date.parse(job.retry.nextRetryAt)];
   if (job.never_fires) return ["never again", null];
-  if (job.due === null) return [job.rebootPending ? "waits for an owner" : "at a start only", null];
+  if (job.due === null) return [job.rebootPending ? "waits for an owner" : "at startup only", null];
   const left = (job.due - now()) / 1000;
   if (left <= 0) return ["due now", job.due];
-  return [`in ${span(left + 0.999)}`, job.due];
+  return [`in ${formatSpan(left + 0.999)}`, job.due];
 }
 
-/** A state as a sign and a word. */
-export function chip(state) {
-  const { words, sign, tone } = STATES[state] ?? STATES.unknown;
-  return h("span", { class: `chip ${tone}` }, icon(sign), words);
+/** Return a chip with the icon and label of a job state. */
+export function renderChip(state) {
+  const { text, icon, tone } = STATES[state] ?? STATES.unknown;
+  return h("span", { class: `chip ${tone}` }, renderIcon(icon), text);
 }
 
-function tags(job) {
+function renderTags(job) {
   const all = [];
-  if (job.late) all.push(h("span", { class: "tag bad", title: job.sla.breaches.map((one) => one.check).join(", ") }, "late"));
+  if (job.late) all.push(h("span", { class: "tag bad", title: job.sla.breaches.map((breach) => breach.check).join(", ") }, "late"));
   if (job.failing && !["failed", "retrying"].includes(job.state)) all.push(h("span", { class: "tag bad" }, "last run failed"));
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
-  if (job.queued) all.push(h("span", { class: "tag" }, "one waits"));
+  if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
   if (job.clusterOwner) all.push(h("span", { class: "tag", title: "the node that owns it" }, job.clusterOwner));
   return all;
 }
 
-function haystack(job) {
+function getSearchText(job) {
   job.haystack ??= `${job.name}\n${job.command}\n${job.schedule}\n${job.schedule_words}`.toLowerCase();
   return job.haystack;
 }
