@@ -10,13 +10,18 @@ from typing import Final, TypeVar
 
 import psutil
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import FileSystem, Host, Instant, Json
 from cronstable.builtin.web.settings import NodeHistory
 
 CGROUP_MOUNT: Final = "/sys/fs/cgroup"
 READ_TIMEOUT: Final = 5.0
+FULL_SAMPLE_INTERVAL: Final = 300.0
+"""Seconds between samples that also check for new cgroup limits and mounts."""
 _MAX_FILE_BYTES: Final = 65536
+_BUSY_TICKS: Final = re.compile(r"cpu +(\d+) (\d+) (\d+) \d+ \d+ (\d+) (\d+) (\d+)")  # all except idle and iowait
+_AVAILABLE_KB: Final = re.compile(r"MemAvailable: +(\d+) kB")
 _T = TypeVar("_T")
 
 
@@ -29,6 +34,8 @@ class Usage(Struct, frozen=True):
     cores: float
     memory_used: int
     memory_total: int
+    quick_until: float = 0.0
+    """Boot time until which the next sample may use ``measure_quickly``."""
 
     @property
     def memory_percent(self) -> float | None:
@@ -74,7 +81,8 @@ class NodeLoad:
         return {"enabled": self._history.enabled, "interval": self._history.interval, "points": [*self._points]}
 
     async def _sample(self) -> None:
-        if (usage := await self._read(lambda: _measure(self._host))) is None:
+        usage = measure_quickly(self._host, self._last) or await self._read(lambda: _measure(self._host))
+        if usage is None:
             return
         percent, self._last = compute_cpu_percent(self._last, usage), usage
         if percent is not None:
@@ -125,7 +133,27 @@ def _measure(host: Host) -> Usage:
     times = psutil.cpu_times()
     # Guest time is already included in user time.
     busy = sum(times) - sum(getattr(times, name, 0.0) for name in ("idle", "iowait", "guest", "guest_nice"))
-    return Usage(now, "host", busy, cores, memory.total - memory.available, memory.total)
+    # Reading /proc never blocks, unless a program such as lxcfs has mounted its own files there.
+    mounts = host.fs.mounts()
+    is_kernel_proc = mounts is not None and " /proc/stat " not in mounts and " /proc/meminfo " not in mounts
+    quick_until = now.boot + FULL_SAMPLE_INTERVAL if is_kernel_proc else 0.0
+    return Usage(now, "host", busy, cores, memory.total - memory.available, memory.total, quick_until)
+
+
+def measure_quickly(host: Host, last: Usage | None) -> Usage | None:
+    """Update the last measurement from /proc without a thread, or return None if a full measurement is needed.
+
+    Calling psutil in a thread for every sample would double the CPU use of an idle daemon.
+    """
+    now = host.clock.now()
+    if last is None or now.boot >= last.quick_until:
+        return None
+    ticks = _BUSY_TICKS.match(_read_file(host.fs, "/proc/stat"))
+    available = _AVAILABLE_KB.search(_read_file(host.fs, "/proc/meminfo"))
+    if ticks is None or available is None:
+        return None
+    cpu = sum(map(int, ticks.groups())) / os.sysconf("SC_CLK_TCK")
+    return replace(last, at=now, cpu=cpu, memory_used=last.memory_total - 1024 * int(available[1]))
 
 
 def read_cgroup(fs: FileSystem) -> Cgroup:

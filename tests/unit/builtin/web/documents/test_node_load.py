@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from types import MappingProxyType
 from typing import Any
 
@@ -10,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import Instant, OpCount, Outcome, RunKey, RunRecord, StateStatus, StoreInfo, Topology
-from cronstable.builtin.web.documents.node_load import Cgroup, Usage, compute_cpu_percent, read_cgroup
+from cronstable.builtin.web.documents.node_load import Cgroup, Usage, compute_cpu_percent, measure_quickly, read_cgroup
 
 pytestmark = pytest.mark.anyio
 
@@ -54,6 +55,38 @@ async def test_a_limited_cgroup_replaces_the_figures_of_the_machine(serve, host)
     async with serve() as call:
         resources = (await call("GET", "/node")).json["resources"]
     assert (resources["source"], resources["cpu_cores"], resources["memory_percent"]) == ("cgroup-v2", 0.5, 25.0)
+
+
+PROC = {
+    "/proc/stat": "cpu  100 20 30 4000 500 6 7 8 90 9\ncpu0 1 2 3 4 5 6 7 8 9 0\n",
+    "/proc/meminfo": "MemTotal:  1000 kB\nMemFree:  1 kB\nMemAvailable:  400 kB\n",
+}
+LAST = Usage(Instant(NOON, 999.0), "host", 1.0, 2.0, 1, 1000 * 1024, quick_until=1001.0)
+
+
+def test_quick_samples_read_proc_until_a_full_sample_is_due(host):
+    host.fs.texts |= PROC
+    usage = measure_quickly(host, LAST)
+    assert (usage.at, usage.cpu, usage.memory_used) == (host.clock.now(), 171 / os.sysconf("SC_CLK_TCK"), 600 * 1024)
+    assert measure_quickly(host, replace(LAST, quick_until=1000.0)) is None
+
+
+@pytest.mark.parametrize("path", PROC)
+@pytest.mark.parametrize("text", ["", "cpu 1 2\n", "MemTotal: 1 kB\nMemAvailable:"])
+def test_malformed_proc_files_need_a_full_sample(host, path, text):
+    host.fs.texts |= {**PROC, path: text}
+    assert measure_quickly(host, LAST) is None
+
+
+@pytest.mark.parametrize(
+    ("mounts", "quick"), [("proc /proc proc", True), ("lxcfs /proc/stat fuse", False), (None, False)]
+)
+async def test_only_the_kernels_own_proc_is_read_on_the_event_loop(serve, host, mounts, quick):
+    host.fs.texts, host.fs.mounted = PROC, mounts
+    async with serve(nodeHistory=False) as call:
+        await call("GET", "/node")
+        resources = (await call("GET", "/node")).json["resources"]
+    assert (resources["memory_total_bytes"] - resources["memory_used_bytes"] == 400 * 1024) is quick
 
 
 def test_cpu_percent_needs_two_comparable_measurements() -> None:

@@ -178,7 +178,7 @@ async def test_fleet_decisions_are_grouped_by_scheduled_time(serve: Any, host: A
         plain = (await call("GET", "/jobs/a/decisions")).json
         whole = (await call("GET", "/jobs/a/decisions?fleet=true&limit=7")).json
     assert list(plain) == ["job", "decisions"]
-    assert asked == [("a", 7)], "nobody is asked for those who poll"
+    assert asked == [("a", 7)], "peers are asked only with fleet=true"
     told = [(one["scheduled_at"][14:19], one["node"], one["verdict"]) for one in whole["decisions"]]
     assert told == [
         ("01:00", "node-b", "run"),

@@ -290,12 +290,12 @@ async def test_the_run_of_another_job_is_not_shown(
     async with serve() as call:
         refused = await call("GET", "/jobs/a/logs?run=r2")
         async with stream(call, "/jobs/a/logs", "r2:1") as tail:
-            anew = await tail.rest()
+            events = await tail.rest()
         async with stream(call, "/jobs/b/logs?run=r2", "r2:1") as tail:
             assert (await tail.event())[1]["line"] == "of b, too"
     assert (refused.status, refused.json) == (404, {"error": "'r2' is no run of the job 'a'"})
-    assert anew[0] == ("run", {"run_id": "r1", "started_at": "2027-01-15T08:00:00+00:00"})
-    assert [data["line"] for kind, data in anew if kind == "line"] == ["of a", "of a, too"]
+    assert events[0] == ("run", {"run_id": "r1", "started_at": "2027-01-15T08:00:00+00:00"})
+    assert [data["line"] for kind, data in events if kind == "line"] == ["of a", "of a, too"]
 
 
 async def test_logs_report_no_output_and_404_for_an_unknown_job(
