@@ -47,7 +47,7 @@ GOSSIP_SCRIPT = (
 )
 """The default script for three gossip nodes."""
 GROWN_SIZE = 5
-"""Nodes after ``grow``."""
+"""The cluster size after the ``grow`` command."""
 LEADERLESS_POLLS = 5
 """Consecutive polls without a leader before the demo reports it. A normal election is shorter."""
 

@@ -84,7 +84,7 @@ class Node:
 
     @property
     def alive(self) -> bool:
-        """Whether its process exists."""
+        """Whether the daemon's process exists."""
         return self.process is not None and self.process.poll() is None
 
     def get(self, path: str) -> Any:

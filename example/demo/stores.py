@@ -66,7 +66,7 @@ class Directory:
         raise DemoError("only a store that is a server can be taken away: make demo-etcd or demo-kubernetes")
 
     def close(self) -> None:
-        """Nothing was started."""
+        """Do nothing, because this backend has no server process."""
 
 
 class Etcd:
@@ -161,13 +161,13 @@ class Peers:
         )
 
     def start(self) -> None:
-        """There is nothing to start."""
+        """Do nothing, because this backend has no server process."""
 
     def stop(self) -> None:
         raise DemoError("there is no store to take away; kill (k) or freeze (s) a majority instead")
 
     def close(self) -> None:
-        """Nothing was started."""
+        """Do nothing, because this backend has no server process."""
 
 
 class Apiserver:

@@ -38,11 +38,11 @@ class SqliteHarness:
         return next((LeaseRecord(Holder.parse(h), int(f), n, float(t)) for h, f, n, t in rows), None)
 
     async def delete(self) -> None:
-        """Remove the row."""
+        """Delete the lease row."""
         self._execute("DELETE FROM lease")
 
     async def garble(self) -> None:
-        """Corrupt the row."""
+        """Corrupt the lease row."""
         self._execute("UPDATE lease SET fence = 'seven', ttl = 'soon'")
 
     @asynccontextmanager
