@@ -209,7 +209,7 @@ class ClaimsDriver(RunObserver):
                 active = self._sync_log()
                 again = active is not None and await self._step(active)
             except Exception:  # noqa: BLE001 - a bug may lose claimed runs, but must not stop the daemon
-                self._log.exception("cluster: a bug in the claims; the log is read again")
+                self._log.exception("cluster: internal error in the claims driver; the log is read again")
                 self._end_session()
                 active, again = None, False
                 self._defer_overdue()
@@ -439,7 +439,7 @@ class ClaimsDriver(RunObserver):
         session.state, ids = claim_log.give_back(session.state)
         active.claims.give_back(ids)
         if ids:
-            self._log.info("cluster: %d claimed runs are given back to whoever leads next", len(ids))
+            self._log.info("cluster: %d claimed runs are returned for the next leader", len(ids))
 
     async def drain(self) -> None:
         """Keep the handover note up to date while the last runs finish, until cancelled."""

@@ -57,7 +57,7 @@ class HandoverNotes:
         notes = await self._claims.entries()
         if notes is not None:
             for job, run in self._handover.to_end(notes, self._launcher.running(), self._clock.now().boot):
-                self._launcher.end(job.name, run, "replaced by a run of the node that leads now")
+                self._launcher.end(job.name, run, "replaced by a run of the current leader")
         await self.publish()
 
     async def _write(self, runs: dict[str, str], cancel: tuple[str, ...], started: tuple[str, ...]) -> None:

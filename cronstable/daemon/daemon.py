@@ -127,7 +127,7 @@ class Daemon:
     def request_stop(self) -> None:
         """Begin a graceful shutdown. A second call also ends the running jobs."""
         if self.parts.launcher.stopping:
-            self._log.warning("told to stop again: ending %d runs", self.parts.launcher.busy)
+            self._log.warning("second stop signal: ending %d runs", self.parts.launcher.busy)
             self._end_runs()
             self.parts.cluster.hurry()
             return

@@ -133,7 +133,7 @@ class ClusterManager:
             with anyio.move_on_after(running.config.connect_timeout):
                 await running.election.refresh()
         except Exception:  # noqa: BLE001 - after a plugin's error the view stays stale
-            self._log.exception("cluster: the %s election did not look again", running.config.backend.name)
+            self._log.exception("cluster: the %s election failed to refresh", running.config.backend.name)
 
     @property
     def ledger(self) -> RebootLedger | None:

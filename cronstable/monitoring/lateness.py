@@ -121,7 +121,7 @@ class LatenessWatch(RunObserver):
             try:
                 self._check_job(job)
             except Exception:  # noqa: BLE001 - one job's error must not stop the other checks
-                self._log.exception("job %s: its limits cannot be looked at", job.name)
+                self._log.exception("job %s: the lateness check failed", job.name)
         self._checked_at = self._clock.now().wall
         if self._found != self.late:
             self.late = MappingProxyType(dict(self._found))

@@ -225,7 +225,11 @@ class Reports:
         counts = self._get_counts(target.name)
         counts.dropped += 1
         self._log.warning(
-            "%s: %s was not told, %s (%d dropped)", _describe_message(entry.message), target.name, why, counts.dropped
+            "%s: %s was not notified, %s (%d dropped)",
+            _describe_message(entry.message),
+            target.name,
+            why,
+            counts.dropped,
         )
 
     def _mark_done(self, entry: _QueuedMessage) -> None:

@@ -225,7 +225,7 @@ class Retries(RunObserver):
 
     def drop_attempt(self, name: str) -> None:
         """Drop a sequence, without a report, because another node has taken its attempt."""
-        self._log.info("job %s: its retries go on elsewhere", name)
+        self._log.info("job %s: another node continues its retries", name)
         self._step(name, Settled())
 
     def wake(self) -> None:
@@ -388,7 +388,7 @@ class Retries(RunObserver):
                 self._log.info("job %s: failed; retry %d in %g s", name, wait.attempt, wait.delay)
             case Defer(wait, again):
                 level = logging.DEBUG if again else logging.INFO
-                self._log.log(level, "job %s: retry %d may not start yet, asked again later", name, wait.attempt)
+                self._log.log(level, "job %s: retry %d may not start yet and is deferred", name, wait.attempt)
             case Abandon(attempt):
                 self._log.warning("job %s: retry %d is abandoned, another node owns the job now", name, attempt)
                 scheduled_at = before.first.scheduled_at if before is not None else None

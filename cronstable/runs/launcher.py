@@ -383,7 +383,7 @@ class Launcher:
         """End all runs with a short grace period, after a second stop signal."""
         for runs in self._active.values():
             for active in runs:
-                active.cancellation.request("the daemon was told twice to stop", grace=HURRIED_KILL)
+                active.cancellation.request("the daemon received a second stop signal", grace=HURRIED_KILL)
 
     async def _run(self, active: ActiveRun, decision: Decision, recheck: Recheck) -> None:
         job, key = active.job, active.key
@@ -412,7 +412,7 @@ class Launcher:
             self.record(job, key.scheduled_at, denied.decision)
             refusal = denied.decision
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
-            self._log.exception("job %s: the run met a defect of cronstable (run %s)", job.name, key.run_id)
+            self._log.exception("job %s: the run failed with an internal error (run %s)", job.name, key.run_id)
             record = self._make_error_record(active, error)
         finally:
             self.ends.do(job.name, partial(self._finish, active, record, refusal))
@@ -421,7 +421,7 @@ class Launcher:
         """Build the record of a run whose outcome was lost to an internal error."""
         now, started = self._clock.now().wall, None if active.run is None else active.run.started_at
         duration = None if started is None else now - started
-        reason = f"a defect of cronstable: {type(error).__name__}"
+        reason = f"internal error in cronstable: {type(error).__name__}"
         return RunRecord(active.key, Outcome.UNKNOWN, None, started, now, duration, fail_reason=reason)
 
     async def _wait_in_queue(self, active: ActiveRun) -> None:

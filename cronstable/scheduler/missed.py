@@ -289,7 +289,7 @@ class MissedRuns(RunObserver):
                 # Another owner may continue the catch-up. Read the checkpoint again before writing it.
                 self._checkpoints.pop(name, None)
         except Exception:  # noqa: BLE001 - a bug ends this job's catch-up, but must not stop the daemon
-            self._log.exception("job %s: what it missed cannot be caught up", name)
+            self._log.exception("job %s: catching up missed runs failed", name)
             self._gaps.pop(name, None)
         finally:
             self._starting.pop(name, None)

@@ -88,9 +88,7 @@ class RebootJobs:
                     settled = await self._decide_deferred(name)
                 except Exception:  # noqa: BLE001 - an error in a plugin's ledger only delays this job
                     if name not in self._logged_errors:
-                        self._log.exception(
-                            "job %s: whether its @reboot run is due cannot be found out; it waits", name
-                        )
+                        self._log.exception("job %s: cannot determine whether its @reboot run is due; it waits", name)
                     self._logged_errors.add(name)
                     continue
                 if settled:
@@ -125,7 +123,7 @@ class RebootJobs:
             case Start.RUN:
                 self._launch_local(job)
             case Start.RUN_UNMARKED:
-                self._log.warning("job %s: whether its @reboot run is due cannot be found out; it runs", job.name)
+                self._log.warning("job %s: cannot determine whether its @reboot run is due; it runs", job.name)
                 self._launch_local(job)
             case Start.RAN:
                 self._skip(job, Reason.REBOOT_ALREADY_RAN, "ran in this boot already", scope="boot")

@@ -341,7 +341,7 @@ class StateClient:
             failed = False
             raise
         except Exception as error:  # noqa: BLE001 - a plugin's store may cost records, never the daemon
-            self._log.exception("state: a bug in the store met by %s", op)
+            self._log.exception("state: unexpected store error in %s", op)
             self._mark_failed(store, type(error).__name__)
         finally:
             self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
@@ -444,7 +444,7 @@ class StateClient:
         try:
             return self._make(policy, self._host)
         except Exception as error:  # noqa: BLE001 - the factory comes from a plugin
-            self._log.exception("state: the store %s cannot be made", policy.backend.name)
+            self._log.exception("state: the store %s cannot be created", policy.backend.name)
             self._record_open_error(f"the factory failed: {type(error).__name__}")
             return None
 
@@ -457,7 +457,7 @@ class StateClient:
         except TimeoutError:
             return self._record_open_error(f"it did not open within {DEADLINE:g} s")
         except Exception as error:  # noqa: BLE001 - the store comes from a plugin
-            self._log.exception("state: a bug in the store met by open")
+            self._log.exception("state: unexpected store error in open")
             return self._record_open_error(type(error).__name__)
         if fresh:
             self.generation += 1
@@ -490,7 +490,7 @@ class StateClient:
             with anyio.move_on_after(CLOSE, shield=True):
                 await store.aclose()
         except Exception:  # noqa: BLE001 - the store comes from a plugin
-            self._log.exception("state: a bug in the store met by aclose")
+            self._log.exception("state: unexpected store error in aclose")
 
     async def _work(self, first: bool) -> None:
         while True:

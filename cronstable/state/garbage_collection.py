@@ -48,7 +48,7 @@ class GarbageCollector:
             if retention.may_go(newest.record):
                 deleted += await self._state.trim(name, 0)
         if deleted:
-            self._log.info("state: %d streams of jobs that nobody has any more are dropped", deleted)
+            self._log.info("state: deleted %d streams of removed jobs", deleted)
         return deleted
 
     async def _read_manifests(self) -> list[Manifest] | None:

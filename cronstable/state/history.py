@@ -158,7 +158,7 @@ class RunHistory(RunObserver):
             for _ in range(readers):
                 tasks.start_soon(read)
         if found:
-            self._log.info("state: the history of %d jobs in %.1f s", found, self._clock.now().boot - started)
+            self._log.info("state: loaded the history of %d jobs in %.1f s", found, self._clock.now().boot - started)
 
 
 def _needs_last_success(job: Job) -> bool:

@@ -286,7 +286,7 @@ class InFlight(RunObserver):
             return
         pid = open_run.process[0]
         self._log.warning(
-            "job %s: run %s of a daemon that died still lives (pid %d)", job.name, open_run.key.run_id, pid
+            "job %s: run %s outlived its daemon and is still running (pid %d)", job.name, open_run.key.run_id, pid
         )
         run = LiveRun(open_run.key, pid, open_run.started_at)
         active = self._launcher.adopt(job, run)

@@ -137,7 +137,7 @@ class StoreLeases:
             except StoreUnavailable as error:
                 self._log.debug("state: the lease %s did not answer: %s", name, error)
             except Exception:  # noqa: BLE001 - a plugin's store may cost a start, never the daemon
-                self._log.exception("state: a bug in the store met by the lease %s", name)
+                self._log.exception("state: unexpected store error in the lease %s", name)
         return None
 
 

@@ -231,7 +231,7 @@ class Slots:
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot"}))
         if not self._outage_logged:
             self._outage_logged = True
-            self._log.warning("job %s: nobody can tell whether another node runs it; it runs here", job.name)
+            self._log.warning("job %s: cannot determine whether another node runs it; it runs here", job.name)
         return None
 
     # -- holding ------------------------------------------------------------------------------------------------------
@@ -258,10 +258,10 @@ class Slots:
     def _log_change(self, name: str, change: Kept | Lost | Regained) -> None:
         match change:
             case Lost(holder):
-                whose = f"{holder} has it" if holder is not None else "nobody can tell who has it"
+                whose = f"{holder} has it" if holder is not None else "the holder is unknown"
                 self._log.warning("job %s: its slot is lost, %s: the run here goes on and may overlap", name, whose)
             case Regained():
-                self._log.info("job %s: its slot is ours again", name)
+                self._log.info("job %s: its slot was reacquired", name)
             case Kept():
                 pass
             case _:

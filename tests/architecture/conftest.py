@@ -1,4 +1,4 @@
-"""The source as syntax trees, and programs run apart to see what they import."""
+"""Fixtures that parse the sources and list the imports of a subprocess."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def suite_sources(repo: Path) -> Sources:
 
 @pytest.fixture
 def imported_by(tmp_path: Path) -> Callable[..., frozenset[str]]:
-    """``imported_by("-m", "cronstable", "--version")``: every module that this python command line loads."""
+    """Return a function that runs Python with the given arguments and lists the imported modules."""
 
     def run(*arguments: str, status: int = 0) -> frozenset[str]:
         done = subprocess.run(

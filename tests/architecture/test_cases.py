@@ -1,4 +1,4 @@
-"""Every case of the suite is played by a test, and none of those that were given stands alone."""
+"""Checks that every YAML case has a test, and that base cases have variants."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Case: TypeAlias = Mapping[str, Any]
 
 ONE_DAEMON = "tests/live/test_one_daemon.py"
 FAILOVER = "tests/live/test_failover.py"
-ELSEWHERE = MappingProxyType(
+HAND_WRITTEN = MappingProxyType(
     {
         "exec-forbid-survives-crash": (
             ONE_DAEMON,
@@ -57,10 +57,10 @@ ELSEWHERE = MappingProxyType(
         ),
     }
 )
-"""Cases whose test was written out, with nothing left to read from the file."""
+"""The cases covered by a hand-written test that does not read the case file."""
 LATER: Mapping[str, str] = MappingProxyType({})
 """Cases that wait for a part that does not exist yet."""
-ALIKE_ELSEWHERE = MappingProxyType(
+HAND_WRITTEN_VARIANTS = MappingProxyType(
     {
         "lock-loss-reacquired": (
             (FAILOVER, "test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes"),
@@ -68,13 +68,13 @@ ALIKE_ELSEWHERE = MappingProxyType(
         )
     }
 )
-"""Given cases whose likes take a fleet, which no file describes."""
+"""The base cases whose variants are hand-written cluster tests."""
 BY_NAME = ("config", "schedule")
-"""Kinds of which one test plays every file."""
+"""The kinds for which one parametrised test runs every file."""
 PLAYED = frozenset({"run", "subreaper", "clock", "daemon", "http", "tail", "look"})
-"""Values of ``input.how`` of which one test plays every file."""
+"""The values of ``input.how`` for which one parametrised test runs every file."""
 PAIRED = frozenset({"config", "exec", "reload", "report", "signal", "web"})
-"""Kinds of which each given case has two likes."""
+"""The kinds in which each base case needs two variants."""
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +92,7 @@ def extra(repo: Path) -> Mapping[str, Case]:
 
 @pytest.fixture(scope="module")
 def words(suite_sources: Sources) -> frozenset[str]:
-    """Every text constant of every test but this one."""
+    """Return the string constants of all other test modules."""
     return frozenset(
         node.value
         for path, tree in suite_sources.items()
@@ -107,13 +107,13 @@ def is_named(stem: str, words: frozenset[str]) -> bool:
     return bool(names & words)
 
 
-def test_a_file_is_called_after_its_kind_and_its_id(given: Mapping[str, Case], extra: Mapping[str, Case]) -> None:
+def test_a_case_file_is_named_after_its_kind_and_id(given: Mapping[str, Case], extra: Mapping[str, Case]) -> None:
     both = [*given.items(), *extra.items()]
     assert [stem for stem, case in both if stem != f"{case['kind']}-{case['id']}"] == []
     assert [name for name, count in Counter(stem for stem, _ in both).items() if count > 1] == []
 
 
-def test_every_case_is_played_or_waits_for_a_named_part(
+def test_every_case_has_a_test_or_is_listed_as_pending(
     given: Mapping[str, Case], extra: Mapping[str, Case], words: frozenset[str]
 ) -> None:
     left = [
@@ -121,37 +121,37 @@ def test_every_case_is_played_or_waits_for_a_named_part(
         for stem, case in [*given.items(), *extra.items()]
         if case["kind"] not in BY_NAME
         and case["input"].get("how") not in PLAYED
-        and stem not in ELSEWHERE
+        and stem not in HAND_WRITTEN
         and stem not in LATER
         and not is_named(stem, words)
     ]
     assert left == []
-    assert set(ELSEWHERE) | set(LATER) <= set(given)
+    assert set(HAND_WRITTEN) | set(LATER) <= set(given)
 
 
-def test_the_tests_that_stand_for_cases_exist(suite_sources: Sources) -> None:
-    likes = [where for pair in ALIKE_ELSEWHERE.values() for where in pair]
+def test_the_referenced_tests_exist(suite_sources: Sources) -> None:
+    variants = [where for pair in HAND_WRITTEN_VARIANTS.values() for where in pair]
     missing = [
         f"{path}::{name}"
-        for path, name in [*ELSEWHERE.values(), *likes]
+        for path, name in [*HAND_WRITTEN.values(), *variants]
         if not any(isinstance(node, ast.FunctionDef) and node.name == name for node in suite_sources[Path(path)].body)
     ]
     assert missing == []
 
 
-def test_a_given_case_has_two_more_of_its_kind(given: Mapping[str, Case], extra: Mapping[str, Case]) -> None:
-    likes = Counter((case["kind"], case["like"]) for case in extra.values() if "like" in case)
+def test_a_base_case_has_two_variants(given: Mapping[str, Case], extra: Mapping[str, Case]) -> None:
+    variants = Counter((case["kind"], case["like"]) for case in extra.values() if "like" in case)
     known = {(case["kind"], case["id"]) for case in given.values()}
-    assert set(likes) - known == set()
+    assert set(variants) - known == set()
     alone = [
         stem
         for stem, case in given.items()
         if case["kind"] in PAIRED
         and stem not in LATER
-        and likes[case["kind"], case["id"]] + len(ALIKE_ELSEWHERE.get(case["id"], ())) < 2
+        and variants[case["kind"], case["id"]] + len(HAND_WRITTEN_VARIANTS.get(case["id"], ())) < 2
     ]
     assert alone == []
 
 
-def test_every_case_of_a_paired_kind_says_what_it_is_like(extra: Mapping[str, Case]) -> None:
+def test_every_variant_names_its_base_case(extra: Mapping[str, Case]) -> None:
     assert [stem for stem, case in extra.items() if case["kind"] in PAIRED and "like" not in case] == []

@@ -1,4 +1,4 @@
-"""Habits that no linter checks: how tests are written, and what may stand in the repository."""
+"""Checks the conventions for tests and committed files that no linter covers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Sources = Mapping[Path, ast.Module]
 
 
 EXPECTATIONS = ("assert_", "check", "prove_", "expect", "wait", "until")
-"""How helpers of other modules that fail by themselves are called; to wait is to fail at the deadline."""
+"""The name prefixes of imported helpers that can fail a test. Waiting helpers fail on timeout."""
 
 
 UNEXPLAINED_SKIP = re.compile(r"pytest\.mark\.(skip|xfail)\b(?!if)|pytest\.mark\.skipif\((?!.*reason=)")
@@ -27,7 +27,7 @@ def each_test_in(tree: ast.Module) -> Iterator[ast.FunctionDef | ast.AsyncFuncti
 
 
 def can_fail(test: ast.AST, helpers: frozenset[str]) -> bool:
-    """It asserts, expects an exception, or calls a function of its module that does."""
+    """Return True if the test asserts, expects an exception, or calls a helper that does."""
     for node in ast.walk(test):
         if isinstance(node, ast.Assert | ast.Raise):
             return True
@@ -62,12 +62,12 @@ def test_every_skip_has_a_reason(suite_sources: Sources) -> None:
     assert bare == [], "use pytest.mark.skipif or pytest.skip with a reason that names what is missing"
 
 
-def tracked(repo: Path) -> list[Path]:
+def list_tracked_files(repo: Path) -> list[Path]:
     listing = subprocess.run(["git", "ls-files", "-z"], cwd=repo, capture_output=True, check=False)
     if listing.returncode == 0:
         names = [name for name in listing.stdout.decode().split("\0") if name]
         return [repo / name for name in names if (repo / name).is_file()]
-    # An archive of the sources has no index: then all files count that are not build products.
+    # A source archive has no git index, so use all files except build products.
     caches = {".hypothesis", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".import_linter_cache", "__pycache__"}
     hidden = caches | {".venv", "build", "dist"}
     return [p for p in repo.rglob("*") if p.is_file() and not hidden & set(p.relative_to(repo).parts)]
@@ -82,7 +82,7 @@ def tracked(repo: Path) -> list[Path]:
 )
 def test_no_file_ties_the_repository_to_one_machine(repo: Path, pattern: str, why: str) -> None:
     wrong = []
-    for path in tracked(repo):
+    for path in list_tracked_files(repo):
         if path != Path(__file__) and path.suffix not in (".png", ".woff2", ".gif"):
             text = path.read_text(encoding="utf-8", errors="replace")
             wrong += [f"{path.relative_to(repo)}: {why}: {m.group()}" for m in re.finditer(pattern, text)]
@@ -91,4 +91,4 @@ def test_no_file_ties_the_repository_to_one_machine(repo: Path, pattern: str, wh
 
 def test_no_lock_file_is_kept(repo: Path) -> None:
     names = re.compile(r"(.*\.lock|.*-lock\.(json|ya?ml)|pip\.conf|constraints.*\.txt)")
-    assert [str(path.relative_to(repo)) for path in tracked(repo) if names.fullmatch(path.name)] == []
+    assert [str(path.relative_to(repo)) for path in list_tracked_files(repo) if names.fullmatch(path.name)] == []

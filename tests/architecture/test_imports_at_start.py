@@ -1,4 +1,4 @@
-"""What a command line may load: a version is asked for by every script, a check by every editor."""
+"""Checks that frequently used commands avoid expensive imports."""
 
 from __future__ import annotations
 
@@ -57,8 +57,8 @@ def test_the_json_listing_of_plugins_loads_no_terminal_library(imported_by: Impo
     assert not top_level(loaded) & (HEAVY - {"click"})
 
 
-def test_a_schedule_loads_no_bridge_to_c(imported_by: ImportedBy, one_job: str) -> None:
-    """Four tenths of a MiB, for the time zones of Windows."""
+def test_a_schedule_does_not_import_ctypes(imported_by: ImportedBy, one_job: str) -> None:
+    """ctypes costs 0.4 MiB and is needed only for Windows time zones."""
     loaded = imported_by("-m", "cronstable", "--validate-config", "-c", one_job)
     assert "croniter" in loaded
     assert "ctypes" not in loaded

@@ -1,4 +1,4 @@
-"""Who may import whom. The contracts are in pyproject.toml; what they cannot say is here."""
+"""Checks the import contracts in pyproject.toml, and the rules that those cannot express."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ OPEN_TO_PLUGINS = ("cronstable.api", "cronstable.leadership", "cronstable.testin
 
 
 def imports(tree: ast.Module) -> Iterator[str]:
-    """Dotted names that a module imports, also inside its functions; ``from a import b`` is ``a.b``."""
+    """List a module's imports, including those in functions. ``from a import b`` gives ``a.b``."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -37,22 +37,22 @@ def test_the_contracts_of_import_linter_hold(repo: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_only_the_manager_and_the_hookspecs_know_pluggy(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_only_the_manager_and_the_hookspecs_import_pluggy(host_sources: Sources, plugin_sources: Sources) -> None:
     assert importers({**host_sources, **plugin_sources}, "pluggy") == {
         "cronstable/plugin/hookspecs.py",
         "cronstable/plugin/manager.py",
     }
 
 
-def test_only_discovery_knows_stevedore(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_only_discovery_imports_stevedore(host_sources: Sources, plugin_sources: Sources) -> None:
     assert importers({**host_sources, **plugin_sources}, "stevedore") == {"cronstable/plugin/discovery.py"}
 
 
-def test_only_the_schedule_parser_knows_croniter(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_only_the_schedule_parser_imports_croniter(host_sources: Sources, plugin_sources: Sources) -> None:
     assert len(importers({**host_sources, **plugin_sources}, "croniter")) == 1
 
 
-def test_plugins_know_the_api_the_leadership_and_the_kit_only(plugin_sources: Sources) -> None:
+def test_plugins_import_only_public_modules(plugin_sources: Sources) -> None:
     assert plugin_sources
     for path, tree in plugin_sources.items():
         for name in imports(tree):
@@ -60,7 +60,7 @@ def test_plugins_know_the_api_the_leadership_and_the_kit_only(plugin_sources: So
                 assert name.startswith(OPEN_TO_PLUGINS), f"{path} imports {name}"
 
 
-def test_plugins_never_know_each_other(plugin_sources: Sources) -> None:
+def test_plugins_do_not_import_each_other(plugin_sources: Sources) -> None:
     packages = {path.parts[3] for path in plugin_sources}
     for path, tree in plugin_sources.items():
         others = packages - {path.parts[3]}
@@ -69,7 +69,7 @@ def test_plugins_never_know_each_other(plugin_sources: Sources) -> None:
 
 
 def texts(tree: ast.Module) -> set[str]:
-    """String constants that the program can see: docstrings are for readers."""
+    """List a module's string constants, except docstrings."""
     docs = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
     constants = (node for node in ast.walk(tree) if isinstance(node, ast.Constant) and id(node) not in docs)
     return {node.value for node in constants if isinstance(node.value, str)}
@@ -83,12 +83,12 @@ def test_the_host_names_no_plugin_outside_its_hint_table(host_sources: Sources, 
             assert not [name for name in imports(tree) if name.split(".")[0] in names], path
 
 
-def test_every_plugin_of_the_house_is_known_to_its_tools(repo: Path, plugin_sources: Sources) -> None:
+def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_sources: Sources) -> None:
     tools = tomllib.loads((repo / "pyproject.toml").read_text())["tool"]
     packages = {path.parts[3] for path in plugin_sources}
     assert packages <= set(tools["importlinter"]["root_packages"])
     assert {f"plugins/{path.parts[1]}/src" for path in plugin_sources} == set(tools["mypy"]["mypy_path"])
 
 
-def test_every_module_says_what_it_is_for(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_every_module_has_a_docstring(host_sources: Sources, plugin_sources: Sources) -> None:
     assert [str(path) for path, tree in {**host_sources, **plugin_sources}.items() if not ast.get_docstring(tree)] == []

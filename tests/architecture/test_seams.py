@@ -1,4 +1,4 @@
-"""Time, chance and identity come in through the seams; this is what makes the simulator the real code."""
+"""Checks that time, randomness and ids are injected, so that the simulator can run the real code."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Sources = Mapping[Path, ast.Module]
 
 SEAM = Path("cronstable/system/clock.py")
 VIRTUAL = Path("cronstable/testing/clock.py")
-"""The event loop under virtual time: what it calls ``sleep`` takes none."""
+"""The virtual-time event loop, whose sleeps take no real time."""
 
 BANNED_MODULES = frozenset({"time", "random", "uuid", "secrets"})
 BANNED_CALLS = frozenset(
@@ -34,14 +34,14 @@ SLEEPS = frozenset({"time.sleep", "anyio.sleep", "asyncio.sleep", "anyio.sleep_u
 
 
 def dotted(node: ast.expr) -> str:
-    """``a.b.c`` of a chain of attributes; other expressions have no name."""
+    """Return the dotted name of an attribute chain. Other expressions have no name."""
     if isinstance(node, ast.Attribute):
         return f"{dotted(node.value)}.{node.attr}"
     return node.id if isinstance(node, ast.Name) else ""
 
 
-def private_clocks(tree: ast.Module) -> Iterator[str]:
-    """Each place of a module that reads a clock, rolls dice or makes an identity by itself."""
+def find_direct_clocks(tree: ast.Module) -> Iterator[str]:
+    """Find direct uses of clocks, randomness and id generators in a module."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (f"{node.lineno}: {alias.name}" for alias in node.names if alias.name in BANNED_MODULES)
@@ -53,8 +53,8 @@ def private_clocks(tree: ast.Module) -> Iterator[str]:
             yield f"{node.lineno}: {dotted(node)}"
 
 
-def real_sleeps(tree: ast.Module) -> Iterator[str]:
-    """Each call that waits for real; ``sleep(0)`` only lets others run."""
+def find_real_sleeps(tree: ast.Module) -> Iterator[str]:
+    """Find calls that sleep in real time. ``sleep(0)`` only yields and is allowed."""
     names = set(SLEEPS)
     for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom):
@@ -82,13 +82,13 @@ def real_sleeps(tree: ast.Module) -> Iterator[str]:
         "def f():\n    import time",
     ],
 )
-def test_the_search_for_private_clocks_finds(code: str) -> None:
-    assert list(private_clocks(ast.parse(code)))
+def test_direct_clock_use_is_detected(code: str) -> None:
+    assert list(find_direct_clocks(ast.parse(code)))
 
 
-def test_the_injected_clock_is_no_private_clock() -> None:
+def test_the_injected_clock_is_allowed() -> None:
     code = "from datetime import datetime\nhost.clock.now()\nself._clock.now().wall\ndatetime.fromtimestamp(at, UTC)"
-    assert list(private_clocks(ast.parse(code))) == []
+    assert list(find_direct_clocks(ast.parse(code))) == []
 
 
 @pytest.mark.parametrize(
@@ -100,27 +100,27 @@ def test_the_injected_clock_is_no_private_clock() -> None:
         ("async def f(clock): await clock.sleep(5)", 0),
     ],
 )
-def test_the_search_for_sleeps_finds(code: str, count: int) -> None:
-    assert len(list(real_sleeps(ast.parse(code)))) == count
+def test_real_sleeps_are_detected(code: str, count: int) -> None:
+    assert len(list(find_real_sleeps(ast.parse(code)))) == count
 
 
-def test_nobody_but_the_seam_reads_a_clock_or_rolls_dice(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_only_system_adapters_use_clocks_or_randomness(host_sources: Sources, plugin_sources: Sources) -> None:
     sources = {**host_sources, **plugin_sources}
     del sources[VIRTUAL]
-    assert list(private_clocks(sources.pop(SEAM))), "the seam has moved"
-    found = {str(path): list(private_clocks(tree)) for path, tree in sources.items()}
+    assert list(find_direct_clocks(sources.pop(SEAM))), "the seam has moved"
+    found = {str(path): list(find_direct_clocks(tree)) for path, tree in sources.items()}
     assert {path: places for path, places in found.items() if places} == {}
 
 
-def test_nobody_sleeps_beside_the_clock(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_sources_sleep_only_through_the_clock(host_sources: Sources, plugin_sources: Sources) -> None:
     sources = {**host_sources, **plugin_sources}
     del sources[SEAM], sources[VIRTUAL]
-    found = {str(path): list(real_sleeps(tree)) for path, tree in sources.items()}
+    found = {str(path): list(find_real_sleeps(tree)) for path, tree in sources.items()}
     assert {path: places for path, places in found.items() if places} == {}
 
 
 def on_virtual_time(tree: ast.Module) -> bool:
-    """The module runs its coroutines on the loop of the kit, where a sleep takes no time."""
+    """Return True if the module runs its coroutines on virtual time."""
     imported = (node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom))
     return any(alias.name == "run_virtual" for node in imported for alias in node.names)
 
@@ -128,7 +128,7 @@ def on_virtual_time(tree: ast.Module) -> bool:
 def test_no_test_sleeps(suite_sources: Sources) -> None:
     found = {}
     for path, tree in suite_sources.items():
-        places = list(real_sleeps(tree))
+        places = list(find_real_sleeps(tree))
         if on_virtual_time(tree):
             places = [place for place in places if place.endswith("time.sleep")]
         found[str(path)] = places

@@ -1,4 +1,4 @@
-"""Claims at work, on virtual time: real drivers of lease, claims and schedule over one store in memory."""
+"""Tests the lease, claims and scheduler drivers together, on virtual time and an in-memory store."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Status:
 
 
 class Cluster:
-    """The cluster manager's part."""
+    """A fake cluster manager."""
 
     elects = True
 
@@ -164,7 +164,7 @@ class Node:
         )
 
     async def rebuild(self) -> None:
-        """A reload that changes the cluster section."""
+        """Simulate a reload that changes the cluster section."""
         await self.claims.stop()
         self.electing.cancel()
         await until(lambda: not self.leads, within=5)
@@ -230,12 +230,12 @@ class Node:
         self.over.set()
 
     def kill(self) -> None:
-        """kill -9: nothing is released, and what runs is gone."""
+        """Simulate SIGKILL: end all runs and release nothing."""
         self.down = True
         self.scope.cancel()
 
     async def stop(self) -> None:
-        """SIGTERM."""
+        """Simulate SIGTERM."""
         self.launcher.stopping = True
         self.retries.stop()
         self.scheduler.wake()
@@ -289,15 +289,15 @@ class Fleet:
 @asynccontextmanager
 async def fleet(**options: Any) -> AsyncIterator[Fleet]:
     async with anyio.create_task_group() as tasks:
-        made = Fleet(VirtualClock.of_loop(wall=START - 20.5), tasks, **options)
-        yield made
-        for node in made.nodes:
+        created = Fleet(VirtualClock.of_loop(wall=START - 20.5), tasks, **options)
+        yield created
+        for node in created.nodes:
             node.kill()
         tasks.cancel_scope.cancel()
 
 
 def test_an_occurrence_is_claimed_before_it_starts_and_knows_its_fence() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("minutely", "0 * * * * * *"),)) as f:
             await f.node()
             await f.until_wall(5)
@@ -310,11 +310,11 @@ def test_an_occurrence_is_claimed_before_it_starts_and_knows_its_fence() -> None
             assert claimed.run_id(0) == start.run_id
             assert f.nodes[0].decision("minutely", START) == (Verdict.RUN, Reason.LEADER)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_nothing_is_missed_or_doubled_when_leaders_are_killed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             for number in range(3):
                 await f.node(f"n{number}")
@@ -335,11 +335,11 @@ def test_nothing_is_missed_or_doubled_when_leaders_are_killed() -> None:
             fences = [int(start.fence or 0) for start in sorted(f.starts, key=lambda start: start.when)]
             assert fences == sorted(fences)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_leader_that_is_told_to_stop_gives_back_what_it_claimed_and_nothing_is_lost() -> None:
-    async def story() -> None:
+def test_a_stopping_leader_returns_its_claims_and_loses_nothing() -> None:
+    async def scenario() -> None:
         async with fleet(prepare=0.3) as f:
             first = await f.node("a")
             second = await f.node("b")
@@ -355,12 +355,12 @@ def test_a_leader_that_is_told_to_stop_gives_back_what_it_claimed_and_nothing_is
             reasons = {skip.reason for record in f.records() for skip in record.skips}
             assert "claimed-not-started" not in reasons
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(("unfinished", "minutes"), [("skip", 8), ("rerun", 1)])
-def test_a_thousand_jobs_at_one_instant_cost_twenty_writes_with_all_that_follows(unfinished: str, minutes: int) -> None:
-    async def story() -> None:
+def test_a_thousand_simultaneous_jobs_cost_twenty_writes(unfinished: str, minutes: int) -> None:
+    async def scenario() -> None:
         jobs = tuple(job(f"job-{number}", "0 * * * * * *", onUnfinishedClaim=unfinished) for number in range(1000))
         async with fleet(jobs=jobs, spawning=0.01) as f:
             node = await f.node()
@@ -370,16 +370,16 @@ def test_a_thousand_jobs_at_one_instant_cost_twenty_writes_with_all_that_follows
                 await f.until_wall(60 * minute + 50)
                 assert len(f.starts) - before == 1000
                 assert max(start.when for start in f.starts) < START + 60 * minute + 2
-                # Whatever else is asked for is a read.
+                # All other calls are reads.
                 assert node.writes.keys() <= {"append", "trim", "renew", "entries", "reboot_marks"}
                 assert node.writes["append"] + node.writes["trim"] <= 20
             assert minutes == 1 or f.lease.low > 1, "no trim was counted"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_12_sixteen_are_on_their_way_to_a_process_at_a_time() -> None:
-    async def story() -> None:
+def test_at_most_sixteen_claims_are_spawning_at_a_time() -> None:
+    async def scenario() -> None:
         jobs = tuple(job(f"job{n}", "0 * * * * * *") for n in range(60))
         async with fleet(jobs=jobs, prepare=0.3) as f:
             await f.node()
@@ -388,11 +388,11 @@ def test_rule_12_sixteen_are_on_their_way_to_a_process_at_a_time() -> None:
             assert len(f.starts) == 60
             assert max(together.values()) == 16
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_an_outage_of_the_store_delays_and_loses_nothing() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             node = await f.node()
             await f.until_wall(0.5)
@@ -405,11 +405,11 @@ def test_an_outage_of_the_store_delays_and_loses_nothing() -> None:
             assert set(range(-13, 15)) <= set(f.times())
             assert len(f.times()) == len(set(f.times()))
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_store_that_stays_silent_is_asked_twice_a_second_and_hardly_more_while_a_term_runs_out() -> None:
-    async def story() -> None:
+def test_a_silent_store_is_polled_about_twice_a_second() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             node = await f.node("a")
             await f.until_wall(5)
@@ -420,11 +420,11 @@ def test_a_store_that_stays_silent_is_asked_twice_a_second_and_hardly_more_while
                 # A leader still tries to get its claims through; its term ends within four seconds.
                 assert node.writes.total() - before <= (3 if led else 2), f"in second {second}"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_an_outage_longer_than_the_window_lost_is_said_and_nothing_else() -> None:
-    async def story() -> None:
+def test_a_long_outage_reports_only_occurrences_older_than_the_window() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("tick", "*/10 * * * * * *"),)) as f:
             node = await f.node("a")
             await f.until_wall(5)
@@ -436,11 +436,11 @@ def test_what_an_outage_longer_than_the_window_lost_is_said_and_nothing_else() -
             lost = [at for at in range(-10, 111, 10) if node.decision("tick", START + at) == LOST]
             assert lost == [10, 20, 30]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_lost_answer_costs_a_repetition_and_no_second_start() -> None:
-    async def story() -> None:
+def test_a_lost_answer_repeats_the_append_but_not_the_run() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             node = await f.node()
             await f.until_wall(1.5)
@@ -449,11 +449,11 @@ def test_a_lost_answer_costs_a_repetition_and_no_second_start() -> None:
             assert sorted(f.times())[-5:] == [1, 2, 3, 4, 5]
             assert len(f.times()) == len(set(f.times()))
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_skip_is_in_the_log_so_that_no_successor_starts_it() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "*/5 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=7.0) as f:
             first = await f.node("a")
@@ -466,11 +466,11 @@ def test_a_skip_is_in_the_log_so_that_no_successor_starts_it() -> None:
             assert 0 not in f.times("long")
             assert f.times("long")[-1] > 0
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_prefer_leader_starts_unclaimed_while_the_store_does_not_answer() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job(policy=ClusterPolicy.PREFER_LEADER),)
         async with fleet(jobs=jobs) as f:
             node = await f.node()
@@ -485,11 +485,11 @@ def test_prefer_leader_starts_unclaimed_while_the_store_does_not_answer() -> Non
             assert set(range(-13, 18)) <= set(f.times())
             assert len(f.times()) == len(set(f.times()))
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_every_node_jobs_are_never_claimed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job(policy=ClusterPolicy.EVERY_NODE),)
         async with fleet(jobs=jobs) as f:
             await f.node("a")
@@ -499,11 +499,11 @@ def test_every_node_jobs_are_never_claimed() -> None:
             assert all(not record.starts for record in f.records())
             assert {start.fence for start in f.starts} == {None}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_claim_of_a_dead_node_is_skipped_by_default_and_tried_again_on_request() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("once", "0 * * * * * *"), job("again", "0 * * * * * *", onUnfinishedClaim="rerun"))
         async with fleet(jobs=jobs, prepare=0.5) as f:
             first = await f.node("a")
@@ -515,11 +515,11 @@ def test_a_claim_of_a_dead_node_is_skipped_by_default_and_tried_again_on_request
             assert [(start.job, start.attempt, start.node) for start in f.starts] == [("again", 1, "b")]
             assert second.decision("once", START) == (Verdict.SKIP, Reason.CLAIMED_NOT_STARTED)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_paused_job_is_skipped_for_good() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             node = await f.node()
             await f.until_wall(0.5)
@@ -528,11 +528,11 @@ def test_a_paused_job_is_skipped_for_good() -> None:
             assert set(f.times()) & {1, 2, 3} == set()
             assert node.decision("tick", START + 2) == (Verdict.SKIP, Reason.PAUSED)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_new_job_does_not_back_fill_and_a_removed_one_stops() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             node = await f.node()
             await f.until_wall(10.5)
@@ -541,12 +541,12 @@ def test_a_new_job_does_not_back_fill_and_a_removed_one_stops() -> None:
             assert max(f.times("tick")) == 10
             assert f.times("new") == [11, 12, 13, 14]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(("mode", "counts"), [("none", {0}), ("last", {1}), ("all", {2, 3})])
-def test_the_mode_says_what_becomes_of_late_ones(mode: str, counts: set[int]) -> None:
-    async def story() -> None:
+def test_the_catch_up_mode_decides_on_late_occurrences(mode: str, counts: set[int]) -> None:
+    async def scenario() -> None:
         jobs = (job("two", "*/2 * * * * * *"),)
         async with fleet(jobs=jobs, catch_up={"mode": mode}) as f:
             first = await f.node("a")
@@ -556,11 +556,11 @@ def test_the_mode_says_what_becomes_of_late_ones(mode: str, counts: set[int]) ->
             await f.until_wall(15)
             assert sum(start.trigger is Trigger.CATCHUP for start in f.starts) in counts
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_node_whose_clock_is_far_behind_lets_go_of_the_lease() -> None:
-    async def story() -> None:
+def test_a_node_whose_clock_is_far_behind_releases_the_lease() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             first = await f.node("a")
             await f.until_wall(200)
@@ -571,11 +571,11 @@ def test_a_node_whose_clock_is_far_behind_lets_go_of_the_lease() -> None:
             assert not second.leads
             assert all(start.node == "a" for start in f.starts)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_old_records_are_trimmed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             await f.node()
             await f.until_wall(900)
@@ -583,11 +583,11 @@ def test_old_records_are_trimmed() -> None:
             assert len(f.lease.records) < 350
             assert len(f.times()) == len(set(f.times())) > 900
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_run_that_waits_for_another_one_does_not_hold_up_the_rest() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("queued", "0 * * * * * *", overlap=ConcurrencyPolicy.QUEUE), job())
         async with fleet(jobs=jobs, lasts=90.0) as f:
             await f.node()
@@ -597,11 +597,11 @@ def test_a_run_that_waits_for_another_one_does_not_hold_up_the_rest() -> None:
             await f.until_wall(100)
             assert f.times("queued") == [0, 60]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_a_follower_decides_is_provisional() -> None:
-    async def story() -> None:
+def test_follower_decisions_are_provisional() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             await f.node("a")
             follower = await f.node("b")
@@ -611,14 +611,14 @@ def test_what_a_follower_decides_is_provisional() -> None:
             assert record.provisional
             assert record.decision.reason is Reason.NOT_LEADER
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 RETRY: Json = {"retry": {"maximumRetries": 2, "initialDelay": 3, "maximumDelay": 3, "backoffMultiplier": 1}}
 
 
 def test_a_retry_is_claimed_before_it_starts() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("bad", "0 * * * * * *", onFailure=RETRY),)
         async with fleet(jobs=jobs, failing=frozenset({"bad"})) as f:
             await f.node()
@@ -633,11 +633,11 @@ def test_a_retry_is_claimed_before_it_starts() -> None:
             assert len({start.run_id for start in f.starts}) == 3
             assert len({start.fence for start in f.starts}) == 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_retry_that_the_store_does_not_answer_for_is_made_once_it_does() -> None:
-    async def story() -> None:
+def test_a_retry_starts_once_the_store_answers() -> None:
+    async def scenario() -> None:
         jobs = (job("bad", "0 * * * * * *", onFailure=RETRY),)
         async with fleet(jobs=jobs, failing=frozenset({"bad"})) as f:
             node = await f.node()
@@ -649,11 +649,11 @@ def test_a_retry_that_the_store_does_not_answer_for_is_made_once_it_does() -> No
             await f.until_wall(40)
             assert [start.attempt for start in f.starts] == [0, 1, 2]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_retry_moves_to_nobody_when_the_leader_changes() -> None:
-    async def story() -> None:
+def test_a_retry_is_not_handed_over_when_the_leader_changes() -> None:
+    async def scenario() -> None:
         jobs = (job("bad", "0 * * * * * *", onFailure=RETRY, onUnfinishedClaim="rerun"),)
         async with fleet(jobs=jobs, failing=frozenset({"bad"})) as f:
             first = await f.node("a")
@@ -665,13 +665,13 @@ def test_a_retry_moves_to_nobody_when_the_leader_changes() -> None:
             attempts = [(start.node, start.attempt) for start in f.starts]
             assert len(attempts) == len({attempt for _, attempt in attempts})
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_ladder_that_goes_on_elsewhere_makes_no_attempt_that_the_log_has_already() -> None:
-    """Its record said attempt 1, and the node that died had claimed that: the number is used up."""
+def test_a_resumed_retry_sequence_skips_claimed_attempts() -> None:
+    """The retry record names attempt 1, which the dead node had already claimed."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("bad", "0 * * * * * *", onFailure=RETRY),)
         async with fleet(jobs=jobs, failing=frozenset({"bad"})) as f:
             first = await f.node("a")
@@ -686,11 +686,11 @@ def test_a_ladder_that_goes_on_elsewhere_makes_no_attempt_that_the_log_has_alrea
             await f.until_wall(50)
             assert [(start.node, start.attempt) for start in f.starts] == [("a", 0), ("a", 1), ("b", 2)]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_cancelled_retry_that_was_claimed_is_not_started() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job("bad", "0 * * * * * *", onFailure=RETRY),)
         async with fleet(jobs=jobs, failing=frozenset({"bad"}), prepare=0.5) as f:
             node = await f.node()
@@ -700,11 +700,11 @@ def test_a_cancelled_retry_that_was_claimed_is_not_started() -> None:
             await f.until_wall(20)
             assert [start.attempt for start in f.starts] == [0]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_retry_that_was_claimed_is_not_started_after_a_success_that_is_only_told_later() -> None:
-    async def story() -> None:
+def test_a_deferred_success_stops_a_claimed_retry() -> None:
+    async def scenario() -> None:
         bad = job("bad", "0 * * * * * *", onFailure=RETRY)
         async with fleet(jobs=(bad,), failing=frozenset({"bad"})) as f:
             node = await f.node()
@@ -727,11 +727,11 @@ def test_a_retry_that_was_claimed_is_not_started_after_a_success_that_is_only_to
             skips = [(skip.job, skip.reason) for record in f.records() for skip in record.skips]
             assert skips == [("bad", Reason.RETRY_SETTLED)]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-async def handed_over(f: Fleet) -> Node:
-    """Node a was told to stop while its run of T=0 goes on; node b leads."""
+async def hand_over(f: Fleet) -> Node:
+    """Stop node a while its run of T=0 continues, and let node b lead."""
     first = await f.node("a")
     second = await f.node("b")
     await f.until_wall(5)
@@ -741,52 +741,52 @@ async def handed_over(f: Fleet) -> Node:
     return second
 
 
-def test_rule_16_forbid_is_honoured_against_a_run_that_still_drains_elsewhere() -> None:
-    async def story() -> None:
+def test_forbid_counts_a_run_on_a_draining_node() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=30.0) as f:
-            second = await handed_over(f)
+            second = await hand_over(f)
             await f.until_wall(25)
             assert second.decision("long", START + 20) == (Verdict.SKIP, Reason.CONCURRENCY_FORBID)
             await f.until_wall(45)
             assert [(start.node, start.at - START) for start in f.starts][-1] == ("b", 40)
             assert f.lease.entries == {}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_replace_ends_the_run_elsewhere_and_takes_its_place() -> None:
-    async def story() -> None:
+def test_replace_ends_a_run_on_a_draining_node() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.REPLACE),)
         async with fleet(jobs=jobs, lasts=300.0) as f:
-            await handed_over(f)
+            await hand_over(f)
             await f.until_wall(30)
             (late,) = [start for start in f.starts if start.at == START + 20]
             assert late.node == "b"
             assert late.when - late.at < 6
             assert f.nodes[0].over.is_set()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_an_entry_that_stands_still_blocks_for_one_ttl() -> None:
-    async def story() -> None:
+def test_an_unchanged_handover_note_blocks_for_one_ttl() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=300.0) as f:
-            second = await handed_over(f)
+            second = await hand_over(f)
             f.nodes[0].kill()
             await f.until_wall(30)
             assert [start.node for start in f.starts][-1] == "b"
             assert second.leads
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_what_a_killed_node_left_behind_is_not_read_every_second_for_good() -> None:
-    async def story() -> None:
+def test_the_note_of_a_killed_node_is_not_polled_forever() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=300.0) as f:
-            second = await handed_over(f)
+            second = await hand_over(f)
             f.nodes[0].kill()
             await f.until_wall(30)
             assert f.lease.entries
@@ -795,11 +795,11 @@ def test_rule_16_what_a_killed_node_left_behind_is_not_read_every_second_for_goo
             assert second.leads
             assert 0 < second.writes["entries"] - read <= 60 / LOOK_EVERY + 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_runs_of_a_node_that_was_killed_block_nothing() -> None:
-    async def story() -> None:
+def test_runs_of_a_killed_node_block_nothing() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=300.0) as f:
             first = await f.node("a")
@@ -809,11 +809,11 @@ def test_rule_16_runs_of_a_node_that_was_killed_block_nothing() -> None:
             await f.until_wall(25)
             assert [start.node for start in f.starts][-1] == "b"
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 async def cut_off(f: Fleet) -> Node:
-    """Node a lost its lease to b while the store was out of its reach; its run of T=0 goes on, and it is back."""
+    """Disconnect node a until b leads, then reconnect it. Its run of T=0 continues."""
     first = await f.node("a")
     second = await f.node("b")
     await f.until_wall(1)
@@ -824,8 +824,8 @@ async def cut_off(f: Fleet) -> Node:
     return second
 
 
-def test_rule_16_a_run_of_a_node_that_was_cut_off_and_is_back_is_minded() -> None:
-    async def story() -> None:
+def test_a_run_on_a_reconnected_node_counts_for_concurrency() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=30.0) as f:
             second = await cut_off(f)
@@ -835,11 +835,11 @@ def test_rule_16_a_run_of_a_node_that_was_cut_off_and_is_back_is_minded() -> Non
             assert [(start.node, start.at - START) for start in f.starts][-1] == ("b", 40)
             assert f.lease.entries == {}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_a_run_of_a_node_that_was_cut_off_is_ended_to_be_replaced_and_only_it() -> None:
-    async def story() -> None:
+def test_replace_ends_only_the_matching_run_on_a_reconnected_node() -> None:
+    async def scenario() -> None:
         jobs = (
             job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.REPLACE),
             job("other", "0 * * * * * *"),
@@ -850,11 +850,11 @@ def test_rule_16_a_run_of_a_node_that_was_cut_off_is_ended_to_be_replaced_and_on
             assert [start.node for start in f.starts if start.at == START + 20] == ["b"]
             assert [run.name for run in f.nodes[0].launcher.running().values()] == ["other"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_a_node_that_leads_again_minds_its_own_runs_without_an_entry() -> None:
-    async def story() -> None:
+def test_a_reelected_node_counts_its_own_runs_without_a_note() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,20,40 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=30.0) as f:
             node = await f.node("a")
@@ -867,11 +867,11 @@ def test_rule_16_a_node_that_leads_again_minds_its_own_runs_without_an_entry() -
             assert node.decision("long", START + 20) == (Verdict.SKIP, Reason.CONCURRENCY_FORBID)
             assert f.lease.entries == {}
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_rule_16_what_a_node_said_before_its_election_was_built_anew_blocks_no_run_of_its_own() -> None:
-    async def story() -> None:
+def test_a_node_ignores_its_own_note_after_an_election_rebuild() -> None:
+    async def scenario() -> None:
         jobs = (job("long", "0,5 * * * * * *", overlap=ConcurrencyPolicy.FORBID),)
         async with fleet(jobs=jobs, lasts=4.0) as f:
             node = await f.node()
@@ -881,11 +881,11 @@ def test_rule_16_what_a_node_said_before_its_election_was_built_anew_blocks_no_r
             await f.until_wall(8)
             assert [start.at - START for start in f.starts] == [0, 5]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_was_started_before_a_reload_in_an_outage_is_not_taken_for_lost_after_it() -> None:
-    async def story() -> None:
+def test_a_reload_in_an_outage_does_not_mark_started_runs_as_lost() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("again", "0 * * * * * *", onUnfinishedClaim="rerun"),)) as f:
             node = await f.node()
             await f.until_wall(1.5)
@@ -896,11 +896,11 @@ def test_what_was_started_before_a_reload_in_an_outage_is_not_taken_for_lost_aft
             await f.until_wall(50)
             assert [start.attempt for start in f.starts] == [0]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_start_of_a_job_that_is_rerun_is_in_the_log_before_anything_else_happens() -> None:
-    async def story() -> None:
+def test_the_start_of_a_rerun_job_is_logged_immediately() -> None:
+    async def scenario() -> None:
         jobs = (job("again", "0 * * * * * *", onUnfinishedClaim="rerun"), job("once", "30 * * * * * *"))
         async with fleet(jobs=jobs) as f:
             await f.node()
@@ -912,27 +912,25 @@ def test_a_start_of_a_job_that_is_rerun_is_in_the_log_before_anything_else_happe
             await f.until_wall(37)
             assert f.records()[-1].begun == (f.starts[-1].run_id,)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-@pytest.mark.parametrize(("slow", "said"), [(0.1, [2]), (2.5, [1, 1])])
-def test_starts_of_one_claim_that_are_rerun_are_said_together_unless_one_process_takes_long_to_make(
-    slow: float, said: list[int]
-) -> None:
-    async def story() -> None:
+@pytest.mark.parametrize(("slow", "expected"), [(0.1, [2]), (2.5, [1, 1])])
+def test_rerun_starts_are_logged_together_unless_a_spawn_is_slow(slow: float, expected: list[int]) -> None:
+    async def scenario() -> None:
         jobs = tuple(job(name, "0 * * * * * *", onUnfinishedClaim="rerun") for name in ("quick", "slow"))
         async with fleet(jobs=jobs, spawning_of={"slow": slow}) as f:
             await f.node()
             await f.until_wall(0.5)
-            assert [len(record.begun) for record in f.records() if record.begun] == said[:1]
+            assert [len(record.begun) for record in f.records() if record.begun] == expected[:1]
             await f.until_wall(5)
-            assert [len(record.begun) for record in f.records() if record.begun] == said
+            assert [len(record.begun) for record in f.records() if record.begun] == expected
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_node_that_is_killed_while_a_process_is_being_made_has_started_nothing() -> None:
-    async def story() -> None:
+def test_a_node_killed_during_a_spawn_has_started_nothing() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("again", "0 * * * * * *", onUnfinishedClaim="rerun"),), spawning=0.5) as f:
             first = await f.node("a")
             await f.node("b")
@@ -941,11 +939,11 @@ def test_a_node_that_is_killed_while_a_process_is_being_made_has_started_nothing
             await f.until_wall(50)
             assert [(start.node, start.attempt) for start in f.starts] == [("b", 1)]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_run_that_was_started_and_over_when_its_node_was_killed_is_not_started_again() -> None:
-    async def story() -> None:
+def test_a_finished_run_of_a_killed_node_is_not_repeated() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("again", "0 * * * * * *", onUnfinishedClaim="rerun"),)) as f:
             first = await f.node("a")
             await f.node("b")
@@ -954,11 +952,11 @@ def test_a_run_that_was_started_and_over_when_its_node_was_killed_is_not_started
             await f.until_wall(50)
             assert [(start.node, start.attempt) for start in f.starts] == [("a", 0)]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_a_node_started_and_could_not_log_is_learned_from_its_entry_and_not_started_again() -> None:
-    async def story() -> None:
+def test_a_start_known_only_from_a_handover_note_is_not_repeated() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("again", "0 * * * * * *", onUnfinishedClaim="rerun"),), lasts=0.2) as f:
             first = await f.node("a")
             await f.node("b")
@@ -969,11 +967,11 @@ def test_what_a_node_started_and_could_not_log_is_learned_from_its_entry_and_not
             assert [record.begun for record in f.records() if record.begun] == [(f.starts[0].run_id,)]
             assert [start.attempt for start in f.starts] == [0]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_bug_costs_a_second_and_not_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
+def test_the_driver_recovers_from_an_exception_after_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             await f.node()
             await f.until_wall(1.5)
@@ -984,11 +982,11 @@ def test_a_bug_costs_a_second_and_not_the_daemon(monkeypatch: pytest.MonkeyPatch
             assert sorted(f.times())[-9:] == list(range(1, 10))
             assert len(f.times()) == len(set(f.times()))
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_was_started_before_a_bug_is_not_taken_for_lost_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
+def test_an_exception_does_not_mark_started_runs_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("again", "0 * * * * * *", onUnfinishedClaim="rerun"),)) as f:
             await f.node()
             await f.until_wall(1.5)
@@ -1000,11 +998,11 @@ def test_what_was_started_before_a_bug_is_not_taken_for_lost_after_it(monkeypatc
             assert [start.attempt for start in f.starts] == [0]
             assert [run for record in f.records() for run in record.begun] == [f.starts[0].run_id]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_what_is_older_than_the_window_is_claimed_as_attempt_one_and_runs_as_attempt_zero_once() -> None:
-    async def story() -> None:
+def test_an_overdue_occurrence_is_claimed_as_attempt_one_and_runs_once_as_attempt_zero() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("minutely", "0 * * * * * *"),)) as f:
             node = await f.node()
             await f.until_wall(5)
@@ -1020,17 +1018,17 @@ def test_what_is_older_than_the_window_is_claimed_as_attempt_one_and_runs_as_att
             assert ended == [None]
             claims = [start for record in f.records() for start in record.starts if start.at == old]
             assert [claim.attempt for claim in claims] == [1]
-            # Somebody who asks again, on this node or on the next one, is told that it was decided.
+            # A repeated request, on this node or the next leader, finds the occurrence decided.
             assert node.claims.catch_up(minutely, old, ended.append)
             await anyio.sleep(2)
             assert [refusal and refusal.reason for refusal in ended] == [None, Reason.CLAIM_TAKEN]
             assert len([start for start in f.starts if start.at == old]) == 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_missed_run_whose_term_ends_is_put_off_and_a_follower_takes_none() -> None:
-    async def story() -> None:
+def test_a_missed_run_is_deferred_when_the_term_ends_or_the_node_follows() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("minutely", "0 * * * * * *"),)) as f:
             node = await f.node("a")
             other = await f.node("b")
@@ -1049,11 +1047,11 @@ def test_a_missed_run_whose_term_ends_is_put_off_and_a_follower_takes_none() -> 
             await anyio.sleep(2)
             assert [start.node for start in f.starts if start.at == START - 36_000] == ["b"]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_forbidden_missed_run_waits_and_one_of_a_disabled_job_is_refused() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         forbid = job("minutely", "0 * * * * * *", overlap=ConcurrencyPolicy.FORBID)
         async with fleet(jobs=(forbid,), lasts=20.0) as f:
             node = await f.node()
@@ -1066,11 +1064,11 @@ def test_a_forbidden_missed_run_waits_and_one_of_a_disabled_job_is_refused() -> 
             assert ended == [None]
             assert len([start for start in f.starts if start.at == START - 36_000]) == 1
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_an_occurrence_in_a_pause_that_is_over_is_not_caught_up() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("minutely", "0 * * * * * *"),)) as f:
             node = await f.node()
             node.scheduler.paused_since = lambda name, at: START - 10 if at == START else None
@@ -1078,11 +1076,11 @@ def test_an_occurrence_in_a_pause_that_is_over_is_not_caught_up() -> None:
             assert [start.at - START for start in f.starts] == [60]
             assert node.decision("minutely", START) == (Verdict.SKIP, Reason.PAUSED)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_a_claimed_run_that_waits_for_a_success_is_skipped_in_the_log() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet(jobs=(job("minutely", "0 * * * * * *"),)) as f:
             node = await f.node()
             refusal = Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED)
@@ -1094,11 +1092,11 @@ def test_a_claimed_run_that_waits_for_a_success_is_skipped_in_the_log() -> None:
             assert [skip.reason for record in f.records() for skip in record.skips] == ["last-not-succeeded"]
             assert f.starts == []
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_late_starts_of_the_sweep_are_bound_by_the_starting_deadline() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         late = job("minutely", "0 * * * * * *", startingDeadlineSeconds=20)
         async with fleet(jobs=(late,)) as f:
             first = await f.node("a")
@@ -1111,16 +1109,14 @@ def test_late_starts_of_the_sweep_are_bound_by_the_starting_deadline() -> None:
             assert [start.at - START for start in f.starts] == [60]
             assert second.decision("minutely", START) == (Verdict.SKIP, Reason.STARTING_DEADLINE)
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 @pytest.mark.parametrize(("room", "whole"), [(150, True), (30, False)])
-def test_rule_8_a_log_that_is_full_of_the_past_makes_room_for_itself(
-    room: int, whole: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Two windows of one claim a second are 120 records: with room for more nothing is lost, with far less it goes on.
+def test_a_full_log_advances_its_floor_to_make_room(room: int, whole: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two windows at one claim per second need 120 records.
 
-    What had to wait is claimed together.
+    A larger log loses nothing. A much smaller log still makes progress, and delayed occurrences are claimed together.
     """
     commit = MemoryLeaseStore.commit_append
 
@@ -1132,7 +1128,7 @@ def test_rule_8_a_log_that_is_full_of_the_past_makes_room_for_itself(
 
     monkeypatch.setattr(MemoryLeaseStore, "commit_append", bounded)
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with fleet() as f:
             await f.node()
             await f.until_wall(300)
@@ -1141,13 +1137,13 @@ def test_rule_8_a_log_that_is_full_of_the_past_makes_room_for_itself(
             assert (set(times) >= set(range(299))) is whole
             assert max(times) > 200
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_a_log_that_stays_full_is_asked_once_in_two_seconds_and_told_once_of_each_occurrence(
+def test_a_full_log_is_retried_every_two_seconds_and_each_occurrence_is_reported_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    commit, asked, told = MemoryLeaseStore.commit_append, [], Counter[int]()
+    commit, asked, reported = MemoryLeaseStore.commit_append, [], Counter[int]()
     has_room = True
 
     def bounded(self: MemoryLeaseStore, grant: Grant, number: int, record: bytes) -> Appended:
@@ -1160,15 +1156,15 @@ def test_a_log_that_stays_full_is_asked_once_in_two_seconds_and_told_once_of_eac
 
     monkeypatch.setattr(MemoryLeaseStore, "commit_append", bounded)
 
-    async def story() -> None:
+    async def scenario() -> None:
         nonlocal has_room
-        # Rare enough that there is nothing to be said but the claim itself.
+        # The job is so infrequent that only the claim needs a record.
         async with fleet(jobs=(job("third", "*/20 * * * * * *"),)) as f:
             node = await f.node()
 
             def decided(record: DecisionRecord) -> None:
                 if record.decision.reason is Reason.LOG_FULL:
-                    told[record.scheduled_at or 0] += 1
+                    reported[record.scheduled_at or 0] += 1
 
             node.observers.append(Mock(RunObserver, on_decided=decided))
             await f.until_wall(10)
@@ -1177,16 +1173,16 @@ def test_a_log_that_stays_full_is_asked_once_in_two_seconds_and_told_once_of_eac
             has_room = True
             await f.until_wall(60)
             assert 10 <= len(asked) <= 30 / 1.6 + 2
-            assert told == {START + 20: 1, START + 40: 1}
+            assert reported == {START + 20: 1, START + 40: 1}
             assert [start.at - START for start in f.starts][-2:] == [20, 40]
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
-def test_prefer_leader_starts_nothing_unclaimed_that_the_log_has() -> None:
+def test_prefer_leader_does_not_repeat_a_claimed_occurrence() -> None:
     """The sweep may claim and start an occurrence before the scheduler comes to it."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         jobs = (job(policy=ClusterPolicy.PREFER_LEADER),)
         async with fleet(jobs=jobs) as f:
             node = await f.node()
@@ -1198,4 +1194,4 @@ def test_prefer_leader_starts_nothing_unclaimed_that_the_log_has() -> None:
             assert any(start.fence is None for start in f.starts)
             assert f.times().count(1) == 1
 
-    run_virtual(story)
+    run_virtual(scenario)

@@ -1,4 +1,4 @@
-"""A daemon with nothing around it but a clock: what it asks for besides is an error."""
+"""Fixtures for a daemon that has only a clock. Creating a plugin or starting a run fails the test."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _never(*args: object) -> Any:
 
 @pytest.fixture
 def config(tmp_path: Path) -> Path:
-    """The file of a job that is due once a year."""
+    """Write a configuration with one yearly job."""
     path = tmp_path / "c.yaml"
     path.write_text('jobs:\n  - {name: a, command: "true", schedule: "0 0 1 1 *"}\n')
     return path
@@ -35,7 +35,7 @@ def config(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def lone_daemon(config: Path) -> Callable[[VirtualClock], Daemon]:
-    """Make a daemon of ``config`` as it is by then."""
+    """Return a function that builds a daemon from the current contents of ``config``."""
 
     def make(clock: VirtualClock) -> Daemon:
         plugins = load_plugins({})

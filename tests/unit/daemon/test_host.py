@@ -1,4 +1,4 @@
-"""What plugins see of the daemon besides its snapshot: the decisions."""
+"""Tests the decisions, fleet reports and certificate expiry times that the host exposes to plugins."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def fake_host(ring: DecisionRing) -> Host:
 
 
 @pytest.mark.parametrize("make", [daemon_host, fake_host])
-def test_a_host_tells_the_newest_decisions_on_a_job_newest_first(make: Callable[[DecisionRing], Host]) -> None:
+def test_decisions_are_listed_newest_first(make: Callable[[DecisionRing], Host]) -> None:
     ring = DecisionRing()
     host = make(ring)
     for t in range(150):
@@ -54,7 +54,7 @@ def test_a_host_tells_the_newest_decisions_on_a_job_newest_first(make: Callable[
     assert list(host.decisions("a", 0)) == list(host.decisions("a", -1)) == list(host.decisions("nobody")) == []
 
 
-def test_what_a_follower_decided_is_told_as_final_once_it_has_left_the_window_of_its_job() -> None:
+def test_a_follower_decision_becomes_final_after_the_catch_up_window() -> None:
     ring = DecisionRing()
     host = daemon_host(ring, window=lambda job: 60.0 if job == "claimed" else 0.0)
     now = int(host.clock.now().wall)
@@ -66,7 +66,7 @@ def test_what_a_follower_decided_is_told_as_final_once_it_has_left_the_window_of
     assert all(r.provisional for r in ring), "what is remembered stays open to a later word"
 
 
-def test_a_report_without_nodes_ends_what_was_published() -> None:
+def test_an_empty_fleet_report_clears_the_published_one() -> None:
     host = daemon_host(DecisionRing())
     assert isinstance(host, DaemonHost)
     report = FleetReport("gossip", ({"node_name": "a"},), 1.0)
@@ -76,7 +76,7 @@ def test_a_report_without_nodes_ends_what_was_published() -> None:
     assert host.fleet == {}
 
 
-def test_the_ends_of_certificates_are_replaced_use_by_use() -> None:
+def test_certificate_expiry_times_are_replaced_per_use() -> None:
     host = daemon_host(DecisionRing())
     assert isinstance(host, DaemonHost)
     host.certificates("gossip", [("ca.pem", 5.0), ("cert.pem", 6.0)])

@@ -1,4 +1,4 @@
-"""A daemon that has nothing to do wakes up rarely, and for everything at once."""
+"""Tests that an idle daemon wakes rarely and aligns its timers."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ LOOKS_AT_FILES = 58.0
 """Second of the minute: the one time of its own that an idle daemon has."""
 
 
-class NotedLoop(VirtualLoop):
-    """Keeps the instants at which anything ran."""
+class RecordingLoop(VirtualLoop):
+    """An event loop that records when it was awake."""
 
     def __init__(self) -> None:
         self.instants: set[float] = set()
         super().__init__()
 
     def time(self) -> float:
-        """Virtual seconds, as of the loop underneath."""
+        """Return the virtual time in seconds."""
         now = super().time()
         self.instants.add(now)
         return now
@@ -34,10 +34,10 @@ class NotedLoop(VirtualLoop):
 
 @pytest.fixture
 def idle(lone_daemon: Callable[[VirtualClock], Daemon]) -> Callable[[float], list[float]]:
-    """Seconds after noon at which a daemon was awake that runs for so long, the first two minutes left out."""
+    """Return a function that runs a daemon and lists its wake times after the first two minutes."""
 
     def instants(seconds: float) -> list[float]:
-        loop = NotedLoop()
+        loop = RecordingLoop()
 
         async def main() -> None:
             clock = VirtualClock.of_loop(wall=NOON, boot=BOOT)
@@ -54,7 +54,7 @@ def idle(lone_daemon: Callable[[VirtualClock], Daemon]) -> Callable[[float], lis
     return instants
 
 
-def test_an_idle_daemon_is_awake_each_five_seconds_for_everything_and_once_a_minute_for_its_files(
+def test_an_idle_daemon_wakes_every_five_seconds_and_checks_files_every_minute(
     idle: Callable[[float], list[float]],
 ) -> None:
     instants = idle(3720.0)
@@ -63,9 +63,7 @@ def test_an_idle_daemon_is_awake_each_five_seconds_for_everything_and_once_a_min
     assert len(instants) - len(own) == 3600 / 5
 
 
-def test_limits_of_lateness_are_looked_at_after_each_full_minute_where_a_job_has_some(
-    config: Path, idle: Callable[[float], list[float]]
-) -> None:
+def test_lateness_limits_are_checked_after_each_full_minute(config: Path, idle: Callable[[float], list[float]]) -> None:
     config.write_text(config.read_text().replace('1 *"', '1 *", sla: {maxRuntimeSeconds: 5}'))
     own = {at % 60.0 for at in idle(600.0) if (BOOT + at) % 5.0}
     assert own == {LOOKS_AT_FILES, 0.5}

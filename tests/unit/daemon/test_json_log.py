@@ -1,4 +1,4 @@
-"""The log as JSON: one object a line, whatever is in it."""
+"""Tests the JSON log format, which has one object per line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hot reload: once a wall minute by difference, on SIGHUP until it succeeds, and a bad edit harms nothing."""
+"""Tests configuration reloads after file changes and SIGHUP."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def good(watched: tuple[str, ...], job_set_id: str = "v1:1") -> LoadResult:
     return LoadResult(config, (), watched)
 
 
-class Bench:
-    """A reloader over real files, with a loader that reads the first one: ``bad`` in it makes a finding."""
+class Harness:
+    """A reloader over real files. Its loader rejects a first file that contains ``bad``."""
 
     def __init__(self, *files: Path) -> None:
         self.files = files
@@ -50,9 +50,9 @@ class Bench:
         return good(watched, text)
 
 
-def scenario(body: Callable[[Bench], Awaitable[None]], *files: Path) -> Bench:
-    async def run() -> Bench:
-        bench = Bench(*files)
+def scenario(body: Callable[[Harness], Awaitable[None]], *files: Path) -> Harness:
+    async def run() -> Harness:
+        bench = Harness(*files)
         await bench.reloader.prime()
         await body(bench)
         return bench
@@ -68,15 +68,15 @@ def config(tmp_path: Path) -> Path:
 
 
 def test_unchanged_files_are_not_read_again(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         for _ in range(5):
             assert await bench.reloader.wait_and_check() is None
 
     assert scenario(body, config).loads == 0
 
 
-def test_an_edit_counts_just_before_the_next_full_minute(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_an_edit_applies_just_before_the_next_full_minute(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         config.write_text("two")
         result = await bench.reloader.wait_and_check()
         assert result is not None
@@ -87,10 +87,10 @@ def test_an_edit_counts_just_before_the_next_full_minute(config: Path) -> None:
     scenario(body, config)
 
 
-def test_a_bad_edit_keeps_the_old_set_is_loud_and_a_mended_one_counts(
+def test_a_bad_edit_is_logged_and_keeps_the_old_jobs_until_fixed(
     config: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         config.write_text("bad")
         assert await bench.reloader.wait_and_check() is None
         health = bench.reloader.health
@@ -106,8 +106,8 @@ def test_a_bad_edit_keeps_the_old_set_is_loud_and_a_mended_one_counts(
     assert "minute 61 is out of range" in caplog.text
 
 
-def test_what_was_read_and_is_not_all_in_force_is_a_reload_that_failed_until_it_is(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_partly_applied_reload_counts_as_failed_until_complete(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         reloader = bench.reloader
         config.write_text("two")
         assert await reloader.wait_and_check() is not None
@@ -131,8 +131,8 @@ def test_what_was_read_and_is_not_all_in_force_is_a_reload_that_failed_until_it_
     scenario(body, config)
 
 
-def test_a_look_that_fails_is_not_mended_by_what_was_read_before_it(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_an_earlier_load_does_not_clear_a_failed_check(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         bench.reloader.postpone("the key does not load")
         config.write_text("bad")
         assert await bench.reloader.wait_and_check() is None
@@ -144,8 +144,8 @@ def test_a_look_that_fails_is_not_mended_by_what_was_read_before_it(config: Path
     scenario(body, config)
 
 
-def test_a_bad_edit_is_not_read_every_minute_while_it_stays_as_it_is(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_an_unchanged_bad_edit_is_not_read_again(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         config.write_text("bad")
         for _ in range(4):
             await bench.reloader.wait_and_check()
@@ -153,8 +153,8 @@ def test_a_bad_edit_is_not_read_every_minute_while_it_stays_as_it_is(config: Pat
     assert scenario(body, config).loads == 1
 
 
-def test_sighup_reads_at_once_even_what_did_not_change(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_sighup_reloads_unchanged_files_immediately(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         bench.reloader.force()
         assert await bench.reloader.wait_and_check() is not None
         assert bench.clock.now().wall < MINUTE_START + 1
@@ -162,8 +162,8 @@ def test_sighup_reads_at_once_even_what_did_not_change(config: Path) -> None:
     assert scenario(body, config).loads == 1
 
 
-def test_a_sighup_that_met_a_bad_file_is_repeated_until_a_read_succeeds(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_failed_sighup_reload_is_retried_until_it_succeeds(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         config.write_text("bad")
         bench.reloader.force()
         assert await bench.reloader.wait_and_check() is None
@@ -174,8 +174,8 @@ def test_a_sighup_that_met_a_bad_file_is_repeated_until_a_read_succeeds(config: 
     assert scenario(body, config).loads == 3
 
 
-def test_a_loader_that_blows_up_never_ends_the_daemon(config: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_loader_exception_does_not_stop_the_daemon(config: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async def body(bench: Harness) -> None:
         bench.explode = RecursionError("too deep")
         config.write_text("two")
         assert await bench.reloader.wait_and_check() is None
@@ -189,7 +189,7 @@ def test_an_edited_env_file_alone_is_noticed(config: Path, tmp_path: Path) -> No
     env = tmp_path / "x.env"
     env.write_text("A=1\n")
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         env.write_text("A=2\n")
         assert await bench.reloader.wait_and_check() is not None
 
@@ -204,7 +204,7 @@ def test_a_configmap_whose_data_link_is_swapped_is_noticed(tmp_path: Path) -> No
     mounted = tmp_path / "c.yaml"
     mounted.symlink_to("..data/c.yaml")
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         (tmp_path / "..data_tmp").symlink_to("v2")
         os.rename(tmp_path / "..data_tmp", tmp_path / "..data")
         result = await bench.reloader.wait_and_check()
@@ -215,8 +215,8 @@ def test_a_configmap_whose_data_link_is_swapped_is_noticed(tmp_path: Path) -> No
     scenario(body, mounted)
 
 
-def test_a_request_made_while_a_look_is_under_way_is_not_lost(config: Path) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_reload_request_during_a_check_is_not_lost(config: Path) -> None:
+    async def body(bench: Harness) -> None:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(bench.reloader.wait_and_check)
             await anyio.sleep(0.001)

@@ -1,4 +1,4 @@
-"""Services restart alone and fail alone; commands obey the job's rules and are logged with who asked."""
+"""Tests service restarts and operator commands."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_a_service_that_fails_is_logged_and_tried_again(caplog: pytest.LogCaptur
     assert "service web failed" in caplog.text
 
 
-class Bench:
+class Harness:
     """A launcher whose runs last until they are cancelled."""
 
     def __init__(self) -> None:
@@ -158,9 +158,9 @@ class Bench:
         return outcome
 
 
-def commands(body: Callable[[Bench], Awaitable[None]], *jobs: Job) -> Bench:
-    async def run() -> Bench:
-        bench = Bench()
+def commands(body: Callable[[Harness], Awaitable[None]], *jobs: Job) -> Harness:
+    async def run() -> Harness:
+        bench = Harness()
         async with bench.tasks as tasks:
             bench.scheduler.load(jobs)
             await body(bench)
@@ -175,16 +175,16 @@ def job(name: str = "a", policy: ConcurrencyPolicy = ConcurrencyPolicy.ALLOW, *,
     return Job(name, "true", schedule, JobOptions(concurrency_policy=policy, enabled=enabled))
 
 
-def test_a_manual_start_answers_with_the_run_id_and_the_run_lives() -> None:
-    async def body(bench: Bench) -> None:
+def test_a_manual_start_returns_the_id_of_an_active_run() -> None:
+    async def body(bench: Harness) -> None:
         assert await bench.do(StartRun("a")) == Done("run1")
         assert [run.key.run_id for run in bench.launcher.live()["a"]] == ["run1"]
 
     commands(body, job())
 
 
-def test_commands_for_an_unknown_job_say_so() -> None:
-    async def body(bench: Bench) -> None:
+def test_commands_reject_an_unknown_job() -> None:
+    async def body(bench: Harness) -> None:
         for command in (StartRun("x"), CancelRun("x"), Pause("x", 1.0), Resume("x")):
             assert await bench.do(command) == NoSuchJob("x")
 
@@ -192,7 +192,7 @@ def test_commands_for_an_unknown_job_say_so() -> None:
 
 
 def test_two_starts_at_the_same_instant_cannot_both_pass_forbid() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         first = await bench.commands.do(StartRun("a"), OPERATOR)
         second = await bench.commands.do(StartRun("a"), OPERATOR)
         assert isinstance(first, Done)
@@ -203,14 +203,14 @@ def test_two_starts_at_the_same_instant_cannot_both_pass_forbid() -> None:
 
 
 def test_a_disabled_job_is_not_started() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         assert await bench.do(StartRun("a")) == Refused("the job is disabled")
 
     commands(body, job(enabled=False))
 
 
-def test_cancel_ends_all_instances_and_says_how_many() -> None:
-    async def body(bench: Bench) -> None:
+def test_cancel_ends_all_runs_and_returns_their_count() -> None:
+    async def body(bench: Harness) -> None:
         await bench.do(StartRun("a"))
         await bench.do(StartRun("a"))
         assert await bench.do(CancelRun("a")) == Done(2)
@@ -221,7 +221,7 @@ def test_cancel_ends_all_instances_and_says_how_many() -> None:
 
 
 def test_a_manual_start_is_refused_while_stopping() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.launcher.stopping = True
         assert await bench.do(StartRun("a")) == Refused("the daemon is stopping")
 
@@ -229,7 +229,7 @@ def test_a_manual_start_is_refused_while_stopping() -> None:
 
 
 def test_pause_and_resume_set_and_clear() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         pause = Pause("a", 2e9, "maintenance")
         assert await bench.do(pause) == Done()
         assert bench.scheduler.pauses == {"a": pause}
@@ -239,8 +239,8 @@ def test_pause_and_resume_set_and_clear() -> None:
     commands(body, job())
 
 
-def test_shutdown_is_passed_on_and_logged_with_who_asked(caplog: pytest.LogCaptureFixture) -> None:
-    async def body(bench: Bench) -> None:
+def test_shutdown_is_forwarded_and_logged_with_the_actor(caplog: pytest.LogCaptureFixture) -> None:
+    async def body(bench: Harness) -> None:
         with caplog.at_level(logging.INFO):
             assert await bench.do(Shutdown()) == Done()
 

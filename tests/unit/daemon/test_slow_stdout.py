@@ -1,4 +1,4 @@
-"""How long a job waits for whoever reads the daemon's stdout."""
+"""Tests how long a job waits for a slow reader of the daemon's stdout."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from cronstable.testing.clock import VirtualClock, run_virtual
 
 
 class Reader:
-    """A console whose reader a test commands."""
+    """A console whose reader the test controls."""
 
     congested = True
 
 
-def test_a_reader_that_never_reads_costs_a_job_its_patience_once_and_again_only_after_it_has_read() -> None:
+def test_a_stalled_reader_delays_a_job_once_per_stall() -> None:
     waited: list[float] = []
 
     async def play() -> None:

@@ -1,4 +1,4 @@
-"""What a daemon that is told to stop does at that instant."""
+"""Tests the first steps of a shutdown."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from cronstable.testing.clock import VirtualClock, run_virtual
 
 
 @pytest.mark.anyio
-async def test_the_ends_that_a_burst_holds_back_are_told_as_from_before_the_stop() -> None:
+async def test_deferred_ends_are_reported_before_the_shutdown_begins() -> None:
     launcher = SimpleNamespace(ends=DeferredEnds(), stopping=False, busy=1)
-    nothing = SimpleNamespace(
+    do_nothing = SimpleNamespace(
         stop=lambda: None,
         release_adopted=lambda keep: None,
         wake=lambda: None,
@@ -28,19 +28,21 @@ async def test_the_ends_that_a_burst_holds_back_are_told_as_from_before_the_stop
         _log=logging.getLogger("test"),
         _stop=anyio.Event(),
         _clock=SimpleNamespace(now=lambda: SimpleNamespace(boot=7.0)),
-        parts=SimpleNamespace(launcher=launcher, retries=nothing, in_flight=nothing, guard=nothing, scheduler=nothing),
+        parts=SimpleNamespace(
+            launcher=launcher, retries=do_nothing, in_flight=do_nothing, guard=do_nothing, scheduler=do_nothing
+        ),
     )
-    told: list[bool] = []
+    reported: list[bool] = []
     launcher.ends.hold()
-    launcher.ends.do("a", lambda: told.append(launcher.stopping))
+    launcher.ends.do("a", lambda: reported.append(launcher.stopping))
     Daemon.request_stop(daemon)
-    assert told == [False]
+    assert reported == [False]
     assert daemon._stop_asked_at == 7.0
     assert launcher.stopping
     assert daemon._stop.is_set()
 
 
-def test_a_daemon_that_is_told_twice_to_stop_ends_its_runs_and_waits_for_no_store() -> None:
+def test_a_second_stop_request_ends_runs_without_waiting_for_the_store() -> None:
     done: list[str] = []
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),
@@ -54,10 +56,10 @@ def test_a_daemon_that_is_told_twice_to_stop_ends_its_runs_and_waits_for_no_stor
 
 
 @pytest.mark.parametrize(("began", "remaining"), [(7.0, 8.0), (12.0, 3.0), (20.0, 0.0)])
-def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: float, remaining: float) -> None:
+def test_earlier_shutdown_steps_count_against_the_grace_period(began: float, remaining: float) -> None:
     ended: list[float] = []
 
-    async def story() -> None:
+    async def scenario() -> None:
         clock = VirtualClock.of_loop()
         asked = clock.now().boot
         idle = anyio.Event()
@@ -80,22 +82,22 @@ def test_what_the_daemon_did_first_is_taken_from_the_time_that_runs_have(began: 
         await clock.sleep(began)
         await Daemon._drain(daemon, anyio.CancelScope())
 
-    run_virtual(story)
+    run_virtual(scenario)
     assert ended == [began + remaining]
 
 
 @pytest.mark.parametrize("runs_end_after", [0.0, 3.0, 20.0])
-def test_the_time_that_runs_have_to_end_begins_at_once_and_not_after_the_release(
+def test_the_grace_period_starts_before_the_lease_is_released(
     lone_daemon: Callable[[VirtualClock], Daemon], monkeypatch: pytest.MonkeyPatch, runs_end_after: float
 ) -> None:
-    told: list[tuple[float, str]] = []
+    reported: list[tuple[float, str]] = []
 
-    async def story() -> None:
+    async def scenario() -> None:
         clock = VirtualClock.of_loop()
         daemon = lone_daemon(clock)
 
         def note(what: str) -> None:
-            told.append((clock.now().boot - stopped, what))
+            reported.append((clock.now().boot - stopped, what))
 
         async def takes(seconds: float, what: str) -> None:
             note(what)
@@ -121,9 +123,9 @@ def test_the_time_that_runs_have_to_end_begins_at_once_and_not_after_the_release
             stopped = clock.now().boot
             daemon.request_stop()
 
-    run_virtual(story)
+    run_virtual(scenario)
     whole = max(5.0, runs_end_after)
-    assert sorted(told) == sorted(
+    assert sorted(reported) == sorted(
         [
             (0.0, "settle"),
             (0.0, "runs"),

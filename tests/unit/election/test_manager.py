@@ -1,4 +1,4 @@
-"""The cluster manager: fails closed, rebuilds on change, counts and announces every transition."""
+"""Tests how the cluster manager starts, rebuilds and stops elections and reports transitions."""
 
 from __future__ import annotations
 
@@ -68,11 +68,11 @@ class FakeElection:
             self.released = True
 
 
-class Bench:
+class Harness:
     def __init__(self) -> None:
         self.clock = VirtualClock.of_loop()
         self.bus = EventBus(LOG)
-        self.made: list[FakeElection] = []
+        self.created: list[FakeElection] = []
         self.contexts: list[ElectionContext] = []
         self.queue: list[FakeElection] = []
         self.seen: list[Event] = []
@@ -87,7 +87,7 @@ class Bench:
 
     def _make(self, config: ClusterConfig, context: ElectionContext, host: Host) -> Election:
         election = self.queue.pop(0)
-        self.made.append(election)
+        self.created.append(election)
         self.contexts.append(context)
         return election
 
@@ -95,7 +95,7 @@ class Bench:
         async for event in self.bus.subscribe(LeaderChanged, QuorumChanged):
             self.seen.append(event)
 
-    def said(self) -> list[str]:
+    def logged(self) -> list[str]:
         out = []
         for event in self.seen:
             if isinstance(event, LeaderChanged):
@@ -105,9 +105,9 @@ class Bench:
         return out
 
 
-def scenario(body: Callable[[Bench], Awaitable[None]]) -> Bench:
-    async def run() -> Bench:
-        bench = Bench()
+def scenario(body: Callable[[Harness], Awaitable[None]]) -> Harness:
+    async def run() -> Harness:
+        bench = Harness()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(bench.listen)
             await anyio.lowlevel.checkpoint()
@@ -120,8 +120,8 @@ def scenario(body: Callable[[Bench], Awaitable[None]]) -> Bench:
     return run_virtual(run)
 
 
-def test_a_backend_that_does_not_start_leaves_the_gate_closed_and_says_why() -> None:
-    async def body(bench: Bench) -> None:
+def test_a_failed_backend_start_closes_the_gate_and_reports_the_reason() -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection(fails=RuntimeError("locks are fiction"))]
         await bench.manager.reconcile(CONFIG)
 
@@ -132,7 +132,7 @@ def test_a_backend_that_does_not_start_leaves_the_gate_closed_and_says_why() -> 
 
 
 def test_a_start_that_failed_is_tried_again_at_the_next_pass() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection(fails=RuntimeError("not mounted yet")), FakeElection(leader=True)]
         await bench.manager.reconcile(CONFIG)
         await bench.manager.reconcile(CONFIG)
@@ -141,34 +141,34 @@ def test_a_start_that_failed_is_tried_again_at_the_next_pass() -> None:
         assert view.is_leader
         assert bench.manager.error is None
 
-    assert scenario(body).said() == ["quorate", "leader"]
+    assert scenario(body).logged() == ["quorate", "leader"]
 
 
 def test_an_unchanged_section_keeps_the_election() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection()]
         await bench.manager.reconcile(CONFIG)
         await bench.manager.reconcile(structs.replace(CONFIG))
 
-    assert len(scenario(body).made) == 1
+    assert len(scenario(body).created) == 1
 
 
 class AdjustableElection(FakeElection):
-    """One that hears of what stands beside it."""
+    """An election that accepts changes to the keys of services."""
 
     def __init__(self) -> None:
         super().__init__(leader=True)
-        self.heard: list[Mapping[str, Json]] = []
+        self.received: list[Mapping[str, Json]] = []
 
     def adjust(self, beside: Mapping[str, Json]) -> None:
-        self.heard.append(beside)
+        self.received.append(beside)
 
 
 @pytest.mark.parametrize("make", [AdjustableElection, FakeElection])
-def test_an_edit_of_a_services_keys_keeps_the_election_which_may_hear_of_it(make: type[FakeElection]) -> None:
+def test_editing_service_keys_adjusts_the_election_without_a_rebuild(make: type[FakeElection]) -> None:
     edited = structs.replace(CONFIG, beside={"observability": {"shareNodeStats": True}})
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue += [make()]
         await bench.manager.reconcile(CONFIG)
         assert bench.manager.keeps(edited)
@@ -176,16 +176,16 @@ def test_an_edit_of_a_services_keys_keeps_the_election_which_may_hear_of_it(make
         await bench.manager.reconcile(edited)
         assert not bench.manager.keeps(structs.replace(edited, settings={"ttl": 20}))
         assert not bench.manager.keeps(None)
-        (election,) = bench.made
+        (election,) = bench.created
         assert not election.released
         if isinstance(election, AdjustableElection):
-            assert election.heard == [edited.beside]
+            assert election.received == [edited.beside]
 
     scenario(body)
 
 
 class HastyElection(FakeElection):
-    """One whose end takes until it is told to hurry."""
+    """An election whose shutdown blocks until ``hurry`` is called."""
 
     def __init__(self, error: Exception | None = None) -> None:
         super().__init__(leader=True)
@@ -207,8 +207,8 @@ class HastyElection(FakeElection):
 
 @pytest.mark.parametrize("error", [None, RuntimeError("a plugin's bug")])
 @pytest.mark.parametrize("first", ["stop", "hurry"])
-def test_an_election_that_stops_or_is_about_to_can_be_told_to_hurry(first: str, error: Exception | None) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_stopping_election_can_be_hurried(first: str, error: Exception | None) -> None:
+    async def body(bench: Harness) -> None:
         election = HastyElection(error)
         bench.queue += [election]
         await bench.manager.reconcile(CONFIG)
@@ -226,13 +226,13 @@ def test_an_election_that_stops_or_is_about_to_can_be_told_to_hurry(first: str, 
     scenario(body)
 
 
-def test_an_election_whose_first_round_does_not_end_can_be_told_to_hurry() -> None:
+def test_an_election_stuck_in_its_first_round_can_be_hurried() -> None:
     class Slow(HastyElection):
         async def run(self, host: Host, *, task_status: Started) -> None:
             with anyio.CancelScope(shield=True):
                 await self.hurried.wait()
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         election = Slow()
         bench.queue += [election]
         begun = bench.clock.now().boot
@@ -246,19 +246,19 @@ def test_an_election_whose_first_round_does_not_end_can_be_told_to_hurry() -> No
     scenario(body)
 
 
-def test_an_election_that_does_not_know_how_to_hurry_is_waited_for() -> None:
-    async def body(bench: Bench) -> None:
+def test_an_election_without_hurry_is_awaited() -> None:
+    async def body(bench: Harness) -> None:
         bench.queue += [FakeElection(leader=True)]
         await bench.manager.reconcile(CONFIG)
         bench.manager.hurry()
         await bench.manager.stop("the daemon is stopping")
-        assert bench.made[0].released
+        assert bench.created[0].released
 
     scenario(body)
 
 
-def test_a_changed_section_releases_first_and_counts_what_was_lost() -> None:
-    async def body(bench: Bench) -> None:
+def test_a_changed_section_releases_first_and_counts_the_transitions() -> None:
+    async def body(bench: Harness) -> None:
         old, new = FakeElection(leader=True), FakeElection()
         bench.queue = [old, new]
         await bench.manager.reconcile(CONFIG)
@@ -266,12 +266,12 @@ def test_a_changed_section_releases_first_and_counts_what_was_lost() -> None:
         assert old.released
 
     bench = scenario(body)
-    assert bench.said() == ["quorate", "leader", "no quorum", "follower", "quorate"]
+    assert bench.logged() == ["quorate", "leader", "no quorum", "follower", "quorate"]
     assert (bench.manager.leader_transitions, bench.manager.quorum_transitions) == (2, 3)
 
 
 class RehearsedElection(FakeElection):
-    """One whose certificates may not load; ``takes`` seconds to say so."""
+    """An election whose certificate check lasts ``takes`` seconds and can fail."""
 
     def __init__(self, *, refuses: Exception | None = None, takes: float = 0.0) -> None:
         super().__init__()
@@ -293,7 +293,7 @@ class RehearsedElection(FakeElection):
     ],
     ids=["refuses", "a bug", "hangs"],
 )
-def test_an_edit_whose_certificates_do_not_load_leaves_in_force_what_is_until_they_do(
+def test_the_old_election_stays_until_new_certificates_load(
     new: RehearsedElection, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     edited = structs.replace(CONFIG, node_name="node-b", elect_leader=False)
@@ -302,7 +302,7 @@ def test_an_edit_whose_certificates_do_not_load_leaves_in_force_what_is_until_th
     async def before_stop() -> None:
         asked.append("before the stop")
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         old, good = FakeElection(leader=True), RehearsedElection()
         bench.queue = [old, new, new, good]
         manager = bench.manager
@@ -320,12 +320,12 @@ def test_an_edit_whose_certificates_do_not_load_leaves_in_force_what_is_until_th
 
     bench = scenario(body)
     assert asked == ["before the stop"]
-    assert len(bench.made) == 4
+    assert len(bench.created) == 4
     assert sum(why in record.message for record in caplog.records) == 1, "once, not each minute"
 
 
-def test_an_edit_that_is_taken_back_is_not_tried_again() -> None:
-    async def body(bench: Bench) -> None:
+def test_a_reverted_edit_is_not_retried() -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection(), RehearsedElection(refuses=OSError("does not load"))]
         await bench.manager.reconcile(CONFIG)
         await bench.manager.reconcile(structs.replace(CONFIG, node_name="node-b"))
@@ -335,8 +335,8 @@ def test_an_edit_that_is_taken_back_is_not_tried_again() -> None:
     scenario(body)
 
 
-def test_a_section_that_is_removed_is_not_rehearsed_and_one_that_cannot_be_made_ends_the_election() -> None:
-    class Unmakeable(Bench):
+def test_a_removed_or_unbuildable_section_ends_the_election_without_rehearsal() -> None:
+    class Unmakeable(Harness):
         def _make(self, config: ClusterConfig, context: ElectionContext, host: Host) -> Election:
             if not self.queue:
                 raise ValueError("no such mount")
@@ -360,7 +360,7 @@ def test_a_section_that_is_removed_is_not_rehearsed_and_one_that_cannot_be_made_
 
 
 def test_a_backend_remembers_what_it_noted_before_a_reload() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection(), FakeElection()]
         await bench.manager.reconcile(CONFIG)
         bench.contexts[0].memory["store"] = "abc"
@@ -371,21 +371,21 @@ def test_a_backend_remembers_what_it_noted_before_a_reload() -> None:
 
 
 def test_a_change_of_the_view_is_an_event_at_once() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         election = FakeElection()
         bench.queue = [election]
         await bench.manager.reconcile(CONFIG)
         election.become(leader=True)
         await anyio.sleep(0.01)
-        assert bench.said()[-1] == "leader"
+        assert bench.logged()[-1] == "leader"
         election.become(leader=False, quorate=False)
         await anyio.sleep(0.01)
 
-    assert scenario(body).said() == ["quorate", "leader", "no quorum", "follower"]
+    assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"]
 
 
-def test_doubt_is_no_loss_of_leadership() -> None:
-    async def body(bench: Bench) -> None:
+def test_an_uncertain_view_is_not_a_loss_of_leadership() -> None:
+    async def body(bench: Harness) -> None:
         election = FakeElection(leader=True)
         bench.queue = [election]
         await bench.manager.reconcile(CONFIG)
@@ -396,18 +396,18 @@ def test_doubt_is_no_loss_of_leadership() -> None:
         election.become(leader=True)
         await anyio.sleep(2)
 
-    assert scenario(body).said() == ["quorate", "leader"]
+    assert scenario(body).logged() == ["quorate", "leader"]
 
 
-def test_an_election_without_a_lease_may_forget_to_announce_for_some_seconds_only() -> None:
-    async def body(bench: Bench) -> None:
+def test_an_unannounced_change_without_a_lease_is_noticed_within_seconds() -> None:
+    async def body(bench: Harness) -> None:
         election = FakeElection()
         bench.queue = [election]
         await bench.manager.reconcile(CONFIG)
         election.answer = replace(election.answer, is_leader=True)
         await anyio.sleep(6)
 
-    assert scenario(body).said()[:2] == ["quorate", "leader"]
+    assert scenario(body).logged()[:2] == ["quorate", "leader"]
 
 
 def test_a_refresh_ends_after_the_connect_timeout_and_never_raises() -> None:
@@ -419,7 +419,7 @@ def test_a_refresh_ends_after_the_connect_timeout_and_never_raises() -> None:
         async def refresh(self) -> None:
             raise RuntimeError("broken plugin")
 
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         for election in (Refreshing(), Failing(), FakeElection()):
             bench.queue = [election]
             await bench.manager.reconcile(CONFIG)
@@ -432,7 +432,7 @@ def test_a_refresh_ends_after_the_connect_timeout_and_never_raises() -> None:
 
 
 def test_an_election_that_crashes_closes_the_gate_and_is_rebuilt() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         first, second = FakeElection(leader=True), FakeElection()
         bench.queue = [first, second]
         await bench.manager.reconcile(CONFIG)
@@ -443,11 +443,11 @@ def test_an_election_that_crashes_closes_the_gate_and_is_rebuilt() -> None:
         await bench.manager.reconcile(CONFIG)
         assert bench.manager.view() is not None
 
-    assert scenario(body).said() == ["quorate", "leader", "no quorum", "follower", "quorate"]
+    assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower", "quorate"]
 
 
 class BrokenElection(FakeElection):
-    """A plugin with bugs, once a test asks for them."""
+    """An election that raises exceptions on demand."""
 
     broken = False
 
@@ -462,26 +462,26 @@ class BrokenElection(FakeElection):
         await super().wait_change()
 
 
-def test_an_election_whose_view_fails_leads_nothing_and_takes_nobody_down(caplog: pytest.LogCaptureFixture) -> None:
-    async def body(bench: Bench) -> None:
+def test_a_view_exception_ends_leadership_but_not_the_daemon(caplog: pytest.LogCaptureFixture) -> None:
+    async def body(bench: Harness) -> None:
         election = BrokenElection(leader=True)
         bench.queue = [election]
         await bench.manager.reconcile(CONFIG)
         election.broken = True
         await anyio.sleep(1)
-        assert bench.said()[-1] == "follower"
+        assert bench.logged()[-1] == "follower"
         election.broken = False
         await anyio.sleep(1)
         await bench.manager.reconcile(None)
         assert election.released
 
-    assert scenario(body).said() == ["quorate", "leader", "no quorum", "follower"] * 2
+    assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"] * 2
     assert caplog.text.count("view() failed") == 1
     assert caplog.text.count("wait_change() failed") == 1
 
 
 def test_a_stop_gets_through_to_an_election_whose_view_fails() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         election = BrokenElection(leader=True)
         bench.queue = [election]
         await bench.manager.reconcile(CONFIG)
@@ -489,28 +489,28 @@ def test_a_stop_gets_through_to_an_election_whose_view_fails() -> None:
         await bench.manager.reconcile(None)
         assert election.released
 
-    assert scenario(body).said() == ["quorate", "leader", "no quorum", "follower"]
+    assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"]
 
 
 class RestlessElection(FakeElection):
-    """Says all the time that something changed."""
+    """An election that announces changes continuously."""
 
     async def wait_change(self) -> None:
         return
 
 
 def test_an_election_that_announces_changes_without_end_lets_the_others_run() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [RestlessElection(leader=True)]
         await bench.manager.reconcile(CONFIG)
         await anyio.lowlevel.checkpoint()
         await bench.manager.reconcile(None)
 
-    assert scenario(body).said() == ["quorate", "leader", "no quorum", "follower"]
+    assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"]
 
 
 def test_removing_the_section_stops_electing() -> None:
-    async def body(bench: Bench) -> None:
+    async def body(bench: Harness) -> None:
         bench.queue = [FakeElection(leader=True)]
         await bench.manager.reconcile(CONFIG)
         await bench.manager.reconcile(None)
@@ -518,4 +518,4 @@ def test_removing_the_section_stops_electing() -> None:
     bench = scenario(body)
     assert not bench.manager.elects
     assert bench.manager.view() is None
-    assert bench.made[0].released
+    assert bench.created[0].released

@@ -1,4 +1,4 @@
-"""Late jobs on virtual time: one alert per episode, visible recovery, the owner alone."""
+"""Tests lateness alerts and recovery on virtual time."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 CASES = Path(__file__).resolve().parents[2] / "cases"
 
 
-def view(*, mine: bool, quorate: bool = True) -> ClusterView:
-    leader = "node-a" if mine else "node-b"
-    return ClusterView("fs", "node-a", "v1:0", quorate=quorate, leader=leader, is_leader=mine, available=mine)
+def view(*, own: bool, quorate: bool = True) -> ClusterView:
+    leader = "node-a" if own else "node-b"
+    return ClusterView("fs", "node-a", "v1:0", quorate=quorate, leader=leader, is_leader=own, available=own)
 
 
 class Cluster:
-    """Stands in for the cluster manager."""
+    """A fake cluster manager."""
 
     def __init__(self) -> None:
         self.answer: ClusterView | None = None
@@ -51,17 +51,17 @@ class Cluster:
 
 class Reports:
     def __init__(self) -> None:
-        self.told: list[Report] = []
+        self.reported: list[Report] = []
         self.breaks = False
 
     def report(self, report: Report) -> None:
         if self.breaks:
             raise RuntimeError("nobody can be told")
-        self.told.append(report)
+        self.reported.append(report)
 
     @property
     def checks(self) -> list[str]:
-        return [r.facts.check for r in self.told if r.facts is not None]
+        return [r.facts.check for r in self.reported if r.facts is not None]
 
 
 class World:
@@ -134,33 +134,33 @@ async def _await(this: Awaitable[None]) -> None:
     await this
 
 
-async def nothing(world: World) -> None:
-    """Let it run."""
+async def do_nothing(world: World) -> None:
+    """Leave the scenario unchanged."""
 
 
-def test_a_job_that_cannot_start_for_ten_minutes_is_one_alert_and_its_recovery_shows() -> None:
+def test_a_blocked_job_alerts_once_and_then_recovers() -> None:
     case = yaml.safe_load((CASES / "report-late-alert-latches.yaml").read_text())
     seen: list[object] = []
 
     async def script(world: World) -> None:
         world.cluster.elects = True
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
         await world.clock.sleep(100)
-        world.cluster.answer = view(mine=False, quorate=False)
+        world.cluster.answer = view(own=False, quorate=False)
         await world.clock.sleep(590)
         seen.append({name: [one.check for one in found] for name, found in world.watch.late.items()})
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
         await world.clock.sleep(120)
         seen.append({name: [one.check for one in found] for name, found in world.watch.late.items()})
 
     world = play(900, job(case["input"]["job"]["sla"]), script)
-    assert len(world.reports.told) == case["expected"]["alerts"]
+    assert len(world.reports.reported) == case["expected"]["alerts"]
     assert world.reports.checks == ["lateAfter"]
     assert seen == [{"a": ["lateAfter"]}, {}]
     assert world.watch.breaches == {("a", "lateAfter"): 1}
 
 
-def test_a_job_that_starts_in_time_and_runs_long_trips_only_the_limit_of_its_length() -> None:
+def test_a_long_run_breaches_only_the_duration_limit() -> None:
     async def script(world: World) -> None:
         world.lasts = 500.0
 
@@ -168,20 +168,20 @@ def test_a_job_that_starts_in_time_and_runs_long_trips_only_the_limit_of_its_len
     assert world.reports.checks == ["maxRuntime"]
 
 
-def test_a_long_run_is_told_although_nobody_looked_while_it_lived() -> None:
+def test_a_long_run_between_two_checks_is_reported() -> None:
     async def script(world: World) -> None:
         world.lasts = 45.0
         await world.clock.sleep(180)
         world.lasts = 1.0
 
-    # From 5 to 50 seconds past three minutes, and it is looked at right after each full one.
+    # The run lasts from 3:05 to 3:50, and checks follow each full minute.
     world = play(300, job({"maxRuntimeSeconds": 30}, "5 * * * * * *"), script)
     assert world.reports.checks == ["maxRuntime"]
-    assert "a run took 45 s" in (world.reports.told[0].record.fail_reason or "")
+    assert "a run took 45 s" in (world.reports.reported[0].record.fail_reason or "")
     assert world.watch.late == {}
 
 
-def test_a_run_that_was_told_of_while_it_lived_is_over_at_the_next_look() -> None:
+def test_a_long_run_alert_clears_at_the_check_after_its_end() -> None:
     seen: list[bool] = []
 
     async def script(world: World) -> None:
@@ -193,7 +193,7 @@ def test_a_run_that_was_told_of_while_it_lived_is_over_at_the_next_look() -> Non
     assert (world.reports.checks, seen) == (["maxRuntime"], [False])
 
 
-def test_a_late_start_is_told_although_it_has_started_when_somebody_looks() -> None:
+def test_a_late_start_between_two_checks_is_reported() -> None:
     async def script(world: World) -> None:
         world.lasts = 40.0
         await world.clock.sleep(55)
@@ -203,7 +203,7 @@ def test_a_late_start_is_told_although_it_has_started_when_somebody_looks() -> N
     queued = replace(once, options=replace(once.options, concurrency_policy=ConcurrencyPolicy.QUEUE))
     world = play(300, queued, script)
     assert world.reports.checks == ["lateAfter"]
-    assert "a run has started 35 s after its scheduled time" in (world.reports.told[0].record.fail_reason or "")
+    assert "a run has started 35 s after its scheduled time" in (world.reports.reported[0].record.fail_reason or "")
 
 
 def test_limits_that_a_reload_brings_are_watched_from_the_next_full_minute_on() -> None:
@@ -212,7 +212,7 @@ def test_limits_that_a_reload_brings_are_watched_from_the_next_full_minute_on() 
 
     async def script(world: World) -> None:
         world.cluster.elects = True
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
         await world.clock.sleep(400)
         world.lasts = 500.0
         world.scheduler.load([job({"maxRuntimeSeconds": 90})])
@@ -254,11 +254,11 @@ def test_a_success_that_came_too_early_is_suspicious() -> None:
     world = play(600, job({key: 30}), script)
     assert world.reports.checks == [key.removesuffix("Seconds")]
     assert world.watch.late == {}
-    assert "took only" in (world.reports.told[0].record.fail_reason or "")
+    assert "took only" in (world.reports.reported[0].record.fail_reason or "")
 
 
 @pytest.mark.parametrize("name", ["report-early-failure-is-not-suspicious", "report-early-again-after-a-long-success"])
-def test_only_a_success_can_come_too_early_and_each_time_is_told_once(name: str) -> None:
+def test_only_successes_are_reported_as_too_early_and_each_once(name: str) -> None:
     case = yaml.safe_load((CASES / "extra" / f"{name}.yaml").read_text())
 
     async def script(world: World) -> None:
@@ -268,37 +268,37 @@ def test_only_a_success_can_come_too_early_and_each_time_is_told_once(name: str)
             await world.clock.sleep(60)
 
     world = play(60 * len(case["input"]["runs"]) + 80, job(case["input"]["job"]["sla"]), script)
-    assert len(world.reports.told) == case["expected"]["alerts"]
+    assert len(world.reports.reported) == case["expected"]["alerts"]
 
 
 def test_time_since_the_last_success_counts_from_the_start_of_the_watch() -> None:
-    world = play(7300, job({"maxTimeSinceSuccessSeconds": 3600}, "0 0 1 1 *"), nothing)
+    world = play(7300, job({"maxTimeSinceSuccessSeconds": 3600}, "0 0 1 1 *"), do_nothing)
     assert world.reports.checks == ["maxTimeSinceSuccess"]
-    facts = world.reports.told[0].facts
+    facts = world.reports.reported[0].facts
     assert facts is not None
     assert facts.last_success_at is None
     assert 3600 < facts.observed < 3700
 
 
-def test_a_follower_says_nothing_and_starts_afresh_when_it_takes_over() -> None:
+def test_a_follower_does_not_alert_and_resets_on_takeover() -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
-        world.cluster.answer = view(mine=False)
+        world.cluster.answer = view(own=False)
         await world.clock.sleep(1800)
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
 
     world = play(1900, job({"lateAfterSeconds": 60, "maxTimeSinceSuccessSeconds": 600}), script)
-    assert world.reports.told == []
+    assert world.reports.reported == []
 
 
-def test_an_owner_that_lost_the_job_to_another_node_says_nothing() -> None:
+def test_a_former_owner_does_not_alert() -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
         await world.clock.sleep(100)
-        world.cluster.answer = view(mine=False)
+        world.cluster.answer = view(own=False)
 
-    assert play(1900, job({"lateAfterSeconds": 60}), script).reports.told == []
+    assert play(1900, job({"lateAfterSeconds": 60}), script).reports.reported == []
 
 
 def test_a_second_outage_is_a_second_alert() -> None:
@@ -307,13 +307,13 @@ def test_a_second_outage_is_a_second_alert() -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
         for _ in range(2):
-            world.cluster.answer = view(mine=True)
+            world.cluster.answer = view(own=True)
             await world.clock.sleep(600)
-            world.cluster.answer = view(mine=False, quorate=False)
+            world.cluster.answer = view(own=False, quorate=False)
             await world.clock.sleep(300)
-        world.cluster.answer = view(mine=True)
+        world.cluster.answer = view(own=True)
 
-    assert len(play(2000, job(case["input"]["job"]["sla"]), script).reports.told) == case["expected"]["alerts"]
+    assert len(play(2000, job(case["input"]["job"]["sla"]), script).reports.reported) == case["expected"]["alerts"]
 
 
 def test_a_pause_is_not_late() -> None:
@@ -323,10 +323,10 @@ def test_a_pause_is_not_late() -> None:
         await world.clock.sleep(100)
         world.scheduler.pauses = MappingProxyType({"a": Pause("a", NOON + 3670.0)})
 
-    assert len(play(4200, job(case["input"]["job"]["sla"]), script).reports.told) == case["expected"]["alerts"]
+    assert len(play(4200, job(case["input"]["job"]["sla"]), script).reports.reported) == case["expected"]["alerts"]
 
 
-def test_a_job_that_cannot_be_judged_ends_neither_the_watch_nor_its_own_runs() -> None:
+def test_a_failed_check_stops_neither_the_watch_nor_the_job() -> None:
     async def script(world: World) -> None:
         world.reports.breaks = True
         world.lasts = 45.0
@@ -343,7 +343,7 @@ def test_a_job_that_is_removed_is_forgotten() -> None:
         world.scheduler.load([job({"lateAfterSeconds": 60}, "0 0 1 1 *")])
 
     world = play(1000, job({"lateAfterSeconds": 60}), script)
-    assert world.reports.told == []
+    assert world.reports.reported == []
     assert world.watch.late == {}
 
 
@@ -361,5 +361,5 @@ def test_a_restart_does_not_make_a_stale_job_fresh() -> None:
 
     world = play(300, job({"maxTimeSinceSuccessSeconds": 3600, "minRuntimeSeconds": 200}), script)
     assert world.reports.checks == ["maxTimeSinceSuccess"]
-    fresh = play(300, job({"maxTimeSinceSuccessSeconds": 3600}), nothing)
+    fresh = play(300, job({"maxTimeSinceSuccessSeconds": 3600}), do_nothing)
     assert fresh.reports.checks == []

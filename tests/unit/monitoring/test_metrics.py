@@ -1,4 +1,4 @@
-"""What happens is counted when it happens, once, and forgotten with its job."""
+"""Tests the metrics collector."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def report(event: JobEvent, facts: Lateness | None = None) -> Report:
     return Report(event, job, finished().record, facts=facts)
 
 
-def test_runs_are_counted_by_their_end_with_how_long_they_took() -> None:
+def test_runs_are_counted_by_outcome_and_duration() -> None:
     metrics = make_collector()
     for event in (
         finished(took=0.1),
@@ -109,7 +109,7 @@ def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
     assert seen.notifiers == {"mail": NotifierTally(3, 1, 2)}
 
 
-def test_a_job_that_is_gone_takes_its_numbers_along_and_one_that_did_not_change_is_the_same_object() -> None:
+def test_a_reload_drops_removed_jobs_and_reuses_unchanged_metrics() -> None:
     metrics = make_collector()
     metrics.record_event(finished())
     first = metrics.view()
@@ -121,7 +121,7 @@ def test_a_job_that_is_gone_takes_its_numbers_along_and_one_that_did_not_change_
     assert first.jobs["a"].success == 1
 
 
-def test_other_buckets_count_durations_anew_and_nothing_else() -> None:
+def test_new_buckets_reset_only_the_duration_histogram() -> None:
     metrics = make_collector()
     metrics.record_event(finished())
     metrics.configure({"metrics": {"durationBuckets": [1, 10]}}, {"a"})
@@ -142,11 +142,11 @@ def test_other_buckets_count_durations_anew_and_nothing_else() -> None:
         {"metrics": {"durationBuckets": []}},
     ],
 )
-def test_without_usable_buckets_the_usual_ones_hold(web: object) -> None:
+def test_invalid_buckets_fall_back_to_the_defaults(web: object) -> None:
     assert duration_bounds(web) == DURATION_BOUNDS
 
 
-def test_a_bucket_holds_what_is_at_most_its_bound() -> None:
+def test_a_bucket_includes_its_upper_bound() -> None:
     seen = Observed((1.0, 2.0))
     for value in (0.0, 1.0, 1.5, 2.0, 2.1):
         seen.add(value)
@@ -162,7 +162,7 @@ def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
 
 
 class LateClock:
-    """A clock whose sleeps take longer than asked for, by what is in ``late``; then they never end."""
+    """A clock that oversleeps by each value in ``late``, and then sleeps forever."""
 
     def __init__(self, *late: float) -> None:
         self.late = list(late)
@@ -178,7 +178,7 @@ class LateClock:
 
 
 @pytest.mark.anyio
-async def test_the_lag_of_the_event_loop_is_the_last_one_and_the_worst_of_a_minute() -> None:
+async def test_loop_lag_reports_the_latest_and_the_worst_of_a_minute() -> None:
     async def seen(*late: float) -> tuple[float, float]:
         metrics = MetricsCollector(clock=LateClock(*late))
         async with anyio.create_task_group() as tasks:

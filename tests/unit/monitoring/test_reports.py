@@ -1,4 +1,4 @@
-"""Reports never delay anything, keep their order per job, are bounded, and say what was lost."""
+"""Tests the routing, ordering, limits and retries of reports."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="
 
 @dataclass
 class World:
-    """What the notifiers were told, and how they behave: ``hang``, ``refuse`` and the like name targets."""
+    """The messages that notifiers received. ``hang``, ``refuse`` and similar fields name misbehaving targets."""
 
     host: FakeHost
     bus: EventBus
     reports: Reports
-    told: list[tuple[str, str]] = field(default_factory=list)
+    reported: list[tuple[str, str]] = field(default_factory=list)
     tries: list[tuple[str, float]] = field(default_factory=list)
     hang: set[str] = field(default_factory=set)
     errors: dict[str, list[Exception]] = field(default_factory=dict)
@@ -44,10 +44,10 @@ class World:
         return self.host.logged(text)
 
     async def delivered(self, count: int, within: float = 1000.0) -> None:
-        await until(lambda: len(self.told) >= count, within=within, what=f"{count} messages")
+        await until(lambda: len(self.reported) >= count, within=within, what=f"{count} messages")
 
 
-class Post:
+class FakeNotifier:
     def __init__(self, world: World, to: str) -> None:
         self._world = world
         self._to = to
@@ -61,7 +61,7 @@ class Post:
         waiting = world.errors.get(self._to)
         if waiting:
             raise waiting.pop(0)
-        world.told.append((self._to, label(message)))
+        world.reported.append((self._to, label(message)))
 
 
 def label(message: Message) -> str:
@@ -93,7 +93,7 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
         def make(provided: Provided[NotifierBackend], settings: object, host: Host) -> Notifier:
             if settings == "unmade":
                 raise ImportError("no module named sesame")
-            return Post(made, str(settings))
+            return FakeNotifier(created, str(settings))
 
         tasks = anyio.create_task_group()
         reports = Reports(
@@ -104,15 +104,15 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             bus=bus,
             log=host.log,
             hostname="host-1",
-            stopping=lambda: made.stopping,
+            stopping=lambda: created.stopping,
         )
-        made = World(host, bus, reports)
+        created = World(host, bus, reports)
         async with tasks:
             tasks.start_soon(reports.run)
             await anyio.lowlevel.checkpoint()
-            await body(made)
+            await body(created)
             tasks.cancel_scope.cancel()
-        return made
+        return created
 
     return run_virtual(run)
 
@@ -134,10 +134,10 @@ def over(world: World, which: Job, run_id: str = "1", outcome: Outcome = Outcome
     world.reports.run_over(which, record(run_id, outcome, which.name), will_retry=False)
 
 
-# -- who is told ------------------------------------------------------------------------------------------------------
+# -- recipients
 
 
-def test_each_hook_tells_its_own_reporters() -> None:
+def test_each_hook_notifies_its_own_reporters() -> None:
     which = job(onFailure=to("f"), onPermanentFailure=to("p"), onSuccess=to("s"), onLate=to("l"))
 
     async def body(world: World) -> None:
@@ -153,7 +153,7 @@ def test_each_hook_tells_its_own_reporters() -> None:
         world.reports.gave_up(which, record("6"))
         await world.delivered(6)
 
-    assert world(body).told == [
+    assert world(body).reported == [
         ("f", "job onFailure 1"),
         ("f", "job onFailure 2"),
         ("p", "job onPermanentFailure 2"),
@@ -163,19 +163,19 @@ def test_each_hook_tells_its_own_reporters() -> None:
     ]
 
 
-def test_a_job_without_reports_and_a_section_that_names_nobody_tell_nobody() -> None:
+def test_nothing_is_sent_without_reporters() -> None:
     async def body(world: World) -> None:
         over(world, job())
         over(world, job(onFailure={"post": {"to": None}, "pager": {"to": "x"}}))
         world.reports.announce(LeaderChange("node-a", True, "node-a", 0.0))
         await anyio.sleep(10)
 
-    told = world(body)
-    assert told.tries == []
-    assert told.host.log_lines == []
+    reported = world(body)
+    assert reported.tries == []
+    assert reported.host.log_lines == []
 
 
-def test_a_failure_while_the_daemon_stops_is_not_told_but_a_success_is() -> None:
+def test_shutdown_suppresses_failure_reports_but_not_success_reports() -> None:
     which = job(onFailure=to("f"), onSuccess=to("s"))
 
     async def body(world: World) -> None:
@@ -185,13 +185,13 @@ def test_a_failure_while_the_daemon_stops_is_not_told_but_a_success_is() -> None
         await world.delivered(1)
         await anyio.sleep(1)
 
-    assert world(body).told == [("s", "job onSuccess 2")]
+    assert world(body).reported == [("s", "job onSuccess 2")]
 
 
-def test_a_report_without_a_host_gets_the_name_of_this_one() -> None:
+def test_a_report_defaults_to_the_local_host_name() -> None:
     seen: list[str] = []
 
-    class Seeing:
+    class RecordingNotifier:
         async def send(self, message: Message) -> None:
             assert isinstance(message, Report)
             seen.append(message.host)
@@ -203,7 +203,7 @@ def test_a_report_without_a_host_gets_the_name_of_this_one() -> None:
         reports = Reports(
             tasks=tasks,
             notifiers={"post": backend},
-            make=lambda provided, settings, host: Seeing(),
+            make=lambda provided, settings, host: RecordingNotifier(),
             host=host,
             bus=EventBus(host.log),
             log=host.log,
@@ -220,7 +220,7 @@ def test_a_report_without_a_host_gets_the_name_of_this_one() -> None:
 # -- cluster events ---------------------------------------------------------------------------------------------------
 
 
-def test_each_change_of_leadership_and_each_loss_of_quorum_is_told_once_to_every_notifier() -> None:
+def test_leadership_changes_and_quorum_loss_reach_each_notifier_once() -> None:
     async def body(world: World) -> None:
         world.reports.configure({"events": ["leader_change", "quorum_loss"], "report": {**to("a"), "fax": {"to": "b"}}})
         world.bus.emit(QuorumChanged(True, "elected at start", 1.0, "node-a"))
@@ -231,24 +231,24 @@ def test_each_change_of_leadership_and_each_loss_of_quorum_is_told_once_to_every
         await anyio.sleep(60)
 
     expected = ["leader=True elected at start", "quorum lost: the view changed", "leader=False the view changed"]
-    told = world(body).told
-    assert [text for whom, text in told if whom == "a"] == expected
-    assert [text for whom, text in told if whom == "b"] == expected
-    assert len(told) == 6
+    reported = world(body).reported
+    assert [text for whom, text in reported if whom == "a"] == expected
+    assert [text for whom, text in reported if whom == "b"] == expected
+    assert len(reported) == 6
 
 
 @pytest.mark.parametrize(("events", "count"), [(["leader_change"], 1), (["quorum_loss"], 1), ([], 0)])
-def test_only_the_events_that_are_named_are_told(events: list[Json], count: int) -> None:
+def test_only_configured_events_are_reported(events: list[Json], count: int) -> None:
     async def body(world: World) -> None:
         world.reports.configure({"events": events, "report": to("a")})
         world.bus.emit(LeaderChanged(True, "node-a", "", 1.0, "node-a"))
         world.bus.emit(QuorumChanged(False, "", 2.0, "node-a"))
         await anyio.sleep(10)
 
-    assert len(world(body).told) == count
+    assert len(world(body).reported) == count
 
 
-def test_a_node_that_is_told_to_stop_loses_leadership_but_no_quorum() -> None:
+def test_a_stopping_node_reports_lost_leadership_but_not_lost_quorum() -> None:
     async def body(world: World) -> None:
         world.reports.configure({"report": to("a")})
         world.stopping = True
@@ -256,10 +256,10 @@ def test_a_node_that_is_told_to_stop_loses_leadership_but_no_quorum() -> None:
         world.bus.emit(LeaderChanged(False, None, "the daemon is stopping", 1.0, "node-a"))
         await world.reports.finish()
 
-    assert world(body).told == [("a", "leader=False the daemon is stopping")]
+    assert world(body).reported == [("a", "leader=False the daemon is stopping")]
 
 
-def test_a_reload_changes_who_is_told() -> None:
+def test_a_reload_changes_the_recipients() -> None:
     async def body(world: World) -> None:
         message = LeaderChange("node-a", True, "node-a", 0.0)
         for report in (to("a"), to("b"), None):
@@ -267,7 +267,7 @@ def test_a_reload_changes_who_is_told() -> None:
             world.reports.announce(message)
             await anyio.sleep(1)
 
-    assert [whom for whom, _ in world(body).told] == ["a", "b"]
+    assert [whom for whom, _ in world(body).reported] == ["a", "b"]
 
 
 # -- hanging, order, bounds -------------------------------------------------------------------------------------------
@@ -283,10 +283,10 @@ def test_a_notifier_that_hangs_delays_no_other() -> None:
         await world.delivered(2)
         assert world.host.clock.now().boot - start < 1
 
-    assert sorted(world(body).told) == [("fine", "one onFailure 1"), ("fine", "two onFailure 1")]
+    assert sorted(world(body).reported) == [("fine", "one onFailure 1"), ("fine", "two onFailure 1")]
 
 
-def test_a_try_that_never_ends_is_given_up_and_counted() -> None:
+def test_a_hung_send_times_out_and_is_counted() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
         over(world, job(onFailure=to("stuck")))
@@ -298,11 +298,11 @@ def test_a_try_that_never_ends_is_given_up_and_counted() -> None:
     done = world(body)
     assert done.logged("could not be told") == ["job job: onFailure: post could not be told: no end within 60 s"]
     assert done.reports.counts["post"].failed == 1
-    assert done.told == [("stuck", "job onFailure 2")]
+    assert done.reported == [("stuck", "job onFailure 2")]
 
 
-def test_a_notifier_that_bounds_itself_is_given_its_time() -> None:
-    class Patient:
+def test_a_notifier_can_set_its_own_timeout() -> None:
+    class SlowNotifier:
         longest_send = 300.0
 
         async def send(self, message: Message) -> None:
@@ -318,7 +318,7 @@ def test_a_notifier_that_bounds_itself_is_given_its_time() -> None:
         reports = Reports(
             tasks=tasks,
             notifiers={"post": backend},
-            make=lambda provided, settings, host: Patient(),
+            make=lambda provided, settings, host: SlowNotifier(),
             host=host,
             bus=EventBus(host.log),
             log=host.log,
@@ -332,7 +332,7 @@ def test_a_notifier_that_bounds_itself_is_given_its_time() -> None:
     assert len(done) == 1
 
 
-def test_a_notifier_whose_bound_breaks_costs_its_message_only() -> None:
+def test_an_exception_in_longest_send_loses_only_that_message() -> None:
     class Broken:
         @property
         def longest_send(self) -> float:
@@ -373,12 +373,12 @@ def test_messages_of_one_job_keep_their_order_though_their_sections_differ() -> 
         over(world, job("other", onSuccess=to("s")), "4", Outcome.SUCCESS)
         await world.delivered(4)
 
-    told = world(body).told
-    assert told[0] == ("s", "other onSuccess 4"), "another job does not wait for this one's retry"
-    assert [text for _, text in told[1:]] == ["job onFailure 1", "job onSuccess 2", "job onFailure 3"]
+    reported = world(body).reported
+    assert reported[0] == ("s", "other onSuccess 4"), "another job does not wait for this one's retry"
+    assert [text for _, text in reported[1:]] == ["job onFailure 1", "job onSuccess 2", "job onFailure 3"]
 
 
-def test_a_full_queue_drops_the_oldest_and_says_so() -> None:
+def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
         for i in range(QUEUE + 3):
@@ -391,11 +391,13 @@ def test_a_full_queue_drops_the_oldest_and_says_so() -> None:
 
     done = world(body)
     assert done.reports.counts["post"].dropped == 2
-    assert done.logged("was not told")[-1] == "job job: onFailure: post was not told, 1000 others wait (2 dropped)"
-    assert [text.split()[-1] for _, text in done.told] == [str(i) for i in range(3, QUEUE + 3)]
+    assert (
+        done.logged("was not notified")[-1] == "job job: onFailure: post was not notified, 1000 others wait (2 dropped)"
+    )
+    assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in range(3, QUEUE + 3)]
 
 
-def test_nothing_is_kept_of_a_target_once_it_is_served() -> None:
+def test_an_idle_target_is_discarded() -> None:
     async def body(world: World) -> None:
         for i in range(50):
             over(world, job(onFailure=to(f"someone {i}")), str(i))
@@ -408,7 +410,7 @@ def test_nothing_is_kept_of_a_target_once_it_is_served() -> None:
     assert world(body).reports.counts["post"].sent == 50
 
 
-def test_a_reload_forgets_what_was_made_of_sections_that_may_be_gone() -> None:
+def test_a_reload_clears_cached_sections() -> None:
     async def body(world: World) -> None:
         over(world, job(onFailure=to("someone")))
         await world.delivered(1)
@@ -416,13 +418,13 @@ def test_a_reload_forgets_what_was_made_of_sections_that_may_be_gone() -> None:
         world.reports.configure(None)
         assert vars(world.reports)["_settings"] == {}
 
-    assert world(body).told == [("someone", "job onFailure 1")]
+    assert world(body).reported == [("someone", "job onFailure 1")]
 
 
 # -- failures ---------------------------------------------------------------------------------------------------------
 
 
-def test_what_another_try_can_help_is_tried_again_with_growing_pauses() -> None:
+def test_transient_errors_are_retried_with_backoff() -> None:
     async def body(world: World) -> None:
         world.errors["a"] = [NotDelivered("503", retry=True), OSError("connection refused")]
         over(world, job(onFailure=to("a")))
@@ -436,7 +438,7 @@ def test_what_another_try_can_help_is_tried_again_with_growing_pauses() -> None:
     assert done.reports.counts["post"].failed == 0
 
 
-def test_the_other_side_may_ask_for_a_longer_pause_but_not_for_any() -> None:
+def test_a_requested_retry_delay_is_honoured_up_to_a_limit() -> None:
     async def body(world: World) -> None:
         world.errors["a"] = [NotDelivered("429", retry=True, after=12), NotDelivered("429", retry=True, after=9999)]
         over(world, job(onFailure=to("a")))
@@ -447,7 +449,7 @@ def test_the_other_side_may_ask_for_a_longer_pause_but_not_for_any() -> None:
     assert third - second == pytest.approx(30)
 
 
-def test_the_tries_have_an_end() -> None:
+def test_send_attempts_are_limited() -> None:
     async def body(world: World) -> None:
         world.errors["a"] = [NotDelivered("503", retry=True) for _ in range(10)]
         over(world, job(onFailure=to("a")))
@@ -457,14 +459,14 @@ def test_the_tries_have_an_end() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "said"),
+    ("error", "expected"),
     [
         (NotDelivered("the server answers 404"), "the server answers 404"),
         (InvalidSettings([Problem(("fromFile",), "the secret cannot be read")]), "the secret cannot be read"),
         (ValueError("bad address https://sesame"), "ValueError in the notifier"),
     ],
 )
-def test_what_no_try_can_help_is_said_once_without_what_a_stranger_s_error_quotes(error: Exception, said: str) -> None:
+def test_a_permanent_error_is_logged_once_without_foreign_error_text(error: Exception, expected: str) -> None:
     async def body(world: World) -> None:
         world.errors["a"] = [error]
         over(world, job(onFailure=to("a")))
@@ -472,44 +474,44 @@ def test_what_no_try_can_help_is_said_once_without_what_a_stranger_s_error_quote
         await anyio.sleep(30)
 
     done = world(body)
-    assert [text for _, text in done.host.log_lines] == [f"job job: onFailure: post could not be told: {said}"]
+    assert [text for _, text in done.host.log_lines] == [f"job job: onFailure: post could not be told: {expected}"]
     assert len(done.tries) == 1
     assert done.reports.counts["post"].failed == 1
 
 
 @pytest.mark.parametrize(
-    ("whom", "said"),
+    ("whom", "expected"),
     [
         ("broken", "nobody is called that"),
         ("worse", "ZeroDivisionError in the notifier"),
         ("unmade", "ImportError in the notifier"),
     ],
 )
-def test_a_notifier_that_cannot_be_made_takes_nothing_with_it(whom: str, said: str) -> None:
+def test_a_failing_notifier_factory_affects_no_other_notifier(whom: str, expected: str) -> None:
     async def body(world: World) -> None:
         over(world, job(onFailure={**to(whom), "fax": {"to": "fine"}}))
         await world.delivered(1)
         await until(lambda: world.logged("could not be told"), within=10)
 
     done = world(body)
-    assert done.told == [("fine", "job onFailure 1")]
-    assert [line for line in done.logged("post could not be told") if said in line]
+    assert done.reported == [("fine", "job onFailure 1")]
+    assert [line for line in done.logged("post could not be told") if expected in line]
     assert done.logged("sesame") == []
 
 
-# -- the end ----------------------------------------------------------------------------------------------------------
+# -- shutdown
 
 
-def test_at_the_stop_what_waits_is_still_delivered() -> None:
+def test_shutdown_delivers_queued_messages() -> None:
     async def body(world: World) -> None:
         for i in range(5):
             over(world, job(onFailure=to("a")), str(i))
         await world.reports.finish()
 
-    assert len(world(body).told) == 5
+    assert len(world(body).reported) == 5
 
 
-def test_at_the_stop_nobody_waits_longer_than_the_grace() -> None:
+def test_shutdown_waits_at_most_the_grace_period() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
         for i in range(3):
@@ -523,10 +525,10 @@ def test_at_the_stop_nobody_waits_longer_than_the_grace() -> None:
     assert len(done.logged("the daemon stops")) == 3
 
 
-def test_a_stop_with_nothing_to_say_takes_no_time() -> None:
+def test_shutdown_with_empty_queues_is_immediate() -> None:
     async def body(world: World) -> None:
         start = world.host.clock.now().boot
         await world.reports.finish()
         assert world.host.clock.now().boot == start
 
-    assert world(body).told == []
+    assert world(body).reported == []

@@ -1,4 +1,4 @@
-"""What goes along with a run: statsd figures, check-ins with a fake switch, samples of a fake system."""
+"""Tests the run observers for statsd, check-ins and resource sampling."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def udp_server() -> Iterator[socket.socket]:
         yield server
 
 
-def test_the_figures_have_the_documented_form() -> None:
+def test_statsd_metrics_have_the_documented_format() -> None:
     assert start_figures("cron.a") == b"cron.a.start:1|g\n"
     wanted = b"cron.a.stop:1|g\ncron.a.success:0|g\ncron.a.duration:1500|ms\n"
     assert end_figures("cron.a", success=False, duration=1.5) == wanted
@@ -79,8 +79,8 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
 # -- check-ins --------------------------------------------------------------------------------------------------------
 
 
-class Switch:
-    """Remembers what was posted, and answers ``status`` or hangs."""
+class FakeMonitor:
+    """A fake check-in service that records requests and returns ``status`` or hangs."""
 
     def __init__(self, status: int = 200, *, hangs: bool = False) -> None:
         self.status = status
@@ -105,8 +105,8 @@ class Switch:
         return HttpResponse(self.status, {}, b"")
 
 
-def check_in(monitor: Json, *ends: RunRecord, switch: Switch | None = None) -> tuple[Switch, FakeHost]:
-    to = switch or Switch()
+def check_in(monitor: Json, *ends: RunRecord, switch: FakeMonitor | None = None) -> tuple[FakeMonitor, FakeHost]:
+    to = switch or FakeMonitor()
 
     async def scenario() -> FakeHost:
         host = FakeHost(VirtualClock.of_loop(), http=to)
@@ -145,14 +145,14 @@ def test_a_failure_checks_in_with_its_reason_and_the_end_of_its_output() -> None
     assert short.seen[0][1] == b"retcode=3"
 
 
-def test_what_is_not_wanted_is_not_sent_and_the_log_only_when_wanted() -> None:
+def test_only_enabled_check_ins_and_logs_are_sent() -> None:
     quiet: Json = {"url": URL, "start": False, "success": False, "fail": False}
     assert check_in(quiet, record(), record(Outcome.FAILURE))[0].seen == []
     logs, _ = check_in({"url": URL, "start": False, "success": False, "log": True}, record(stdout="out\n"))
     assert logs.seen == [(f"https://hc.example/ping/uuid/log?{RID}", b"out\n")]
 
 
-def test_a_cancelled_run_checks_in_with_nothing_at_its_end() -> None:
+def test_a_cancelled_run_sends_no_final_check_in() -> None:
     assert len(check_in({"url": URL}, record(Outcome.CANCELLED))[0].seen) == 1
 
 
@@ -163,9 +163,11 @@ def test_the_query_of_an_address_is_kept_and_a_run_id_looks_like_a_uuid() -> Non
 
 
 @pytest.mark.parametrize(
-    ("switch", "says"), [(Switch(404), "HTTP 404"), (Switch(hangs=True), "no answer in time")], ids=["404", "hangs"]
+    ("switch", "says"),
+    [(FakeMonitor(404), "HTTP 404"), (FakeMonitor(hangs=True), "no answer in time")],
+    ids=["404", "hangs"],
 )
-def test_a_switch_that_refuses_or_hangs_is_logged_without_its_address(switch: Switch, says: str) -> None:
+def test_a_failed_check_in_is_logged_without_its_url(switch: FakeMonitor, says: str) -> None:
     _, host = check_in({"url": URL}, record(), switch=switch)
     assert ("WARNING", f"check-in of job a: {says}") in host.log_lines
     assert "uuid" not in str(host.log_lines)
@@ -204,7 +206,7 @@ def sampled(
     return run_virtual(scenario), asked
 
 
-def test_a_run_is_sampled_at_its_interval_and_the_record_has_the_most_of_it() -> None:
+def test_a_run_is_sampled_at_its_interval_and_records_the_peak() -> None:
     async def script(monitor: ResourceMonitor) -> None:
         await anyio.sleep(2.5)
         now = monitor.live()[KEY.run_id]
@@ -219,7 +221,7 @@ def test_a_run_is_sampled_at_its_interval_and_the_record_has_the_most_of_it() ->
     assert [sample.rss for sample in done.resources.samples] == [300, 200]
 
 
-def test_a_sample_that_breaks_costs_the_sample_only() -> None:
+def test_a_sampling_error_loses_only_that_sample() -> None:
     done: list[RunRecord] = []
 
     async def scenario() -> None:
@@ -246,7 +248,7 @@ def test_a_sample_that_breaks_costs_the_sample_only() -> None:
     assert done[0].resources.taken == 1
 
 
-def test_the_use_of_the_moment_is_what_happened_between_the_last_two_samples() -> None:
+def test_current_usage_comes_from_the_last_two_samples() -> None:
     async def script(monitor: ResourceMonitor) -> None:
         await anyio.sleep(2.5)
         assert monitor.live()[KEY.run_id].cpu_percent == pytest.approx(75.0)
@@ -256,7 +258,7 @@ def test_the_use_of_the_moment_is_what_happened_between_the_last_two_samples() -
     assert (done.resources.taken, done.resources.samples) == (2, ())
 
 
-def test_a_process_that_is_gone_leaves_no_figures() -> None:
+def test_an_exited_process_has_no_usage() -> None:
     async def script(monitor: ResourceMonitor) -> None:
         await anyio.sleep(1)
 

@@ -1,4 +1,4 @@
-"""Spans of runs, in the SDK's own memory."""
+"""Tests run spans with an in-memory exporter."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def only(exporter: InMemorySpanExporter) -> ReadableSpan:
     return span
 
 
-def test_a_run_is_one_span_and_its_process_is_told_which() -> None:
+def test_a_run_is_one_span_and_passes_its_context_to_the_process() -> None:
     maker, exporter = spans()
     variables = maker.begin(JOB, KEY)
     maker.end(KEY, record(Outcome.SUCCESS, 0))
@@ -93,7 +93,7 @@ def test_without_an_endpoint_there_are_no_spans(environ: dict[str, str]) -> None
     assert spans_of(environ, LOG) is None
 
 
-def test_an_endpoint_without_the_extra_is_said(
+def test_an_endpoint_without_the_otel_extra_is_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)

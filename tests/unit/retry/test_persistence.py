@@ -1,4 +1,4 @@
-"""Retries that outlive their daemon and move, on virtual time: nodes that share a store, are killed, and come back."""
+"""Tests stored retries across restarts and takeovers, on virtual time."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ OPERATOR = Actor("operator", "test")
 
 
 class FakeStateClient:
-    """A state keeper over a store that all nodes share. ``broken``: it does not answer; ``slow``: seconds a write."""
+    """A client of a shared store. ``broken`` makes calls fail, and ``slow`` is the seconds per write."""
 
     def __init__(self, contents: Contents, clock: VirtualClock, *, shared: bool, fail_closed: bool) -> None:
         self._store = MemoryStateStore(clock, contents)
@@ -67,7 +67,7 @@ class FakeStateClient:
             self.flush()
 
     def flush(self) -> None:
-        """What was written without an answer lands when the store has one again."""
+        """Apply the writes that were queued during an outage."""
         for stream, raw in self._waiting:
             self._store.contents.streams.setdefault(stream, {})[self._store.contents.number()] = raw
         self._waiting.clear()
@@ -106,7 +106,7 @@ class Claims:
 
 @dataclass
 class Cluster:
-    """One node's side of an election that a test directs: ``fleet.leader`` says who leads."""
+    """One node's view of a fake election, which ``fleet.leader`` wins."""
 
     fleet: Fleet
     node: str
@@ -151,7 +151,7 @@ class Rng:
 
 @dataclass
 class Fleet:
-    """What the nodes have in common. ``starts``: who began which attempt when, of all nodes."""
+    """The state shared by all nodes. ``starts`` lists the node, attempt and time of each start."""
 
     clock: VirtualClock
     contents: Contents = field(default_factory=Contents)
@@ -176,7 +176,7 @@ class Fleet:
 
 
 class Node:
-    """One daemon as far as retries are concerned; ``live`` runs it until it is killed."""
+    """The retry components of one daemon. ``live`` runs them until the node is killed."""
 
     def __init__(self, fleet: Fleet, name: str, *jobs: Job) -> None:
         fleet.serial += 1
@@ -185,7 +185,7 @@ class Node:
         clock = self.clock = fleet.clock
         self.log_lines: list[str] = []
         log = logging.Logger("test", logging.DEBUG)
-        log.addHandler(_Collect(self.log_lines))
+        log.addHandler(_LogCollector(self.log_lines))
         self.client = FakeStateClient(fleet.contents, clock, shared=fleet.shared, fail_closed=fleet.fail_closed)
         ids = Ids(f"{name}{fleet.serial}-")
         cluster: object = Cluster(fleet, name)
@@ -269,11 +269,11 @@ class Node:
     def kill(self) -> None:
         self._scope.cancel()
 
-    def said(self, text: str) -> bool:
+    def logged(self, text: str) -> bool:
         return any(text in line for line in self.log_lines)
 
 
-class _Collect(logging.Handler):
+class _LogCollector(logging.Handler):
     def __init__(self, into: list[str]) -> None:
         super().__init__()
         self._into = into
@@ -287,8 +287,8 @@ def job(
 ) -> Job:
     retry = {"maximumRetries": retries, "initialDelay": delay, "maximumDelay": delay, "backoffMultiplier": 1}
     raw = {"onFailure": {"retry": retry}}
-    made = JobOptions(raw=MappingProxyType(raw), **options)
-    return Job("job", command, Schedule.parse(schedule, job_name="job", zone=UTC), made)
+    created = JobOptions(raw=MappingProxyType(raw), **options)
+    return Job("job", command, Schedule.parse(schedule, job_name="job", zone=UTC), created)
 
 
 Script = Callable[[Fleet, anyio.abc.TaskGroup, Callable[[float], Awaitable[None]]], Awaitable[None]]
@@ -301,11 +301,11 @@ def play(script: Script, **facts: object) -> Fleet:
         clock = VirtualClock.of_loop(wall=NOON - 0.5)
         fleet = Fleet(clock, **facts)
 
-        async def till(second: float) -> None:
+        async def sleep_until(second: float) -> None:
             await clock.sleep(NOON + second - clock.now().wall)
 
         async with anyio.create_task_group() as tasks:
-            await script(fleet, tasks, till)
+            await script(fleet, tasks, sleep_until)
             tasks.cancel_scope.cancel()
         return fleet
 
@@ -319,28 +319,26 @@ ALONE: dict[str, object] = {"elects": False, "shared": False}
 
 
 def restart(down: float, up: float, until: float, *, graceful: bool = False, **changes: object) -> Script:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job())
         tasks.start_soon(first.live)
-        await till(down)
+        await sleep_until(down)
         if graceful:
             first.stop()
         else:
             first.kill()
-        await till(up)
+        await sleep_until(up)
         for name, value in changes.items():
             setattr(fleet, name, value)
         tasks.start_soon(Node(fleet, "a", job()).live)
-        await till(until)
+        await sleep_until(until)
 
     return script
 
 
 @pytest.mark.parametrize("graceful", [False, True])
 @pytest.mark.parametrize("facts", [ALONE, {}])
-def test_a_retry_survives_its_daemon_and_comes_at_the_time_that_was_set(
-    graceful: bool, facts: dict[str, object]
-) -> None:
+def test_a_retry_survives_a_restart_and_keeps_its_time(graceful: bool, facts: dict[str, object]) -> None:
     fleet = play(restart(20, 30, 250, graceful=graceful), **facts)
     assert fleet.starts == [("a", 0.0, 0), ("a", 60.0, 1), ("a", 120.0, 2), ("a", 180.0, 3)]
     first = fleet.requests[0].key
@@ -348,7 +346,7 @@ def test_a_retry_survives_its_daemon_and_comes_at_the_time_that_was_set(
     assert {request.first_run_id for request in fleet.requests[1:]} == {first.run_id}
 
 
-def test_a_retry_that_came_due_while_nobody_ran_is_made_at_once() -> None:
+def test_a_retry_that_became_due_during_downtime_starts_immediately() -> None:
     fleet = play(restart(20, 100, 110), **ALONE)
     assert fleet.starts == [("a", 0.0, 0), ("a", 100.0, 1)]
 
@@ -356,35 +354,35 @@ def test_a_retry_that_came_due_while_nobody_ran_is_made_at_once() -> None:
 @pytest.mark.parametrize("facts", [ALONE, {}])
 def test_an_attempt_that_was_started_before_a_crash_is_not_started_again(facts: dict[str, object]) -> None:
     fleet = play(restart(75, 80, 600), lasts=10.0, **facts)
-    # The run of attempt 1 died with its daemon: nobody knows how it ended, and what is unknown is not tried again.
+    # Attempt 1 died with its daemon. A run with an unknown outcome is not retried.
     assert fleet.starts == [("a", 0.0, 0), ("a", 70.0, 1)]
 
 
 def test_a_store_that_does_not_answer_at_the_start_is_asked_again() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job(retries=1))
         tasks.start_soon(first.live)
-        await till(20)
+        await sleep_until(20)
         first.kill()
         second = Node(fleet, "a", job(retries=1))
         second.client.broken = True
         tasks.start_soon(second.live)
-        await till(80)
+        await sleep_until(80)
         second.client.broken = False
-        await till(90)
+        await sleep_until(90)
 
     fleet = play(script, **ALONE)
     assert fleet.attempts() == [0, 1]
 
 
 def test_a_retry_of_a_definition_that_changed_is_settled_at_the_start() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job())
         tasks.start_soon(first.live)
-        await till(20)
+        await sleep_until(20)
         first.kill()
         tasks.start_soon(Node(fleet, "a", job(command="other")).live)
-        await till(200)
+        await sleep_until(200)
 
     fleet = play(script, **ALONE)
     assert fleet.attempts() == [0]
@@ -392,40 +390,40 @@ def test_a_retry_of_a_definition_that_changed_is_settled_at_the_start() -> None:
 
 
 def test_a_retry_of_a_job_that_is_gone_is_settled_at_the_start() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job())
         tasks.start_soon(first.live)
-        await till(20)
+        await sleep_until(20)
         first.kill()
         tasks.start_soon(Node(fleet, "a").live)
-        await till(30)
+        await sleep_until(30)
 
     fleet = play(script, **ALONE)
     assert fleet.rows()[-1]["reason"] == "job-removed"
 
 
 @pytest.mark.parametrize(("command", "reason"), [(CancelRun("job"), "cancelled"), (StartRun("job"), "succeeded")])
-def test_what_ends_a_ladder_ends_it_for_good(command: CancelRun | StartRun, reason: str) -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_an_ended_retry_sequence_is_not_resumed(command: CancelRun | StartRun, reason: str) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job())
         tasks.start_soon(first.live)
-        await till(20)
+        await sleep_until(20)
         fleet.succeeds = lambda _: True
         assert isinstance(await first.commands.do(command, OPERATOR), Done)
-        await till(25)
+        await sleep_until(25)
         first.kill()
         tasks.start_soon(Node(fleet, "a", job()).live)
-        await till(600)
+        await sleep_until(600)
 
     fleet = play(script)
     assert [attempt for attempt in fleet.attempts() if attempt] == []
     assert fleet.rows()[-1]["reason"] == reason
 
 
-def test_a_scheduled_run_begins_anew_and_says_so() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_a_scheduled_run_records_the_end_of_the_old_retry_sequence() -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         tasks.start_soon(Node(fleet, "a", job("* 12 * * *", delay=100)).live)
-        await till(70)
+        await sleep_until(70)
 
     fleet = play(script, **ALONE)
     assert fleet.starts == [("a", 0.0, 0), ("a", 60.0, 0)]
@@ -436,20 +434,18 @@ def test_a_scheduled_run_begins_anew_and_says_so() -> None:
 
 
 @pytest.mark.parametrize(("fail_closed", "starts"), [(False, [0.0, 60.0]), (True, [0.0, 360.0])])
-def test_without_an_answer_of_the_store_a_retry_is_made_or_waits_as_configured(
-    fail_closed: bool, starts: list[float]
-) -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_during_a_store_outage_a_retry_runs_or_waits_as_configured(fail_closed: bool, starts: list[float]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         node = Node(fleet, "a", job(retries=1))
         tasks.start_soon(node.live)
-        await till(20)
+        await sleep_until(20)
         node.client.broken = True
-        await till(310)
+        await sleep_until(310)
         node.client.broken = False
-        # A store that is back may be looked into before the queue is through.
-        await till(500)
+        # After an outage, a read may come before the queued writes.
+        await sleep_until(500)
         node.client.flush()
-        await till(600)
+        await sleep_until(600)
 
     fleet = play(script, fail_closed=fail_closed)
     assert [at for _, at, _ in fleet.starts] == starts
@@ -459,65 +455,63 @@ def test_without_an_answer_of_the_store_a_retry_is_made_or_waits_as_configured(
 
 
 def takeover(policy: ClusterPolicy, until: float, *, kill: float = 20.0) -> Script:
-    """Node a leads, fails, and is killed; b leads from 30 s on."""
+    """Let node a lead, fail a run and die. Node b leads after 30 s."""
 
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         nodes = {name: Node(fleet, name, job(cluster_policy=policy)) for name in "abc"}
         for node in nodes.values():
             tasks.start_soon(node.live)
-        await till(kill)
+        await sleep_until(kill)
         nodes["a"].kill()
-        await till(30)
+        await sleep_until(30)
         fleet.leader = "b"
         nodes["b"].scan.wake()
-        await till(until)
-        assert nodes["b"].said("is taken over from a") == ("b" in {name for name, _, _ in fleet.starts})
+        await sleep_until(until)
+        assert nodes["b"].logged("is taken over from a") == ("b" in {name for name, _, _ in fleet.starts})
 
     return script
 
 
-def test_a_fenced_leader_goes_on_with_a_dead_ones_ladder_at_the_very_time() -> None:
+def test_a_fenced_leader_resumes_a_dead_nodes_retry_on_time() -> None:
     fleet = play(takeover(ClusterPolicy.LEADER, 300), fenced=True)
     assert fleet.starts == [("a", 0.0, 0), ("b", 60.0, 1), ("b", 120.0, 2), ("b", 180.0, 3)]
     assert {request.first_run_id for request in fleet.requests[1:]} == {fleet.requests[0].key.run_id}
 
 
 @pytest.mark.parametrize(("policy", "fenced"), [(ClusterPolicy.LEADER, False), (ClusterPolicy.PREFER_LEADER, True)])
-def test_where_the_other_node_might_still_start_it_an_attempt_is_overdue_first(
-    policy: ClusterPolicy, fenced: bool
-) -> None:
+def test_an_unfenced_takeover_waits_until_the_attempt_is_overdue(policy: ClusterPolicy, fenced: bool) -> None:
     fleet = play(takeover(policy, 400), fenced=fenced)
     assert fleet.starts == [("a", 0.0, 0), ("b", 90.0, 1), ("b", 150.0, 2), ("b", 210.0, 3)]
 
 
-def test_each_node_keeps_its_own_ladder_of_a_job_that_runs_everywhere() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_every_node_jobs_have_one_retry_sequence_per_node() -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         every = job(cluster_policy=ClusterPolicy.EVERY_NODE, retries=1)
         nodes = {name: Node(fleet, name, every) for name in "ab"}
         for node in nodes.values():
             tasks.start_soon(node.live)
-        await till(20)
+        await sleep_until(20)
         for node in nodes.values():
             node.kill()
         for name in "ab":
             tasks.start_soon(Node(fleet, name, every).live)
-        await till(300)
+        await sleep_until(300)
 
     fleet = play(script)
     assert sorted(fleet.starts) == [("a", 0.0, 0), ("a", 60.0, 1), ("b", 0.0, 0), ("b", 60.0, 1)]
 
 
-def test_a_living_node_that_lost_the_job_hands_the_rest_over_and_has_no_row_of_it() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_a_former_owner_hands_over_its_retries_without_a_history_row() -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         nodes = {name: Node(fleet, name, job()) for name in "ab"}
         for node in nodes.values():
             tasks.start_soon(node.live)
-        await till(20)
+        await sleep_until(20)
         fleet.leader = "b"
-        await till(62)
-        assert nodes["a"].said("retry 1 is handed over")
+        await sleep_until(62)
+        assert nodes["a"].logged("retry 1 is handed over")
         nodes["b"].scan.wake()
-        await till(65)
+        await sleep_until(65)
         outcomes = [record.outcome for record in nodes["a"].launcher.history()["job"]]
         assert outcomes == [Outcome.FAILURE]
 
@@ -527,16 +521,16 @@ def test_a_living_node_that_lost_the_job_hands_the_rest_over_and_has_no_row_of_i
 
 
 def test_two_nodes_that_both_may_start_a_job_never_make_an_attempt_twice() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         nodes = {name: Node(fleet, name, job(delay=40)) for name in "abc"}
         nodes["a"].client.slow = 3.0
         for node in nodes.values():
             tasks.start_soon(node.live)
-        await till(10)
-        # A partition of the worst sort: from here on everybody leads.
+        await sleep_until(10)
+        # Simulate a split brain in which every node leads.
         fleet.leader = "*"
         for second in range(10, 600, 7):
-            await till(second)
+            await sleep_until(second)
             for node in nodes.values():
                 node.scan.wake()
 
@@ -545,20 +539,20 @@ def test_two_nodes_that_both_may_start_a_job_never_make_an_attempt_twice() -> No
     assert retried == [1, 2, 3]
 
 
-def test_an_attempt_that_something_kept_from_starting_is_not_lost_for_the_others() -> None:
-    """It was taken out of the store, then the launcher refused it, then its daemon died."""
+def test_a_refused_attempt_remains_available_to_other_nodes() -> None:
+    """The attempt is marked as launched, the launcher refuses it, and then the daemon dies."""
 
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         nodes = {name: Node(fleet, name, job()) for name in "ab"}
         for node in nodes.values():
             tasks.start_soon(node.live)
-        await till(20)
-        nodes["a"].retries._claimer = _Refuses(nodes["a"].retries)
-        await till(70)
+        await sleep_until(20)
+        nodes["a"].retries._claimer = _FullClaims(nodes["a"].retries)
+        await sleep_until(70)
         nodes["a"].kill()
         fleet.leader = "b"
         nodes["b"].scan.wake()
-        await till(125)
+        await sleep_until(125)
 
     fleet = play(script, fenced=True)
     assert [(name, attempt) for name, _, attempt in fleet.starts] == [("a", 0), ("b", 1)]
@@ -566,7 +560,7 @@ def test_an_attempt_that_something_kept_from_starting_is_not_lost_for_the_others
 
 
 @dataclass
-class _Refuses:
+class _FullClaims:
     """A claim log that has no room."""
 
     retries: Retries
@@ -579,21 +573,21 @@ class _Refuses:
         pass
 
 
-def test_a_number_that_the_claim_log_has_already_makes_way_for_the_next_one() -> None:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+def test_an_already_claimed_attempt_advances_to_the_next() -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         node = Node(fleet, "a", job())
         tasks.start_soon(node.live)
-        await till(20)
-        node.retries._claimer = _Spent(node.retries)
-        await till(125)
+        await sleep_until(20)
+        node.retries._claimer = _AlreadyClaimed(node.retries)
+        await sleep_until(125)
 
     fleet = play(script)
     assert fleet.starts == [("a", 0.0, 0), ("a", 120.0, 2)]
 
 
 @dataclass
-class _Spent:
-    """A claim log in which attempt 1 stands."""
+class _AlreadyClaimed:
+    """A claim log that already contains attempt 1."""
 
     retries: Retries
 
@@ -614,43 +608,43 @@ def test_a_retry_of_a_reboot_job_does_not_outlive_the_boot() -> None:
 
 
 def _reboot(boot_id: str) -> Script:
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         once = job("@reboot", retries=1)
         first = Node(fleet, "a", once)
         tasks.start_soon(first.live)
-        await till(0)
+        await sleep_until(0)
         assert isinstance(await first.commands.do(StartRun("job"), OPERATOR), Done)
-        await till(20)
+        await sleep_until(20)
         first.kill()
         fleet.boot_id = boot_id
         tasks.start_soon(Node(fleet, "a", once).live)
-        await till(100)
+        await sleep_until(100)
 
     return script
 
 
 @pytest.mark.parametrize("slow", [0.0, 3.0])
-def test_an_attempt_that_a_stop_overtakes_is_put_back(slow: float) -> None:
-    """It was taken out of the store, or is being taken, at the instant of SIGTERM."""
+def test_an_attempt_interrupted_by_shutdown_becomes_pending_again(slow: float) -> None:
+    """SIGTERM arrives during or just after the write that marks the attempt as launched."""
 
-    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, till: Callable[[float], Awaitable[None]]) -> None:
+    async def script(fleet: Fleet, tasks: anyio.abc.TaskGroup, sleep_until: Callable[[float], Awaitable[None]]) -> None:
         first = Node(fleet, "a", job(retries=1))
         tasks.start_soon(first.live)
-        await till(20)
+        await sleep_until(20)
         first.client.slow = slow
-        first.retries._claimer = _Silent()
-        await till(61)
+        first.retries._claimer = _HangingClaims()
+        await sleep_until(61)
         first.stop()
         await first.background.finish(10)
         first.kill()
         tasks.start_soon(Node(fleet, "a", job(retries=1)).live)
-        await till(120)
+        await sleep_until(120)
 
     fleet = play(script)
     assert fleet.attempts() == [0, 1]
 
 
-class _Silent:
+class _HangingClaims:
     """A claim log that has not answered yet."""
 
     def retry(self, job: Job, scheduled_at: int, attempt: int, first_run_id: str) -> bool:

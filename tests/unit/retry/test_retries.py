@@ -1,4 +1,4 @@
-"""Retries on virtual time: the gate before every attempt, reloads, cancels, pauses, and one owner through all of it."""
+"""Tests retries with gates, reloads, cancellations and pauses, on virtual time."""
 
 from __future__ import annotations
 
@@ -60,21 +60,21 @@ class Ids:
 
 @dataclass
 class Reports:
-    told: list[tuple[str, Outcome, bool]] = field(default_factory=list)
+    reported: list[tuple[str, Outcome, bool]] = field(default_factory=list)
 
     def run_over(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
-        self.told.append((job.name, record.outcome, will_retry))
+        self.reported.append((job.name, record.outcome, will_retry))
 
     def gave_up(self, job: Job, record: RunRecord) -> None:
-        self.told.append((job.name, record.outcome, False))
+        self.reported.append((job.name, record.outcome, False))
 
     @property
     def permanent(self) -> int:
-        return sum(outcome is Outcome.FAILURE and not again for _, outcome, again in self.told)
+        return sum(outcome is Outcome.FAILURE and not again for _, outcome, again in self.reported)
 
 
 class World:
-    """A node whose runs last ``lasts`` virtual seconds and fail unless ``succeeds`` says otherwise."""
+    """A node whose runs take ``lasts`` virtual seconds. They fail unless selected by ``succeeds``."""
 
     def __init__(self, *, lasts: float = 0.0, succeeds: Callable[[RunRequest], bool] = lambda _: False) -> None:
         self.clock = VirtualClock.of_loop(wall=NOON - 0.5)
@@ -87,7 +87,7 @@ class World:
         self.reports = Reports()
         self.log_lines: list[logging.LogRecord] = []
         log = logging.Logger("test", logging.DEBUG)
-        log.addHandler(_Collect(self.log_lines))
+        log.addHandler(_LogCollector(self.log_lines))
         self.tasks = anyio.create_task_group()
         self.launcher = Launcher(
             tasks=self.tasks,
@@ -166,7 +166,7 @@ class World:
         return sum(1 for r in self.log_lines if r.levelno == level and text in r.getMessage())
 
 
-class _Collect(logging.Handler):
+class _LogCollector(logging.Handler):
     def __init__(self, into: list[logging.LogRecord]) -> None:
         super().__init__()
         self._into = into
@@ -181,8 +181,8 @@ def job(schedule: str = "0 12 * * *", *, command: str = "false", retries: int = 
             "retry": {"maximumRetries": retries, "initialDelay": 2, "maximumDelay": 60, "backoffMultiplier": 2}
         }
     }
-    made = JobOptions(raw=MappingProxyType(raw), **options)
-    return Job("a", command, Schedule.parse(schedule, job_name="a", zone=UTC), made)
+    created = JobOptions(raw=MappingProxyType(raw), **options)
+    return Job("a", command, Schedule.parse(schedule, job_name="a", zone=UTC), created)
 
 
 def view(**facts: object) -> ClusterView:
@@ -209,7 +209,7 @@ def play(
 def test_attempts_come_after_their_delays_and_the_last_failure_is_final() -> None:
     world = play(100)
     assert world.starts == [(0.0, 0), (2.0, 1), (6.0, 2), (14.0, 3)]
-    assert [again for _, _, again in world.reports.told] == [True, True, True, False]
+    assert [again for _, _, again in world.reports.reported] == [True, True, True, False]
     assert world.reports.permanent == 1
     assert world.retries.pending == {}
 
@@ -227,7 +227,7 @@ def test_a_case_of_retries_has_its_attempts_delays_and_one_final_report(name: st
     assert world.reports.permanent == case["expected"]["permanent_failure_reports"]
 
 
-def test_no_attempt_follows_a_success_that_is_only_told_later() -> None:
+def test_no_attempt_follows_a_deferred_success() -> None:
     async def script(world: World) -> None:
         await world.clock.sleep(1.5)
         await world.commands.do(StartRun("a"), OPERATOR)
@@ -237,11 +237,11 @@ def test_no_attempt_follows_a_success_that_is_only_told_later() -> None:
 
     world = play(100, script, lasts=0.5, succeeds=lambda request: request.key.trigger is Trigger.MANUAL)
     assert world.starts == [(0.0, 0), (1.0, 0)]
-    assert [outcome for _, outcome, _ in world.reports.told] == [Outcome.FAILURE, Outcome.SUCCESS]
+    assert [outcome for _, outcome, _ in world.reports.reported] == [Outcome.FAILURE, Outcome.SUCCESS]
     assert world.retries.pending == {}
 
 
-def test_a_run_that_is_over_and_only_told_later_is_not_cancelled() -> None:
+def test_a_run_with_a_deferred_end_is_not_cancelled() -> None:
     answers = []
 
     async def script(world: World) -> None:
@@ -282,7 +282,7 @@ def test_success_ends_the_attempts() -> None:
     assert world.reports.permanent == 0
 
 
-def test_what_is_waited_for_is_shown() -> None:
+def test_a_pending_retry_is_visible() -> None:
     seen: dict[str, PendingRetry] = {}
 
     async def script(world: World) -> None:
@@ -295,7 +295,7 @@ def test_what_is_waited_for_is_shown() -> None:
     assert shown.at == pytest.approx(NOON + 2)
 
 
-def test_doubt_defers_an_attempt_and_says_so_once_at_info() -> None:
+def test_uncertain_ownership_defers_an_attempt_and_logs_once_at_info() -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
         world.cluster.answer = view(**LEADER)
@@ -313,7 +313,7 @@ def test_doubt_defers_an_attempt_and_says_so_once_at_info() -> None:
 
 
 @pytest.mark.parametrize("doubt", [{"conflict_names": ("node-a",)}, {"settled": False}])
-def test_conflict_and_a_view_that_converges_are_doubt(doubt: dict[str, object]) -> None:
+def test_a_conflict_or_converging_view_defers_an_attempt(doubt: dict[str, object]) -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
         world.cluster.answer = view(**LEADER)
@@ -325,7 +325,7 @@ def test_conflict_and_a_view_that_converges_are_doubt(doubt: dict[str, object]) 
     assert "a" in world.retries.pending
 
 
-def test_a_gate_that_breaks_is_doubt() -> None:
+def test_a_gate_exception_defers_an_attempt() -> None:
     async def script(world: World) -> None:
         world.cluster.elects = True
         world.cluster.answer = view(**LEADER)
@@ -364,7 +364,7 @@ def test_a_pause_defers() -> None:
 @pytest.mark.parametrize(
     "edit", [[], [job(enabled=False)], [job(command="exit 4")]], ids=["removed", "disabled", "changed"]
 )
-def test_a_reload_that_takes_the_job_away_or_changes_it_settles_the_ladder(edit: list[Job]) -> None:
+def test_removing_or_changing_a_job_ends_its_retry_sequence(edit: list[Job]) -> None:
     async def script(world: World) -> None:
         await world.clock.sleep(1)
         world.load(*edit)
@@ -376,7 +376,7 @@ def test_a_reload_that_takes_the_job_away_or_changes_it_settles_the_ladder(edit:
     assert world.reports.permanent == 1, "the failure is final after all"
 
 
-def test_a_reload_that_changes_nothing_keeps_the_ladder_and_doubles_nothing() -> None:
+def test_an_unchanged_reload_keeps_the_retry_sequence() -> None:
     async def script(world: World) -> None:
         for _ in range(20):
             await world.clock.sleep(1)
@@ -416,7 +416,7 @@ def test_a_cancelled_run_is_not_tried_again() -> None:
 
     world = play(100, script, lasts=50.0)
     assert world.starts == [(0.0, 0)]
-    assert [outcome for _, outcome, _ in world.reports.told] == [Outcome.CANCELLED]
+    assert [outcome for _, outcome, _ in world.reports.reported] == [Outcome.CANCELLED]
 
 
 def test_a_replaced_run_is_not_tried_again_and_its_successor_is() -> None:
@@ -425,7 +425,7 @@ def test_a_replaced_run_is_not_tried_again_and_its_successor_is() -> None:
     assert world.starts[:3] == [(0.0, 0), (60.0, 0), (132.0, 1)]
 
 
-def test_stopping_cancels_what_is_waited_for_and_reports_no_failure() -> None:
+def test_shutdown_cancels_pending_retries_without_a_failure_report() -> None:
     async def script(world: World) -> None:
         await world.clock.sleep(1)
         world.stop()
@@ -434,10 +434,10 @@ def test_stopping_cancels_what_is_waited_for_and_reports_no_failure() -> None:
     assert world.starts == [(0.0, 0)]
     assert world.retries.pending == {}
     late = play(100, script, lasts=5.0)
-    assert late.reports.told == []
+    assert late.reports.reported == []
 
 
-def test_a_scheduled_fire_starts_over() -> None:
+def test_a_scheduled_run_resets_the_retry_sequence() -> None:
     world = play(75, None, job("* * * * *", retries=-1), lasts=0.0)
     assert [a for _, a in world.starts] == [0, 1, 2, 3, 4, 0, 1, 2, 3]
 
@@ -609,6 +609,6 @@ def test_no_interleaving_of_reload_cancel_pause_and_handover_doubles_an_attempt(
     for _, request in world.requests:
         if request.key.trigger is Trigger.RETRY:
             attempts.setdefault(request.first_run_id, []).append(request.key.attempt)
-    for made in attempts.values():
-        assert made == sorted(set(made)), "an attempt was made twice"
-        assert max(made) <= 3
+    for created in attempts.values():
+        assert created == sorted(set(created)), "an attempt was made twice"
+        assert max(created) <= 3

@@ -1,4 +1,4 @@
-"""From bytes to the lines that are kept."""
+"""Tests splitting, decoding and limiting captured output."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_undecodable_bytes_are_replaced() -> None:
     assert capture(b"\xff\xfe ok\n")[0] == ["\ufffd\ufffd ok"]
 
 
-def test_a_character_cut_in_two_by_chunks_is_whole_again() -> None:
+def test_a_character_split_across_chunks_is_decoded() -> None:
     assert capture(b"\xc3", b"\xa4\n")[0] == ["ä"]
 
 
@@ -69,7 +69,7 @@ def test_a_cut_character_at_a_line_end_does_not_swallow_the_ending() -> None:
         (7, "1\n2\n3\n4\n5\n6\n"),
     ],
 )
-def test_the_first_half_and_the_rest_at_the_end_are_kept(limit: int, text: str) -> None:
+def test_the_head_and_tail_of_long_output_are_kept(limit: int, text: str) -> None:
     _, stream = capture(b"1\n2\n3\n", b"4\n5\n", b"6\n", limit=limit)
     assert stream.text() == text
     assert stream.produced == 6
@@ -135,7 +135,7 @@ def test_memory_is_bounded_by_what_is_kept() -> None:
     assert peak < 16 * 1024 * 1024
 
 
-def test_an_endless_line_is_dropped_while_it_comes() -> None:
+def test_an_endless_line_is_dropped_incrementally() -> None:
     stream = StreamCapture(10, 1000)
     tracemalloc.start()
     try:

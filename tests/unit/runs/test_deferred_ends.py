@@ -1,4 +1,4 @@
-"""What is held back while runs start: all of it is done, in order, whatever becomes of a single piece."""
+"""Tests the callbacks that are deferred while a burst of runs starts."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from cronstable.runs.deferred_ends import DeferredEnds
 
 
-def test_what_is_held_back_is_done_in_order_once_asked_for_and_then_everything_at_once() -> None:
+def test_a_flush_runs_callbacks_in_order_and_stops_deferring() -> None:
     backlog, done = DeferredEnds(), list[str]()
     backlog.hold()
     for job, what in (("a", "a1"), ("b", "b1"), ("a", "a2")):
@@ -22,7 +22,7 @@ def test_what_is_held_back_is_done_in_order_once_asked_for_and_then_everything_a
     assert done == ["a1", "a2", "b1", "a3"]
 
 
-def test_a_piece_that_breaks_costs_no_other() -> None:
+def test_a_failing_callback_does_not_affect_the_others() -> None:
     backlog, done = DeferredEnds(), list[str]()
 
     def breaks() -> None:

@@ -1,4 +1,4 @@
-"""Events and output lines: fanned out, bounded, complete for a reader that keeps up."""
+"""Tests the event bus and the buffer of recent output."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def test_an_unknown_run_has_no_output() -> None:
     assert [line async for line in RecentOutput().read("nobody")] == []
 
 
-async def test_old_finished_runs_are_forgotten_and_living_ones_are_not() -> None:
+async def test_only_finished_runs_are_evicted() -> None:
     hub = RecentOutput()
     hub.open("alive")
     hub.extend("alive", batch("alive", 1, "still here"))
@@ -116,9 +116,7 @@ async def collected(hub: RecentOutput, run: str, after: int = 0) -> list[Line]:
     return [line async for line in hub.read(run, after)]
 
 
-async def test_what_is_kept_of_a_run_is_bounded_in_characters_as_well_and_its_last_line_is_kept_whatever_it_is() -> (
-    None
-):
+async def test_output_is_limited_in_characters_but_keeps_the_last_line() -> None:
     hub = RecentOutput()
     hub.open("r")
     for number in range(1, 201):
@@ -132,7 +130,7 @@ async def test_what_is_kept_of_a_run_is_bounded_in_characters_as_well_and_its_la
     assert kept[0].number > 50
 
 
-async def test_finished_runs_are_forgotten_oldest_first_when_they_are_large_together_and_living_ones_never() -> None:
+async def test_the_total_size_limit_evicts_the_oldest_finished_runs() -> None:
     hub = RecentOutput()
     hub.open("lives")
     hub.extend("lives", batch("lives", 1, "here"))
@@ -150,7 +148,7 @@ async def test_finished_runs_are_forgotten_oldest_first_when_they_are_large_toge
     assert [line.text for line in await collected(hub, "lives")] == ["here"]
 
 
-async def test_a_reader_takes_hold_of_few_lines_at_once_and_misses_none() -> None:
+async def test_a_reader_gets_all_lines_in_small_batches() -> None:
     hub = RecentOutput()
     hub.open("r")
     hub.extend("r", batch("r", 1, *[str(n) for n in range(1, 1_001)]))

@@ -1,4 +1,4 @@
-"""The launcher meets a defect: it costs the run that met it, and nothing else."""
+"""Tests that an internal error affects only the run in which it occurs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Ids:
 
 
 class RecordingObserver(RunObserver):
-    """A listener that remembers, and breaks when told to."""
+    """An observer that records calls and can raise an exception."""
 
     def __init__(self, *, breaks: bool = False) -> None:
         self.breaks = breaks
@@ -57,7 +57,7 @@ def job(name: str) -> Job:
 
 
 def play(*listeners: RecordingObserver, spawned: bool = False) -> Launcher:
-    """Runs of ``bad`` and ``good`` side by side; the runner breaks in the first. ``spawned``: after its spawn."""
+    """Run ``bad`` and ``good`` concurrently. The runner of ``bad`` raises, after its spawn if ``spawned`` is set."""
 
     async def scenario() -> Launcher:
         clock = VirtualClock.of_loop(wall=1_800_000_000)
@@ -98,31 +98,31 @@ def play(*listeners: RecordingObserver, spawned: bool = False) -> Launcher:
 
 
 @pytest.mark.parametrize("spawned", [False, True])
-def test_a_defect_in_one_run_costs_that_run_only(caplog: pytest.LogCaptureFixture, *, spawned: bool) -> None:
-    heard = RecordingObserver()
-    launcher = play(heard, spawned=spawned)
+def test_an_internal_error_fails_only_its_run(caplog: pytest.LogCaptureFixture, *, spawned: bool) -> None:
+    received = RecordingObserver()
+    launcher = play(received, spawned=spawned)
     (bad,) = launcher.history()["bad"]
     (good,) = launcher.history()["good"]
     assert (bad.outcome, bad.exit_code) == (Outcome.UNKNOWN, None)
-    assert bad.fail_reason == "a defect of cronstable: ZeroDivisionError"
+    assert bad.fail_reason == "internal error in cronstable: ZeroDivisionError"
     assert bad.duration == (5.0 if spawned else None)
     assert good.outcome is Outcome.SUCCESS
-    assert [record.key.job for record in heard.records] == ["bad", "good"]
+    assert [record.key.job for record in received.records] == ["bad", "good"]
     assert launcher.busy == 0
-    (said,) = [record for record in caplog.records if record.exc_info]
-    assert "job bad: the run met a defect of cronstable" in said.getMessage()
+    (logged,) = [record for record in caplog.records if record.exc_info]
+    assert "job bad: the run failed with an internal error" in logged.getMessage()
 
 
-def test_a_listener_that_breaks_costs_neither_the_daemon_nor_the_others(caplog: pytest.LogCaptureFixture) -> None:
-    heard = RecordingObserver()
-    launcher = play(RecordingObserver(breaks=True), heard, spawned=True)
+def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(caplog: pytest.LogCaptureFixture) -> None:
+    received = RecordingObserver()
+    launcher = play(RecordingObserver(breaks=True), received, spawned=True)
     assert [run.outcome for run in launcher.history()["good"]] == [Outcome.SUCCESS]
-    assert heard.starts == ["bad", "good"]
-    assert [record.key.job for record in heard.records] == ["bad", "good"]
+    assert received.starts == ["bad", "good"]
+    assert [record.key.job for record in received.records] == ["bad", "good"]
     assert sum("a run observer failed" in record.getMessage() for record in caplog.records) == 4
 
 
-def test_a_run_that_ended_in_a_defect_frees_its_job_for_the_next() -> None:
+def test_an_internal_error_does_not_block_the_next_run() -> None:
     launcher = play()
     assert launcher.busy == 0
     assert launcher.live() == {}

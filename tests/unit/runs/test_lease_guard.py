@@ -1,4 +1,4 @@
-"""``onLeaseLost`` on virtual time: what asks for it is gone by the deadline, and nothing else is touched."""
+"""Tests that ``onLeaseLost`` ends runs by the lease deadline, on virtual time."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Ended:
 
 
 class World:
-    """A node that leads. ``endings`` says what was ended, and when."""
+    """A leader node. ``endings`` lists the ended runs and their times."""
 
     def __init__(self) -> None:
         self.clock = VirtualClock.of_loop(wall=1_800_000_000)
@@ -59,7 +59,7 @@ class World:
 
     @property
     def age(self) -> float:
-        """Seconds since the scene began."""
+        """The seconds since the scenario began."""
         return self.boot - self.born
 
     def renew(self) -> None:
@@ -73,7 +73,7 @@ class World:
         self.guard.wake()
 
     def unreachable(self) -> None:
-        """The deadline has passed and the store does not answer."""
+        """Simulate an expired lease and an unreachable store."""
         self.answer = ClusterView("fs", "a", "v1:0", quorate=False, available=True)
 
     def view(self) -> ClusterView | None:
@@ -94,7 +94,7 @@ class World:
         return one
 
     def adopt(self, mode: str = "kill") -> None:
-        """A run of a daemon that died is found."""
+        """Adopt a run that outlived its daemon."""
         raw = MappingProxyType({"onLeaseLost": mode})
         options = JobOptions(raw=raw, cluster_policy=ClusterPolicy.LEADER, kill_timeout=30.0)
         one = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), options)
@@ -105,48 +105,48 @@ class World:
         self.guard.on_finished(job, record)
 
 
-def play(scene: Callable[[World], Awaitable[None]]) -> World:
-    made: list[World] = []
+def play(scenario: Callable[[World], Awaitable[None]]) -> World:
+    created: list[World] = []
 
     async def main() -> None:
-        made.append(World())
+        created.append(World())
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(made[0].guard.run)
-            await scene(made[0])
+            tasks.start_soon(created[0].guard.run)
+            await scenario(created[0])
             tasks.cancel_scope.cancel()
 
     run_virtual(main)
-    return made[0]
+    return created[0]
 
 
 def test_a_run_whose_lease_is_renewed_is_left_alone() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.start("kill")
         for _ in range(10):
             await anyio.sleep(5)
             world.renew()
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []
 
 
 def test_a_run_to_be_killed_is_killed_before_the_deadline() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.start("kill")
         await anyio.sleep(60)
 
-    world = play(scene)
+    world = play(scenario)
     (ended,) = world.endings
     assert ended.at == pytest.approx(world.deadline - MARGIN)
     assert ended.grace == 0
 
 
 @pytest.mark.parametrize(("kill_timeout", "notice"), [(30.0, TERM / 3), (2.0, 2.0), (0.0, 0.0)])
-def test_a_run_to_be_told_is_gone_by_the_deadline_too(kill_timeout: float, notice: float) -> None:
-    async def scene(world: World) -> None:
+def test_a_terminated_run_also_ends_by_the_deadline(kill_timeout: float, notice: float) -> None:
+    async def scenario(world: World) -> None:
         world.start("term", kill_timeout=kill_timeout)
         await anyio.sleep(60)
 
-    world = play(scene)
+    world = play(scenario)
     gone_by = world.deadline - MARGIN
     (ended,) = world.endings
     assert ended.at == pytest.approx(gone_by - notice)
@@ -154,24 +154,24 @@ def test_a_run_to_be_told_is_gone_by_the_deadline_too(kill_timeout: float, notic
 
 
 def test_a_late_renewal_spares_the_run() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.start("term")
         await anyio.sleep(TERM * 2 / 3 - MARGIN - 0.01)
         world.renew()
         await anyio.sleep(TERM / 3 + 1)
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []
 
 
 @pytest.mark.parametrize("mode", ["term", "kill"])
-def test_a_lease_that_somebody_else_has_ends_the_run_at_once(mode: str) -> None:
-    async def scene(world: World) -> None:
+def test_a_lease_taken_by_another_node_ends_the_run_immediately(mode: str) -> None:
+    async def scenario(world: World) -> None:
         world.start(mode, kill_timeout=30.0)
         await anyio.sleep(3)
         world.lose()
         await anyio.sleep(0.1)
 
-    world = play(scene)
+    world = play(scenario)
     (ended,) = world.endings
     assert ended.at == pytest.approx(world.born + 3)
     assert ended.grace == pytest.approx(0 if mode == "kill" else TERM - 3 - MARGIN)
@@ -187,18 +187,18 @@ def test_a_lease_that_somebody_else_has_ends_the_run_at_once(mode: str) -> None:
     ],
     ids=["continue", "the default", "started by hand", "every node has its own"],
 )
-def test_what_has_no_lease_to_lose_goes_on(mode: str | None, trigger: Trigger, policy: ClusterPolicy) -> None:
-    async def scene(world: World) -> None:
+def test_a_run_without_a_lease_continues(mode: str | None, trigger: Trigger, policy: ClusterPolicy) -> None:
+    async def scenario(world: World) -> None:
         world.start(mode, trigger, cluster_policy=policy)
         world.lose()
         await anyio.sleep(60)
         await world.guard.end_runs_before_release()
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []
 
 
 def test_a_prefer_leader_run_outlives_an_outage_but_not_another_leader() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.start("kill", cluster_policy=ClusterPolicy.PREFER_LEADER)
         world.unreachable()
         await anyio.sleep(60)
@@ -206,41 +206,41 @@ def test_a_prefer_leader_run_outlives_an_outage_but_not_another_leader() -> None
         world.lose()
         await anyio.sleep(0.1)
 
-    assert len(play(scene).endings) == 1
+    assert len(play(scenario).endings) == 1
 
 
 def test_a_run_that_ended_in_time_is_not_ended_again() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         job = world.start("kill")
         await anyio.sleep(5)
         world.finish(job)
         await anyio.sleep(60)
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []
 
 
-def test_a_view_that_breaks_puts_no_deadline_off() -> None:
-    async def scene(world: World) -> None:
+def test_a_view_exception_does_not_extend_the_deadline() -> None:
+    async def scenario(world: World) -> None:
         world.start("kill")
         await anyio.sleep(5)
         world.broken = True
         await anyio.sleep(60)
 
-    world = play(scene)
+    world = play(scenario)
     assert [e.at for e in world.endings] == [pytest.approx(world.deadline - MARGIN)]
 
 
 def test_an_election_that_was_taken_out_of_the_configuration_ends_nothing() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.start("kill")
         world.elects = False
         await anyio.sleep(60)
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []
 
 
 def test_an_orderly_stop_keeps_the_lease_until_the_killed_are_gone() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         job = world.start("kill")
 
         async def dies() -> None:
@@ -252,11 +252,11 @@ def test_an_orderly_stop_keeps_the_lease_until_the_killed_are_gone() -> None:
             await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(0.2)
 
-    assert [e.grace for e in play(scene).endings] == [0.0]
+    assert [e.grace for e in play(scenario).endings] == [0.0]
 
 
-def test_an_orderly_stop_does_not_wait_for_the_told_nor_for_the_unkillable() -> None:
-    async def scene(world: World) -> None:
+def test_shutdown_does_not_wait_for_terminated_or_unkillable_runs() -> None:
+    async def scenario(world: World) -> None:
         world.start("term")
         await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(0)
@@ -265,33 +265,33 @@ def test_an_orderly_stop_does_not_wait_for_the_told_nor_for_the_unkillable() -> 
         await world.guard.end_runs_before_release()
         assert world.age == pytest.approx(2)
 
-    assert [e.grace for e in play(scene).endings] == [None, 0.0]
+    assert [e.grace for e in play(scenario).endings] == [None, 0.0]
 
 
 @pytest.mark.parametrize(("mode", "grace"), [("kill", 0.0), ("term", 4.5)])
 def test_a_survivor_on_a_node_that_does_not_lead_is_ended_at_once(mode: str, grace: float) -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.lose()
         world.adopt(mode)
         await anyio.sleep(10)
 
-    (ended,) = (world := play(scene)).endings
+    (ended,) = (world := play(scenario)).endings
     assert ended.at - world.born < 0.1
     assert ended.grace == pytest.approx(grace, abs=0.01)
 
 
 def test_a_survivor_whose_node_has_no_view_yet_is_gone_within_seconds() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.answer = None
         world.adopt()
         await anyio.sleep(10)
 
-    (ended,) = (world := play(scene)).endings
+    (ended,) = (world := play(scenario)).endings
     assert 4.0 < ended.at - world.born <= 5.0
 
 
 def test_a_survivor_on_a_node_that_leads_goes_on_until_that_lease_is_lost() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.adopt()
         for _ in range(5):
             await anyio.sleep(5)
@@ -303,14 +303,14 @@ def test_a_survivor_on_a_node_that_leads_goes_on_until_that_lease_is_lost() -> N
         world.guard.on_released("run")
         assert not world.guard.must_end_before_release("run")
 
-    (ended,) = (world := play(scene)).endings
+    (ended,) = (world := play(scenario)).endings
     assert 25.0 <= ended.at - world.born < 25.1
 
 
-def test_a_survivor_whose_job_says_continue_is_left_alone() -> None:
-    async def scene(world: World) -> None:
+def test_a_survivor_with_policy_continue_keeps_running() -> None:
+    async def scenario(world: World) -> None:
         world.lose()
         world.adopt("continue")
         await anyio.sleep(60)
 
-    assert play(scene).endings == []
+    assert play(scenario).endings == []

@@ -1,4 +1,4 @@
-"""@reboot once for each boot of the operating system: daemons that are started again and again in one boot."""
+"""Tests that @reboot jobs run once per system boot, across daemon restarts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def reboot(name: str = "a", *, command: str = "true", policy: ClusterPolicy = Cl
 
 @dataclass
 class Machine:
-    """A host with its store. ``boot``: what the kernel says; None: it says nothing."""
+    """A host with its store. ``boot`` is the kernel's boot id, or None if it has none."""
 
     boot: str | None = "11111111-aaaa"
     streams: dict[str, list[Mapping[str, Json]]] = field(default_factory=dict)
@@ -76,7 +76,7 @@ class _Files:
 
 
 class Daemon:
-    """One daemon on the machine, from its start until it is told to stop."""
+    """One daemon on the machine, from start to shutdown."""
 
     def __init__(self, machine: Machine, *jobs: Job, node: str = "n", elects: bool = False) -> None:
         self.machine = machine
@@ -136,14 +136,14 @@ def live(machine: Machine, *daemons: Callable[[], Daemon]) -> Machine:
     return machine
 
 
-def test_a_daemon_that_is_started_again_in_the_same_boot_does_not_run_it_again() -> None:
+def test_a_restart_in_the_same_boot_does_not_repeat_the_job() -> None:
     machine = Machine()
     live(machine, *[lambda: Daemon(machine, reboot())] * 3)
     assert machine.started == ["a"]
     assert machine.records == [("a", Reason.REBOOT_ALREADY_RAN)] * 2
 
 
-def test_the_marker_stands_before_the_run_starts() -> None:
+def test_the_marker_is_stored_before_the_run_starts() -> None:
     machine = Machine()
     live(machine, lambda: Daemon(machine, reboot()))
     assert machine.marked_before == [1]
@@ -180,25 +180,25 @@ def test_every_node_jobs_have_the_same_marker_under_an_election_and_the_others_w
 
 @pytest.mark.parametrize("trouble", [{"reads": False}, {"writes": False}, {"boot": None}, {"boot": "no such thing"}])
 @pytest.mark.parametrize("fail_closed", [False, True])
-def test_what_cannot_be_verified_runs_or_is_skipped_as_configured(trouble: dict[str, Any], fail_closed: bool) -> None:
+def test_an_unverifiable_job_runs_or_is_skipped_as_configured(trouble: dict[str, Any], fail_closed: bool) -> None:
     machine = Machine(fail_closed=fail_closed, **trouble)
     live(machine, lambda: Daemon(machine, reboot()))
     assert machine.started == ([] if fail_closed else ["a"])
     assert machine.records == ([("a", Reason.STORE_UNAVAILABLE)] if fail_closed else [])
 
 
-def test_a_process_that_survived_the_daemon_before_is_this_boots_run() -> None:
+def test_a_surviving_process_counts_as_the_run_of_this_boot() -> None:
     machine = Machine(survivors={"a"})
     live(machine, lambda: Daemon(machine, reboot()))
     assert machine.started == []
-    # Also once it is gone.
+    # It still counts after it exits.
     machine.survivors.clear()
     live(machine, lambda: Daemon(machine, reboot()))
     assert machine.started == []
     assert machine.streams["reboot/a"][0]["survived"] is True
 
 
-def test_a_pause_at_boot_defers_the_run_and_burns_no_marker() -> None:
+def test_a_pause_at_boot_defers_the_run_and_writes_no_marker() -> None:
     machine = Machine()
 
     async def body(daemon: Daemon) -> None:

@@ -1,4 +1,4 @@
-"""Cases about when a job starts, as data, on virtual time."""
+"""Runs the YAML cases about start times on virtual time."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ CASES = Path(__file__).parents[2] / "cases"
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 
 
-class Alone:
-    """Stands in for the cluster manager of a node without an election."""
+class NoCluster:
+    """A fake cluster manager without an election."""
 
     elects = False
 
     async def refresh(self) -> None:
-        """There is nobody to ask."""
+        """Do nothing, because there is no election."""
 
     def view(self) -> None:
-        """There is nothing to see."""
+        """Return no view."""
 
 
 def wall_of(time: str) -> float:
@@ -48,7 +48,7 @@ def wall_of(time: str) -> float:
 
 
 def starts(given: Mapping[str, Any]) -> list[float]:
-    """Wall instants at which the job of a case starts."""
+    """Return the wall times at which the case's job starts."""
 
     async def scenario() -> list[float]:
         clock = VirtualClock.of_loop(wall=wall_of(given["daemon_started_at"]))
@@ -76,7 +76,7 @@ def starts(given: Mapping[str, Any]) -> list[float]:
             node=lambda: "node-a",
             decisions=DecisionRing(),
         )
-        scheduler = Scheduler(clock=clock, cluster=Alone(), launcher=launcher, log=log)
+        scheduler = Scheduler(clock=clock, cluster=NoCluster(), launcher=launcher, log=log)
         schedule = Schedule.parse(given["job"]["schedule"], job_name="a", zone=UTC)
         scheduler.load([Job("a", "true", schedule, JobOptions())])
 
@@ -110,7 +110,7 @@ def more() -> list[Any]:
 
 
 @pytest.mark.parametrize("case", more())
-def test_a_job_starts_when_its_case_says(case: Mapping[str, Any]) -> None:
+def test_a_job_starts_at_the_expected_times(case: Mapping[str, Any]) -> None:
     expected, found = case["expected"], starts(case["input"])
     if "starts" in expected:
         assert shown(found) == expected["starts"]
@@ -125,7 +125,7 @@ def test_nothing_runs_at_the_start_of_the_daemon() -> None:
     assert shown(found) == [case["expected"]["first_run_at"]]
 
 
-def test_slots_of_a_long_pause_are_not_made_up() -> None:
+def test_occurrences_in_a_long_pause_are_not_caught_up() -> None:
     case = yaml.safe_load((CASES / "exec-resume-after-long-pause.yaml").read_text())
     days = 3 * 86_400
     pause = [{"after_s": 10, "pause_s": days}]
@@ -134,7 +134,7 @@ def test_slots_of_a_long_pause_are_not_made_up() -> None:
     assert shown(found) == ["12:05:00"]
 
 
-def test_a_suspended_laptop_wakes_to_no_burst(caplog: pytest.LogCaptureFixture) -> None:
+def test_waking_from_suspend_causes_no_burst(caplog: pytest.LogCaptureFixture) -> None:
     case = yaml.safe_load((CASES / "exec-clock-jumps-forward.yaml").read_text())
     jump = [{"after_s": 10, "step_clock": 7200}]
     found = starts({"job": case["input"]["job"], "daemon_started_at": "12:03:10", "steps": jump, "run_s": 60})

@@ -1,4 +1,4 @@
-"""Catch-up after an outage, pauses, the gate on the last run: several lives of a daemon on one store."""
+"""Tests catch-up, pauses and ``onlyIfLastSucceeded`` across restarts on one store."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Cluster:
 
 
 class Claimer:
-    """A claims driver that starts what it is asked to."""
+    """A fake claims driver that starts the requested runs."""
 
     def __init__(self) -> None:
         self.claims = False
@@ -99,7 +99,7 @@ def job(name: str = "a", schedule: str = "* * * * *", **raw: Any) -> Job:
 
 
 class World:
-    """One life of a daemon."""
+    """One daemon, from start to exit."""
 
     def __init__(self, contents: Contents, jobs: list[Job], at: float, *, node: str, fail_closed: bool) -> None:
         self.clock = VirtualClock.of_loop(wall=at)
@@ -180,17 +180,17 @@ class World:
     def reasons(self, name: str = "a") -> list[Reason]:
         return [one.decision.reason for one in self.launcher.decisions.for_job(name)]
 
-    def lead(self, mine: bool = True) -> None:
+    def lead(self, is_leader: bool = True) -> None:
         self.cluster.elects = True
-        leader = "node-a" if mine else "other"
-        self.cluster.answer = ClusterView("x", "node-a", "id", quorate=True, leader=leader, is_leader=mine)
+        leader = "node-a" if is_leader else "other"
+        self.cluster.answer = ClusterView("x", "node-a", "id", quorate=True, leader=leader, is_leader=is_leader)
 
 
 Scene = Callable[[World], Awaitable[None]]
 
 
-async def nothing(world: World) -> None:
-    """Let it run."""
+async def do_nothing(world: World) -> None:
+    """Leave the scenario unchanged."""
 
 
 def live(
@@ -198,14 +198,14 @@ def live(
     jobs: list[Job],
     at: float,
     seconds: float,
-    scene: Scene = nothing,
+    scenario: Scene = do_nothing,
     *,
     before: Callable[[World], None] = lambda world: None,
     node: str = "node-a",
     fail_closed: bool = False,
     begins: float = 0.0,
 ) -> World:
-    """A daemon lives for ``seconds`` from the wall time ``at`` and is killed; it schedules after ``begins`` seconds."""
+    """Run a daemon for ``seconds`` from wall time ``at``, then kill it. Scheduling starts after ``begins`` seconds."""
 
     async def main() -> World:
         world = World(contents, jobs, at, node=node, fail_closed=fail_closed)
@@ -223,7 +223,7 @@ def live(
                 await world.history.wait_restored()
             tasks.start_soon(world.missed.run)
             tasks.start_soon(world.scheduler.run)
-            tasks.start_soon(_await, scene(world))
+            tasks.start_soon(_await, scenario(world))
             await world.clock.sleep(seconds)
             tasks.cancel_scope.cancel()
         return world
@@ -248,7 +248,7 @@ GIVEN = (
 
 
 @pytest.mark.parametrize("name", GIVEN)
-def test_an_outage_is_caught_up_as_its_case_says(name: str) -> None:
+def test_an_outage_is_caught_up_as_expected(name: str) -> None:
     case: Mapping[str, Any] = yaml.safe_load((CASES / f"{name}.yaml").read_text())
     given, contents = case["input"], Contents()
     one = job(**given["job"])
@@ -261,13 +261,13 @@ def test_an_outage_is_caught_up_as_its_case_says(name: str) -> None:
     assert live(contents, [one], back + 20 * MINUTE + 1, 30).caught_up() == []
 
 
-def test_a_restart_within_a_slot_owes_nothing_and_a_first_start_neither() -> None:
+def test_a_quick_restart_or_first_start_catches_up_nothing() -> None:
     contents, one = Contents(), job(onMissed="run-all")
     assert live(contents, [one], NOON - 30, 50).caught_up() == []
     assert live(contents, [one], NOON + 20, 20).caught_up() == []
 
 
-def test_what_falls_due_while_the_daemon_comes_up_was_missed_too() -> None:
+def test_occurrences_during_startup_count_as_missed() -> None:
     contents, one = Contents(), job(onMissed="run-all")
     live(contents, [one], NOON - 30, 40)
     world = live(contents, [one], NOON + MINUTE - 1, 100, begins=3)
@@ -299,7 +299,7 @@ def test_a_catch_up_that_is_killed_goes_on_after_the_next_start_and_repeats_noth
 
 
 @pytest.mark.parametrize("lives", [2.0, 3.7, 5.2])
-def test_runs_that_are_shorter_than_writes_are_not_repeated_after_a_kill_but_for_one(lives: float) -> None:
+def test_a_kill_with_slow_writes_repeats_at_most_one_run(lives: float) -> None:
     contents, one = Contents(), job(onMissed="run-all")
     live(contents, [one], NOON - 30, 50)
 
@@ -325,12 +325,12 @@ def test_a_reload_in_the_middle_of_a_catch_up_ends_it(change: dict[str, Any]) ->
 
     world = live(contents, [one], NOON + 20 * MINUTE + 5, 300, reload)
     assert world.caught_up() in ([NOON + MINUTE, NOON + 2 * MINUTE], [NOON + MINUTE])
-    assert world.host.logged("cannot be caught up") == []
+    assert world.host.logged("catching up missed runs failed") == []
     later = live(contents, [one], NOON + 40 * MINUTE, 30).caught_up()
     assert [at for at in later if at is not None and at <= NOON + 20 * MINUTE] == []
 
 
-def test_a_job_that_was_paused_during_the_outage_owes_nothing_for_that_time() -> None:
+def test_paused_occurrences_are_not_caught_up() -> None:
     contents, one = Contents(), job(schedule="*/10 * * * *", onMissed="run-all")
 
     async def pause(world: World) -> None:
@@ -341,7 +341,7 @@ def test_a_job_that_was_paused_during_the_outage_owes_nothing_for_that_time() ->
     assert live(contents, [one], NOON + 3601, 30).caught_up() == [NOON + 1800, NOON + 2400, NOON + 3000, NOON + 3600]
 
 
-def test_a_pause_outlives_the_daemon_and_so_does_its_end() -> None:
+def test_pause_and_resume_survive_a_restart() -> None:
     contents, one = Contents(), job()
 
     async def pause(world: World) -> None:
@@ -365,7 +365,7 @@ def test_a_pause_outlives_the_daemon_and_so_does_its_end() -> None:
     assert not world.scheduler.paused_at(one, NOON + 240)
 
 
-def test_a_pause_of_another_node_counts_here_where_they_share_the_store() -> None:
+def test_a_pause_applies_to_all_nodes_that_share_the_store() -> None:
     contents, one = Contents(), job()
 
     def shared(world: World) -> None:
@@ -386,7 +386,7 @@ def test_a_pause_of_another_node_counts_here_where_they_share_the_store() -> Non
 
 
 @pytest.mark.parametrize("ahead", [-900, 0, 900])
-def test_pauses_and_their_ends_count_in_the_order_they_were_made_whatever_the_clocks_of_nodes_say(ahead: int) -> None:
+def test_pauses_and_resumes_keep_their_order_despite_clock_skew(ahead: int) -> None:
     contents, one = Contents(), job()
 
     def shared(world: World) -> None:
@@ -402,13 +402,13 @@ def test_pauses_and_their_ends_count_in_the_order_they_were_made_whatever_the_cl
             await other.client.flush()
             tasks.cancel_scope.cancel()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         await there(NOON + ahead, Pause("a", NOON + 7200))
         await world.clock.sleep(3600)
         assert world.on_time() == []
         await there(NOON + 3600 - ahead, Resume("a"))
 
-    world = live(contents, [one], NOON - 30, 7000, scene, before=shared)
+    world = live(contents, [one], NOON - 30, 7000, scenario, before=shared)
     assert world.on_time()[-1] == NOON + 6960
     assert NOON + 3720 + abs(ahead) in world.on_time()
 
@@ -423,7 +423,7 @@ def test_a_pause_outlives_a_clock_that_is_set_back_and_a_restart() -> None:
     assert live(contents, [one], NOON, 600).on_time() == []
 
 
-def test_a_store_that_comes_later_is_read_before_anything_is_written_over_its_watermark() -> None:
+def test_a_late_store_is_read_before_the_checkpoint_is_written() -> None:
     contents, one = Contents(), job(schedule="*/10 * * * *", onMissed="run-once")
     live(contents, [one], NOON - 30, 50)
 
@@ -442,13 +442,13 @@ def test_a_store_that_comes_later_is_read_before_anything_is_written_over_its_wa
     assert found.through == NOON + 4200
 
 
-def test_jitter_puts_the_catch_up_off() -> None:
+def test_jitter_delays_the_catch_up() -> None:
     contents, one = Contents(), job(onMissed="run-once", catchupJitterSeconds=100_000)
     live(contents, [one], NOON - 30, 50)
     assert live(contents, [one], NOON + 3601, 30).caught_up() == []
 
 
-def test_a_changed_schedule_and_a_disabled_job_owe_nothing() -> None:
+def test_a_changed_schedule_or_disabled_job_is_not_caught_up() -> None:
     contents = Contents()
     live(contents, [job(onMissed="run-once")], NOON - 30, 50)
     assert live(contents, [job(schedule="*/2 * * * *", onMissed="run-once")], NOON + 3601, 30).caught_up() == []
@@ -458,7 +458,7 @@ def test_a_changed_schedule_and_a_disabled_job_owe_nothing() -> None:
     assert live(contents, [on], NOON + 7450, 30).caught_up() == [NOON + 7440]
 
 
-def test_a_job_that_is_disabled_while_its_catch_up_waits_owes_nothing_any_more() -> None:
+def test_disabling_a_job_cancels_its_pending_catch_up() -> None:
     contents, one = Contents(), job(onMissed="run-once", catchupJitterSeconds=100_000)
     live(contents, [one], NOON - 30, 50)
 
@@ -476,7 +476,7 @@ def test_a_job_that_is_disabled_while_its_catch_up_waits_owes_nothing_any_more()
     assert live(contents, [eager], NOON + 3655, 4).caught_up() == []
 
 
-def test_under_an_election_the_owner_catches_up_and_who_comes_after_it_finds_that_done() -> None:
+def test_the_next_owner_does_not_repeat_a_catch_up() -> None:
     contents, one = Contents(), job(schedule="*/10 * * * *", onMissed="run-once")
 
     def leads(world: World) -> None:
@@ -485,7 +485,7 @@ def test_under_an_election_the_owner_catches_up_and_who_comes_after_it_finds_tha
 
     def follows(world: World) -> None:
         world.store.topology = Topology.SHARED
-        world.lead(mine=False)
+        world.lead(is_leader=False)
 
     live(contents, [one], NOON - 30, 50, before=leads)
 
@@ -498,12 +498,12 @@ def test_under_an_election_the_owner_catches_up_and_who_comes_after_it_finds_tha
     assert live(contents, [one], NOON + 3650, 60, wins_later, before=follows, node="node-b").caught_up() == []
 
 
-def test_a_follower_of_the_start_catches_up_what_the_leader_before_it_did_not_come_to() -> None:
+def test_a_new_leader_starts_the_catch_up_that_its_predecessor_missed() -> None:
     contents, one = Contents(), job(schedule="*/10 * * * *", onMissed="run-once", catchupJitterSeconds=0)
 
     def follows(world: World) -> None:
         world.store.topology = Topology.SHARED
-        world.lead(mine=False)
+        world.lead(is_leader=False)
 
     def leads(world: World) -> None:
         world.store.topology = Topology.SHARED
@@ -530,7 +530,7 @@ def test_a_catch_up_that_its_leader_did_not_finish_is_finished_once_by_the_next_
 
     def follows(world: World) -> None:
         leads(world)
-        world.lead(mine=False)
+        world.lead(is_leader=False)
         world.lasts = 1.0
 
     live(contents, [one], NOON - 30, 50, before=leads)
@@ -557,7 +557,7 @@ def test_a_catch_up_that_its_leader_did_not_finish_is_finished_once_by_the_next_
     assert live(contents, [one], NOON + 4300, 30, before=leads).caught_up() == []
 
 
-def test_nodes_that_elect_without_a_shared_store_catch_up_nothing_and_say_so() -> None:
+def test_an_election_without_a_shared_store_logs_that_catch_up_is_off() -> None:
     contents, one = Contents(), job(onMissed="run-once")
     live(contents, [one], NOON - 30, 50, before=World.lead)
     world = live(contents, [one], NOON + 3601, 30, before=World.lead)
@@ -565,7 +565,7 @@ def test_nodes_that_elect_without_a_shared_store_catch_up_nothing_and_say_so() -
     assert world.host.logged("onMissed has no effect")
 
 
-def test_every_node_has_its_own_watermark() -> None:
+def test_every_node_has_its_own_checkpoint() -> None:
     contents, one = Contents(), job(onMissed="run-once", cluster_policy=ClusterPolicy.EVERY_NODE)
 
     def shared(world: World) -> None:
@@ -587,16 +587,16 @@ def claiming(world: World) -> None:
     world.claimer.claims = True
 
 
-def test_where_occurrences_are_claimed_only_what_is_older_than_the_window_is_asked_for() -> None:
+def test_with_claims_only_occurrences_older_than_the_window_are_requested() -> None:
     contents, one = Contents(), job(onMissed="run-all")
     live(contents, [one], NOON - 30, 50, before=claiming)
     world = live(contents, [one], NOON + 610, 20, before=claiming)
-    # The first leader was seen at the start, and the sweep takes what is not older than its window then.
+    # A leader is known at startup, so the sweep covers the window that ends then.
     assert world.claimer.asked == list(range(NOON + 60, NOON + 610 - 120, 60))
     assert world.caught_up() == []
 
 
-def test_what_the_sweep_decides_meanwhile_takes_nothing_from_what_is_older() -> None:
+def test_sweep_decisions_do_not_hide_older_missed_occurrences() -> None:
     contents, one = Contents(), job(schedule="*/10 * * * *", onMissed="run-all")
     live(contents, [one], NOON - 30, 50, before=claiming)
 
@@ -614,7 +614,7 @@ def test_what_the_sweep_decides_meanwhile_takes_nothing_from_what_is_older() -> 
     assert world.claimer.asked == [NOON + 600, NOON + 1200, NOON + 1800, NOON + 2400, NOON + 3000]
 
 
-def test_what_the_sweep_gave_up_is_caught_up_however_long_it_took_to_lead() -> None:
+def test_expired_occurrences_are_caught_up_after_a_slow_election() -> None:
     contents, one = Contents(), job(onMissed="run-all")
     live(contents, [one], NOON - 30, 50, before=claiming)
 
@@ -623,7 +623,7 @@ def test_what_the_sweep_gave_up_is_caught_up_however_long_it_took_to_lead() -> N
         world.claimer.has_swept = False
 
     async def sweeps(world: World) -> None:
-        # The record of a leader that is dead stands for a while: by it the window would begin too early.
+        # A dead leader's lease remains for a while. Using it would start the window too early.
         await world.clock.sleep(30)
         assert world.claimer.asked == []
         world.launcher.record(one, NOON + 540, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
@@ -633,15 +633,15 @@ def test_what_the_sweep_gave_up_is_caught_up_however_long_it_took_to_lead() -> N
     assert world.claimer.asked == [*range(NOON + 60, NOON + 610 - 120, 60), NOON + 540]
 
 
-def test_where_occurrences_are_claimed_nothing_is_asked_for_before_a_leader_is_known() -> None:
+def test_with_claims_catch_up_waits_for_a_known_leader() -> None:
     contents, one = Contents(), job(onMissed="run-once")
     live(contents, [one], NOON - 30, 50, before=claiming)
 
-    def nobody(world: World) -> None:
+    def clear_leader(world: World) -> None:
         claiming(world)
         world.cluster.answer = ClusterView("x", "node-a", "id")
 
-    world = live(contents, [one], NOON + 3601, 30, before=nobody)
+    world = live(contents, [one], NOON + 3601, 30, before=clear_leader)
     assert world.claimer.asked == []
 
 
@@ -678,17 +678,17 @@ def test_a_job_whose_last_run_failed_waits_for_a_success_over_restarts_and_skips
     assert first.on_time() == [NOON]
     assert first.reasons()[0] is Reason.LAST_NOT_SUCCEEDED
 
-    async def mend(world: World) -> None:
+    async def repair(world: World) -> None:
         await world.clock.sleep(90)
         run = Decision(Verdict.RUN, Reason.MANUAL)
         world.launcher.start(one, run, scheduled_at=None, trigger=Trigger.MANUAL, recheck=lambda: run)
 
-    world = live(contents, [one], NOON + 3590, 150, mend)
+    world = live(contents, [one], NOON + 3590, 150, repair)
     assert world.on_time() == [NOON + 3600 + 120]
 
 
 @pytest.mark.parametrize("fail_closed", [False, True])
-def test_without_the_store_the_gate_goes_by_memory_or_blocks(fail_closed: bool) -> None:
+def test_without_the_store_the_gate_uses_memory_or_blocks(fail_closed: bool) -> None:
     contents, one = Contents(), job(onlyIfLastSucceeded=True)
     live(contents, [one], NOON - 30, 50, before=fails)
 
@@ -701,12 +701,12 @@ def test_without_the_store_the_gate_goes_by_memory_or_blocks(fail_closed: bool) 
 
 
 @pytest.mark.parametrize("fail_closed", [False, True])
-def test_a_store_that_is_lost_later_on_blocks_a_job_that_waits_for_a_success_just_the_same(fail_closed: bool) -> None:
+def test_a_later_store_outage_also_blocks_a_job_that_needs_a_success(fail_closed: bool) -> None:
     one = job(onlyIfLastSucceeded=True)
 
     async def lose(world: World) -> None:
         await world.clock.sleep(30.5)
-        # What it says of the run at noon is the last that it is asked before the next one.
+        # The store's last call before the next run concerns the run at noon.
         world.store.down = True
 
     world = live(Contents(), [one], NOON - 30, 220, lose, fail_closed=fail_closed)
@@ -714,7 +714,7 @@ def test_a_store_that_is_lost_later_on_blocks_a_job_that_waits_for_a_success_jus
     assert (world.reasons()[0] is Reason.STORE_UNAVAILABLE) is fail_closed
 
 
-def test_a_catch_up_is_not_held_to_the_last_run() -> None:
+def test_catch_up_ignores_the_last_outcome() -> None:
     contents, one = Contents(), job(onlyIfLastSucceeded=True, onMissed="run-once")
     live(contents, [one], NOON - 30, 50, before=fails)
     assert live(contents, [one], NOON + 3601, 20).caught_up() == [NOON + 3600]

@@ -1,4 +1,4 @@
-"""Deferred @reboot jobs: who runs them, when, and how often, on virtual time."""
+"""Tests @reboot jobs that wait for an owner, on virtual time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def reboot(name: str, policy: ClusterPolicy = ClusterPolicy.LEADER) -> Job:
 
 
 class Ledger:
-    """The cluster's memory; ``refuses``: names whose mark somebody else makes first."""
+    """The cluster's @reboot marks. ``refuses`` lists the jobs that another node marks first."""
 
     def __init__(self) -> None:
         self.known: set[str] | None = set()
@@ -48,7 +48,7 @@ class Ledger:
 
 
 class World:
-    """Everything around the keeper; ``gate`` answers for all jobs."""
+    """The fake dependencies of the @reboot scheduler. ``gate`` applies to all jobs."""
 
     def __init__(self, *jobs: Job, elects: bool = True) -> None:
         self.jobs = {job.name: job for job in jobs}
@@ -86,15 +86,15 @@ class World:
 
 def scenario(world: Callable[[], World], body: Callable[[World], Awaitable[None]]) -> World:
     async def run() -> World:
-        made = world()
-        made.reboot_jobs.boot(made.jobs)
+        created = world()
+        created.reboot_jobs.boot(created.jobs)
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(made.reboot_jobs.run)
-            await body(made)
+            tasks.start_soon(created.reboot_jobs.run)
+            await body(created)
             await anyio.sleep(3)
-            made.stopping = True
-            made.reboot_jobs.wake()
-        return made
+            created.stopping = True
+            created.reboot_jobs.wake()
+        return created
 
     return run_virtual(run)
 
@@ -127,7 +127,7 @@ def test_every_node_and_a_node_without_an_election_do_not_wait() -> None:
     assert every.reboot_jobs.pending == frozenset()
 
 
-def test_what_another_node_ran_is_dropped() -> None:
+def test_a_job_that_another_node_ran_is_dropped() -> None:
     async def body(world: World) -> None:
         assert world.ledger is not None
         world.ledger.known = {"a"}
@@ -138,7 +138,7 @@ def test_what_another_node_ran_is_dropped() -> None:
     assert world.records[-1] == ("a", Reason.REBOOT_ALREADY_RAN)
 
 
-def test_a_leader_that_does_not_know_what_ran_waits_until_it_does() -> None:
+def test_a_leader_waits_until_it_has_read_the_marks() -> None:
     async def body(world: World) -> None:
         assert world.ledger is not None
         world.ledger.known = None
@@ -181,7 +181,7 @@ def test_a_job_that_is_absent_for_a_while_keeps_its_place() -> None:
     assert scenario(lambda: World(reboot("a")), body).started == ["a"]
 
 
-def test_a_start_that_the_last_look_at_the_gate_forbids_does_not_count_as_a_run() -> None:
+def test_a_start_refused_by_the_final_gate_check_is_not_a_run() -> None:
     async def body(world: World) -> None:
         world.launch_gate = NO
         await become_leader(world)
@@ -190,7 +190,7 @@ def test_a_start_that_the_last_look_at_the_gate_forbids_does_not_count_as_a_run(
     assert (world.started, world.reboot_jobs.ran) == ([], frozenset())
 
 
-def test_a_ledger_that_fails_for_one_job_costs_that_job_a_wait_and_the_daemon_nothing(
+def test_a_ledger_error_delays_only_that_job(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def body(world: World) -> None:
@@ -203,4 +203,4 @@ def test_a_ledger_that_fails_for_one_job_costs_that_job_a_wait_and_the_daemon_no
 
     world = scenario(lambda: World(reboot("a"), reboot("b")), body)
     assert world.started == ["b", "a"]
-    assert caplog.text.count("cannot be found out") == 1
+    assert caplog.text.count("cannot determine whether") == 1

@@ -1,4 +1,4 @@
-"""The scheduler on virtual time: starts at the instant, honours gate, pause and clock steps, survives a bad view."""
+"""Tests the scheduler with gates, pauses and clock steps, on virtual time."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ LOG = logging.getLogger("test")
 
 
 class Cluster:
-    """Stands in for the cluster manager: a view under the test's control."""
+    """A fake cluster manager whose view the test sets."""
 
     def __init__(self, view: ClusterView | None = None, *, elects: bool = False) -> None:
         self.answer = view
@@ -204,11 +204,11 @@ def test_a_view_that_raises_closes_the_gate_and_the_scheduler_goes_on(caplog: py
         world = World(cluster=cluster)
         world.scheduler.load([job()])
 
-        async def mend() -> None:
+        async def repair() -> None:
             await world.clock.sleep(30)
             cluster.broken = False
 
-        await world.run(61, mend)
+        await world.run(61, repair)
         return world
 
     world = run_virtual(scenario)
@@ -258,7 +258,7 @@ def test_a_paused_job_is_skipped_with_a_row_of_history_and_goes_on_afterwards() 
     assert (rows[0].outcome, rows[0].skip_reason) == (Outcome.SKIPPED, "paused")
 
 
-def test_forbid_skips_while_the_run_before_lives() -> None:
+def test_forbid_skips_while_the_previous_run_is_active() -> None:
     async def scenario() -> World:
         world = World(lasts=90)
         world.scheduler.load([job(concurrency_policy=ConcurrencyPolicy.FORBID)])
@@ -366,7 +366,7 @@ def doubting(after: ClusterView | None) -> World:
     return run_virtual(main)
 
 
-def test_in_doubt_a_leader_job_waits_for_one_refresh_and_the_others_do_not() -> None:
+def test_only_leader_jobs_wait_for_a_refresh_of_an_uncertain_view() -> None:
     world = doubting(SURE)
     assert world.offsets() == [("everybody", 0.0), ("leaders", 1.0)]
     assert world.cluster.refreshed == 1
@@ -380,7 +380,7 @@ def test_a_refresh_that_shows_another_leader_skips() -> None:
     assert record.decision.reason is Reason.NOT_LEADER
 
 
-def test_doubt_that_a_refresh_does_not_end_is_a_skip_and_nothing_stays_open() -> None:
+def test_a_view_still_uncertain_after_a_refresh_skips_the_run() -> None:
     world = doubting(None)
     assert world.offsets() == [("everybody", 0.0)]
     record = world.launcher.decisions.get("leaders", NOON)
@@ -422,43 +422,43 @@ def test_an_occurrence_of_before_the_term_is_skipped() -> None:
     assert record.decision.reason is Reason.DUE_BEFORE_TERM
 
 
-class Order(RunObserver):
-    """A listener that remembers what came after what."""
+class OrderObserver(RunObserver):
+    """An observer that records the order of starts and ends."""
 
     def __init__(self) -> None:
-        self.heard: list[str] = []
+        self.received: list[str] = []
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        self.heard.append("start")
+        self.received.append("start")
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
-        self.heard.append("end")
+        self.received.append("end")
 
 
 async def burst() -> tuple[World, list[str]]:
-    """A hundred jobs that are due together and end at once."""
-    world, order = World(), Order()
+    """Run a hundred jobs that are due together and finish immediately."""
+    world, order = World(), OrderObserver()
     world.observers = (order,)
     world.scheduler.load([job(f"job{number}") for number in range(100)])
     await world.run(1)
-    return world, order.heard
+    return world, order.received
 
 
-def test_while_a_burst_starts_the_ends_of_its_runs_wait() -> None:
-    world, heard = run_virtual(burst)
-    assert heard == ["start"] * 100 + ["end"] * 100
+def test_run_ends_are_deferred_during_a_burst() -> None:
+    world, received = run_virtual(burst)
+    assert received == ["start"] * 100 + ["end"] * 100
     assert world.launcher.busy == 0
     assert len(world.launcher.history()) == 100
 
 
-def test_a_burst_that_takes_long_keeps_no_end_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_burst_flushes_deferred_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduler_module, "ENDS_WAIT", 0.0)
-    world, heard = run_virtual(burst)
-    assert heard.index("end") < heard.count("start") == heard.count("end") == 100
+    world, received = run_virtual(burst)
+    assert received.index("end") < received.count("start") == received.count("end") == 100
     assert world.launcher.busy == 0
 
 
-def test_a_job_is_decided_on_after_the_end_of_its_last_run_was_told() -> None:
+def test_a_jobs_deferred_end_is_reported_before_its_next_decision() -> None:
     async def scenario() -> World:
         world = World()
         forbids = job(concurrency_policy=ConcurrencyPolicy.FORBID)

@@ -1,4 +1,4 @@
-"""The state keeper on virtual time: what waits, what is dropped, and that nobody is held up by a store."""
+"""Tests the state client's queue, timeouts and outage handling, on virtual time."""
 
 from __future__ import annotations
 
@@ -126,26 +126,26 @@ class Store:
 
 
 class World:
-    """A keeper with a store; a reload makes another one."""
+    """A state client with its store. A reload creates a new store."""
 
     def __init__(self, store: type[Store] = Store) -> None:
         self.clock = VirtualClock.of_loop()
         self.host = FakeHost(self.clock)
         self.stores = [store(self.clock)]
-        self.made = 0
+        self.created = 0
         self.client = StateClient(
             make=self._make, host=self.host, clock=self.clock, rng=SeededRng("s"), log=self.host.log
         )
 
     def _make(self, policy: StateConfig, host: object) -> Store:
-        self.made += 1
-        while len(self.stores) < self.made:
+        self.created += 1
+        while len(self.stores) < self.created:
             self.stores.append(Store(self.clock))
-        return self.stores[self.made - 1]
+        return self.stores[self.created - 1]
 
     @property
     def store(self) -> Store:
-        return self.stores[max(self.made, 1) - 1]
+        return self.stores[max(self.created, 1) - 1]
 
 
 def policy(**changes: Any) -> StateConfig:
@@ -153,13 +153,13 @@ def policy(**changes: Any) -> StateConfig:
 
 
 def play(
-    scene: Callable[[World], Awaitable[None]],
+    scenario: Callable[[World], Awaitable[None]],
     config: StateConfig | None = None,
     *,
     settled: bool = True,
     store: type[Store] = Store,
 ) -> World:
-    """A scene with a keeper at work."""
+    """Run a scenario while the state client runs."""
 
     async def main() -> World:
         world = World(store)
@@ -168,15 +168,15 @@ def play(
             tasks.start_soon(world.client.run)
             if settled:
                 await world.client.settled(5.0)
-            await scene(world)
+            await scenario(world)
             tasks.cancel_scope.cancel()
         return world
 
     return run_virtual(main)
 
 
-def test_what_is_written_stands_in_its_stream_in_order() -> None:
-    async def scene(world: World) -> None:
+def test_writes_are_stored_in_order() -> None:
+    async def scenario(world: World) -> None:
         for number in range(20):
             world.client.write(RUNS, "runs/a", {"n": number})
             world.client.write(RUNS, "runs/b", {"n": -number})
@@ -187,16 +187,16 @@ def test_what_is_written_stands_in_its_stream_in_order() -> None:
         assert await world.client.newest("runs/c") == Newest(None)
         assert [r["n"] for r in await world.client.read("runs/a", limit=2) or ()] == [18, 19]
 
-    play(scene)
+    play(scenario)
 
 
 def test_an_acknowledged_append_is_there_when_it_returns() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.client.write(RUNS, "runs/a", {"n": 1})
         assert await world.client.append(RUNS, "runs/a", {"n": 2})
         assert world.store.of("runs/a") == [encode({"n": 1}), encode({"n": 2})]
 
-    play(scene)
+    play(scenario)
 
 
 def test_without_a_section_nothing_is_kept_and_nothing_counts_as_dropped() -> None:
@@ -209,14 +209,14 @@ def test_without_a_section_nothing_is_kept_and_nothing_counts_as_dropped() -> No
             assert await world.client.read("runs/a") is None
             assert world.client.status() is None
             assert not world.client.dropped
-            assert world.made == 0
+            assert world.created == 0
             tasks.cancel_scope.cancel()
 
     run_virtual(main)
 
 
-def test_a_store_that_fails_is_asked_at_most_twice_a_second_and_then_gets_what_waited() -> None:
-    async def scene(world: World) -> None:
+def test_a_failing_store_is_retried_at_most_twice_a_second_and_gets_queued_writes() -> None:
+    async def scenario(world: World) -> None:
         world.store.down = True
         for number in range(50):
             world.client.write(RUNS, f"runs/{number}", {"n": number})
@@ -233,11 +233,11 @@ def test_a_store_that_fails_is_asked_at_most_twice_a_second_and_then_gets_what_w
         assert len(world.host.logged("the store failed")) == 1
         assert len(world.host.logged("answers again")) == 1
 
-    play(scene)
+    play(scenario)
 
 
-def test_a_full_disk_costs_the_writes_that_it_refuses_and_they_are_counted() -> None:
-    async def scene(world: World) -> None:
+def test_writes_refused_by_a_full_disk_are_dropped_and_counted() -> None:
+    async def scenario(world: World) -> None:
         world.store.full = True
         world.client.write(RUNS, "runs/a", {"n": 1})
         world.client.write(LOG, "logs/a", {"n": 1})
@@ -250,12 +250,12 @@ def test_a_full_disk_costs_the_writes_that_it_refuses_and_they_are_counted() -> 
         world.client.write(RUNS, "runs/a", {"n": 2})
         await until(lambda: world.store.of("runs/a") == [encode({"n": 2})], within=60)
 
-    play(scene)
+    play(scenario)
 
 
 @pytest.mark.parametrize("room", [True, False])
-def test_what_waits_at_a_stop_is_written_when_somebody_just_made_room(room: bool) -> None:
-    async def scene(world: World) -> None:
+def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(room: bool) -> None:
+    async def scenario(world: World) -> None:
         world.store.down = True
         world.client.write(RUNS, "runs/a", {"n": 0})
         await anyio.sleep(300)
@@ -268,11 +268,11 @@ def test_what_waits_at_a_stop_is_written_when_somebody_just_made_room(room: bool
         assert world.store.of("runs/b") == ([encode({"n": 1})] if room else [])
         assert bool(world.host.logged("are lost")) is not room
 
-    play(scene)
+    play(scenario)
 
 
-def test_a_hung_store_holds_up_no_writer_and_every_reader_for_ten_seconds_at_most() -> None:
-    async def scene(world: World) -> None:
+def test_a_hung_store_blocks_no_writer_and_readers_for_ten_seconds_at_most() -> None:
+    async def scenario(world: World) -> None:
         world.store.hung = True
         began = world.clock.now().boot
         world.client.write(RUNS, "runs/a", {})
@@ -284,21 +284,21 @@ def test_a_hung_store_holds_up_no_writer_and_every_reader_for_ten_seconds_at_mos
         world.store.hung = False
         await until(lambda: len(world.store.of("runs/a")) == 1, within=60)
 
-    play(scene)
+    play(scenario)
 
 
-def test_a_store_that_hangs_at_the_start_is_waited_for_as_long_as_was_said() -> None:
-    async def scene(world: World) -> None:
+def test_startup_waits_for_a_hung_store_until_the_timeout() -> None:
+    async def scenario(world: World) -> None:
         world.store.hung = True
         began = world.clock.now().boot
         assert not await world.client.settled(5.0)
         assert world.clock.now().boot - began == pytest.approx(5.0)
 
-    play(scene, settled=False)
+    play(scenario, settled=False)
 
 
-def test_no_more_than_the_limit_waits_and_what_comes_then_is_dropped_and_counted() -> None:
-    async def scene(world: World) -> None:
+def test_writes_beyond_the_queue_limit_are_dropped_and_counted() -> None:
+    async def scenario(world: World) -> None:
         world.store.down = True
         for number in range(8200):
             world.client.write(RUNS, "runs/a", {"n": number})
@@ -308,11 +308,11 @@ def test_no_more_than_the_limit_waits_and_what_comes_then_is_dropped_and_counted
         assert status is not None
         assert status.pending == 8192
 
-    play(scene)
+    play(scenario)
 
 
-def test_what_cannot_be_read_is_put_aside_and_not_in_the_way() -> None:
-    async def scene(world: World) -> None:
+def test_a_corrupt_record_is_quarantined() -> None:
+    async def scenario(world: World) -> None:
         bad = [b"", b"{", b"[]", b'{"schemaVersion":"v2","data":{}}', b'{"schemaVersion":"v1","data":3}']
         for raw in (encode({"n": 1}), *bad):
             await world.store.append("runs/a", raw)
@@ -320,11 +320,11 @@ def test_what_cannot_be_read_is_put_aside_and_not_in_the_way() -> None:
         assert len(world.store.aside) == len(bad)
         assert await world.client.read("runs/a") == [{"n": 1}]
 
-    play(scene)
+    play(scenario)
 
 
-def test_a_record_that_the_medium_does_not_give_away_is_no_answer_and_costs_no_other_stream_anything() -> None:
-    async def scene(world: World) -> None:
+def test_an_io_error_fails_only_the_read_of_that_stream() -> None:
+    async def scenario(world: World) -> None:
         client = world.client
         for stream in ("retries/a", "retries/b"):
             assert await client.append(WriteKind.RETRY, stream, {"n": 1})
@@ -336,7 +336,7 @@ def test_a_record_that_the_medium_does_not_give_away_is_no_answer_and_costs_no_o
             assert await client.newest("retries/a") is None
             assert await client.read("retries/a", gaps=True) == [{"n": 1}]
             assert await client.newest("retries/a", gaps=True) == Newest({"n": 1})
-        # Nothing else is in doubt, and nothing is thrown away that another read may find.
+        # The store stays available, and the record is kept for a later read.
         assert client.is_open
         assert await client.newest("retries/b") == Newest({"n": 2})
         assert [op for _, op in world.store.asked].count("open") == opened
@@ -346,12 +346,12 @@ def test_a_record_that_the_medium_does_not_give_away_is_no_answer_and_costs_no_o
         world.store.unreadable = set()
         assert await client.newest("retries/a") == Newest({"n": 2})
 
-    world = play(scene)
+    world = play(scenario)
     assert world.host.logged("EIO") == ["state: EIO"]
 
 
 def test_documents_change_only_as_expected() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         client = world.client
         assert isinstance(await client.get("d"), Absent)
         first = await client.put("d", {"n": 1}, None)
@@ -366,11 +366,11 @@ def test_documents_change_only_as_expected() -> None:
         world.store.documents_["torn"] = Document(b"{", "1")
         assert isinstance(await client.get("torn"), Unavailable)
 
-    play(scene)
+    play(scenario)
 
 
-def test_streams_are_trimmed_now_and_then_and_never_below_what_they_keep() -> None:
-    async def scene(world: World) -> None:
+def test_streams_are_trimmed_periodically_to_their_retention() -> None:
+    async def scenario(world: World) -> None:
         for number in range(100):
             world.client.write(RUNS, "runs/a", {"n": number}, keep=10)
         await world.client.flush()
@@ -379,31 +379,31 @@ def test_streams_are_trimmed_now_and_then_and_never_below_what_they_keep() -> No
         assert world.store.of("runs/a")[-1] == encode({"n": 100})
         assert len(world.store.trims) < 20
 
-    play(scene)
+    play(scenario)
 
 
-def test_the_locks_of_a_store_that_counts_them_are_told_also_when_it_is_away() -> None:
+def test_lock_counts_are_reported_during_an_outage() -> None:
     class Counting(Store):
         def locks(self) -> LockCount:
             return LockCount(len(self.streams_), 0.5)
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         store = world.store
         assert isinstance(store, Counting)
-        told = []
+        reported = []
         for number in range(2):
             await world.client.append(RUNS, f"runs/{number}", {})
             status = world.client.status()
             assert status is not None
-            told.append(status.locks)
+            reported.append(status.locks)
             store.down = True
-        assert told == [LockCount(1, 0.5)] * 2
+        assert reported == [LockCount(1, 0.5)] * 2
 
-    play(scene, store=Counting)
+    play(scenario, store=Counting)
 
 
-def test_operations_are_held_to_their_rate_and_counted() -> None:
-    async def scene(world: World) -> None:
+def test_operations_are_rate_limited_and_counted() -> None:
+    async def scenario(world: World) -> None:
         began = world.clock.now().boot
         for number in range(50):
             world.client.write(RUNS, f"runs/{number}", {})
@@ -415,18 +415,18 @@ def test_operations_are_held_to_their_rate_and_counted() -> None:
         assert status.throttled > 0
         assert status.throttle_wait > 0
 
-    play(scene, policy(max_ops_per_second=5.0))
+    play(scenario, policy(max_ops_per_second=5.0))
 
 
 def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         client, old = world.client, world.store
         old.slow = 0.5
         client.write(RUNS, "runs/a", {"n": 1})
         generation = client.generation
         client.configure(policy())
         await anyio.sleep(0.1)
-        assert world.made == 1
+        assert world.created == 1
         client.configure(policy(settings="elsewhere", fail_closed=True))
         await client.opened(generation)
         assert old.of("runs/a") == [encode({"n": 1})]
@@ -440,34 +440,34 @@ def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new
         assert await client.read("runs/a") is None
         assert client.info is None
 
-    play(scene)
+    play(scenario)
 
 
-def test_a_store_with_a_bug_costs_an_answer_and_leaves_a_traceback() -> None:
-    async def scene(world: World) -> None:
+def test_a_store_exception_fails_the_call_and_logs_a_traceback() -> None:
+    async def scenario(world: World) -> None:
         world.store.buggy = True
         assert await world.client.read("runs/a") is None
-        assert world.host.logged("a bug in the store")
+        assert world.host.logged("unexpected store error")
         world.store.buggy = False
         await until(lambda: world.client.error is None, within=10)
         assert await world.client.read("runs/a") == []
 
-    play(scene)
+    play(scenario)
 
 
 def test_a_record_that_is_too_long_or_no_json_is_dropped_at_once() -> None:
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.client.write(LOG, "logs/a", {"text": "x" * (1 << 20)})
         world.client.write(LOG, "logs/a", {"number": float("nan")})
         assert world.client.dropped == {"log": 2}
         await world.client.flush()
         assert not world.store.streams_
 
-    play(scene)
+    play(scenario)
 
 
-def test_writes_of_many_streams_are_made_side_by_side() -> None:
-    async def scene(world: World) -> None:
+def test_streams_are_written_concurrently() -> None:
+    async def scenario(world: World) -> None:
         await world.client.streams()
         world.store.slow = 1.0
         began = world.clock.now().boot
@@ -476,7 +476,7 @@ def test_writes_of_many_streams_are_made_side_by_side() -> None:
         await until(lambda: len(world.store.streams_) == 16, within=60)
         assert world.clock.now().boot - began < 4
 
-    play(scene)
+    play(scenario)
 
 
 @pytest.mark.anyio

@@ -49,7 +49,7 @@ class Store(MemoryStateStore):
     """The newest record of each stream cannot be read."""
 
     def was_read(self, stream: str) -> None:
-        """What else happens while somebody reads."""
+        """Do nothing. Tests replace this hook to act during a read."""
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         found = await super().read(stream, limit=limit, after=after)
@@ -70,7 +70,7 @@ def job(name: str = "a", **raw: Any) -> Job:
 
 
 class World:
-    """One life of a daemon's launcher, history and archive on ``contents``."""
+    """One daemon's launcher, history and archive, backed by ``contents``."""
 
     def __init__(self, contents: Contents, jobs: list[Job], max_runs: int | None = 1000, later: float = 0.0) -> None:
         self.clock = VirtualClock.of_loop(wall=1_800_000_000.0 + later)
@@ -79,7 +79,7 @@ class World:
         self.output: tuple[str | None, str | None] = (None, None)
         self.outcome = Outcome.SUCCESS
         self.meanwhile: Callable[[], object] = lambda: None
-        self.told: list[tuple[str, int]] = []
+        self.reported: list[tuple[str, int]] = []
         self.environ = {"API_TOKEN": "tok-12345", "HOME": "/home/x"}
         self.config = Config(
             tuple(jobs), None, {"web": {"authToken": {"value": "web-secret"}}}, {}, None, "id", (),
@@ -112,7 +112,7 @@ class World:
             clock=self.clock,
             jobs=lambda: {job.name: job for job in jobs},
             log=self.host.log,
-            on_restored=lambda name, rows: self.told.append((name, len(rows))),
+            on_restored=lambda name, rows: self.reported.append((name, len(rows))),
         )
         self.archive = Archive(
             tasks=self.tasks, state=self.client, host=self.host, config=lambda: self.config, environ=self.environ
@@ -139,13 +139,13 @@ class World:
 def live(
     contents: Contents,
     jobs: list[Job],
-    scene: Callable[[World], Awaitable[None]],
+    scenario: Callable[[World], Awaitable[None]],
     *,
     down: bool = False,
     bad: bool = False,
     **how: Any,
 ) -> World:
-    """One daemon's life on ``contents``."""
+    """Run one daemon on ``contents``."""
 
     async def main() -> World:
         world = World(contents, jobs, **how)
@@ -154,7 +154,7 @@ def live(
             tasks.start_soon(world.client.run)
             tasks.start_soon(world.history.run)
             await world.client.settled(5)
-            await scene(world)
+            await scenario(world)
             await world.archive.finish()
             await world.client.finish()
             tasks.cancel_scope.cancel()
@@ -167,17 +167,17 @@ def test_a_job_may_be_removed_while_the_history_of_another_one_is_read() -> None
     first, second = job("first", onlyIfLastSucceeded=True), job("second")
     jobs = [first, second]
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.store.was_read = lambda stream: jobs.__delitem__(slice(1, None))
         await world.clock.sleep(10)
         assert jobs == [first]
         await world.once(first, at=60)
         assert [row.outcome for row in world.launcher.history()["first"]] == [Outcome.SUCCESS]
 
-    live(Contents(), jobs, scene)
+    live(Contents(), jobs, scenario)
 
 
-def test_runs_and_skips_of_before_a_restart_are_there_again() -> None:
+def test_runs_and_skips_survive_a_restart() -> None:
     contents = Contents()
     one = job()
 
@@ -187,7 +187,7 @@ def test_runs_and_skips_of_before_a_restart_are_there_again() -> None:
         world.launcher.record(one, 180, Decision(Verdict.SKIP, Reason.NOT_LEADER))
 
     async def after(world: World) -> None:
-        await until(lambda: world.told, within=10)
+        await until(lambda: world.reported, within=10)
         rows = world.launcher.history()["a"]
         assert [(r.key.scheduled_at, r.outcome, r.skip_reason, r.node) for r in rows] == [
             (60, Outcome.SUCCESS, None, "node-a"),
@@ -218,7 +218,7 @@ def test_the_last_run_outlives_any_number_of_skips_and_a_restart() -> None:
         assert world.launcher.last_runs() is world.launcher.last_runs()
 
     async def after(world: World) -> None:
-        await until(lambda: world.told, within=10)
+        await until(lambda: world.reported, within=10)
         last = world.launcher.last_runs()["a"]
         assert (last.run.key.scheduled_at, last.failing) == (60, True)
         await world.once(one, at=6000)
@@ -235,7 +235,7 @@ def counted(world: World, job: str) -> int:
     return 0 if day is None else sum(sum(counts) for _, counts in day.quarters(world.clock.now().wall))
 
 
-def test_the_day_of_a_job_holds_more_than_its_rows_and_what_the_store_gave_of_before() -> None:
+def test_daily_counts_include_evicted_and_restored_rows() -> None:
     contents = Contents()
     one, idle = job(), job("idle")
     foreign = RunRecord(RunKey("other", "a", 60), Outcome.SUCCESS, 0, None, 1_800_000_010.0, 1.0)
@@ -252,7 +252,7 @@ def test_the_day_of_a_job_holds_more_than_its_rows_and_what_the_store_gave_of_be
         begun = world.clock.now()
         await world.clock.sleep(1)
         await world.once(one, at=6000)
-        await until(lambda: world.told, within=10)
+        await until(lambda: world.reported, within=10)
         day = world.launcher.days()["a"]
         assert day.since(world.clock.now()) < begun.wall
         assert counted(world, "a") in range(19, 22)  # 20 rows were read at most, and one ran since
@@ -264,7 +264,7 @@ def test_the_day_of_a_job_holds_more_than_its_rows_and_what_the_store_gave_of_be
         assert not world.launcher.days()
         await world.clock.sleep(5)
         await world.once(one, at=6060)
-        # What was forgotten is not said to be known.
+        # The counts do not claim to cover discarded runs.
         assert world.launcher.days()["a"].since(world.clock.now()) > begun.wall
         assert counted(world, "a") == 1
 
@@ -284,45 +284,45 @@ def test_more_rows_are_read_only_where_the_newest_ones_are_all_skips() -> None:
         }
     reads: list[str] = []
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.store.was_read = lambda stream: reads.append(stream)
-        await until(lambda: len(world.told) == 2, within=10)
+        await until(lambda: len(world.reported) == 2, within=10)
         assert {name: last.run.finished_at for name, last in world.launcher.last_runs().items()} == {
             "skipped": 5.5,
             "ran": 90.0,
         }
 
-    live(contents, jobs, scene)
+    live(contents, jobs, scenario)
     assert sorted(reads) == ["runs/ran", "runs/skipped", "runs/skipped"]
 
 
-def test_without_an_answer_the_list_is_what_the_node_remembers() -> None:
+def test_history_falls_back_to_memory_during_an_outage() -> None:
     one = job()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         await world.once(one, at=60)
         assert [r.key.scheduled_at for r in await world.history.runs("a", 10)] == [60]
         assert await world.history.last("a") is None
         assert world.launcher.history()["a"][0].node is None
 
-    live(Contents(), [one], scene, down=True)
+    live(Contents(), [one], scenario, down=True)
 
 
-def test_the_history_of_ten_thousand_jobs_comes_in_the_background() -> None:
+def test_the_history_of_ten_thousand_jobs_loads_in_the_background() -> None:
     contents = Contents()
     jobs = [job(f"job-{number}") for number in range(10_000)]
     for one in jobs:
         row = run_row(RunRecord(RunKey(one.name, one.name, 60), Outcome.SUCCESS, 0, 60.0, 61.0, 1.0), "n")
         contents.streams[stream("runs", one.name)] = {"1": encode(row)}
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         assert not world.launcher.history()
         await until(lambda: len(world.launcher.history()) == 10_000, within=60)
 
-    live(contents, jobs, scene)
+    live(contents, jobs, scenario)
 
 
-def test_a_row_that_cannot_be_read_is_left_out_and_keeps_no_other_history_back() -> None:
+def test_an_unreadable_row_is_omitted_and_blocks_no_other_history() -> None:
     contents = Contents()
     jobs = [job(f"job-{number}") for number in range(30)]
     gated = job("gated", onlyIfLastSucceeded=True)
@@ -330,30 +330,30 @@ def test_a_row_that_cannot_be_read_is_left_out_and_keeps_no_other_history_back()
         rows = [RunRecord(RunKey(f"r{n}", one.name, n), Outcome.SUCCESS, 0, n, n + 1.0, 1.0) for n in (60, 120)]
         contents.streams[stream("runs", one.name)] = {str(n): encode(run_row(row, "n")) for n, row in enumerate(rows)}
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         await until(lambda: len(world.launcher.history()) == len(jobs), within=30)
         assert {len(rows) for rows in world.launcher.history().values()} == {1}
         assert [row.key.scheduled_at for row in await world.history.runs("job-3", 10)] == [60]
         world.store.bad = False
-        # What decides whether a job runs is not taken from an older row; it is asked for again.
+        # The gate repeats the read instead of using an older row.
         await until(lambda: "gated" in world.launcher.history(), within=30)
         assert len(world.launcher.history()["gated"]) == 2
 
-    live(contents, [gated, *jobs], scene, bad=True)
+    live(contents, [gated, *jobs], scenario, bad=True)
 
 
-def test_as_many_rows_are_kept_as_the_configuration_says() -> None:
+def test_the_configured_number_of_rows_is_kept() -> None:
     contents = Contents()
     one = job()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         for number in range(40):
             await world.once(one, at=60 * number)
         await world.client.flush()
 
-    live(contents, [one], scene, max_runs=10)
+    live(contents, [one], scenario, max_runs=10)
     assert 10 <= len(contents.streams["runs/a"]) <= 18
-    live(contents, [one], scene, max_runs=None)
+    live(contents, [one], scenario, max_runs=None)
     assert len(contents.streams["runs/a"]) >= 50
 
 
@@ -365,12 +365,12 @@ def test_output_is_archived_when_asked_for_and_without_secrets(tmp_path: Path) -
     quiet = job("raw", archiveOutput=True, redactArchivedSecrets=False)
     text = "hunter22 green tok-12345 from-a-file web-secret /home/x\n"
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.output = (text, "")
         for one in (kept, plain, quiet):
             await world.once(one)
 
-    live(contents, [kept, plain, quiet], scene)
+    live(contents, [kept, plain, quiet], scenario)
     assert sorted(name for name in contents.streams if name.startswith("logs/")) == ["logs/kept", "logs/raw"]
     (record,) = contents.streams["logs/kept"].values()
     data = decode(record)
@@ -386,37 +386,35 @@ def test_output_whose_secrets_cannot_be_looked_up_is_not_kept(tmp_path: Path) ->
     report = {"report": {"webhook": {"url": {"fromFile": str(tmp_path / "gone")}}}}
     one = job(archiveOutput=True, onFailure=report)
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.output = ("hunter22", None)
         await world.once(one)
 
-    world = live(contents, [one], scene)
+    world = live(contents, [one], scenario)
     assert "logs/a" not in contents.streams
     assert world.host.logged("archived output of job a")
 
 
 @pytest.mark.parametrize("readable", [True, False])
-def test_secrets_that_are_replaced_while_a_run_lives_are_masked_as_it_was_given_them(
-    tmp_path: Path, readable: bool
-) -> None:
+def test_secrets_rotated_during_a_run_are_still_masked(tmp_path: Path, readable: bool) -> None:
     contents, env_file = Contents(), tmp_path / "env"
     one = job(archiveOutput=True)
     one = replace(one, options=replace(one.options, env_file=str(env_file)))
     if readable:
         env_file.write_text("APP_PASSWORD=marlin88\n")
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.output = ("marlin88 then swordfish", None)
         world.meanwhile = lambda: env_file.write_text("APP_PASSWORD=swordfish\n")
         await world.once(one)
 
-    world = live(contents, [one], scene)
+    world = live(contents, [one], scenario)
     texts = [(decode(record) or {}).get("stdout") for record in contents.streams.get("logs/a", {}).values()]
     assert texts == ([f"{MASK} then {MASK}"] if readable else [])
     assert bool(world.host.logged("archived output of job a")) is not readable
 
 
-def test_of_too_much_output_the_end_is_kept() -> None:
+def test_long_output_keeps_its_tail() -> None:
     assert end_of("short") == "short"
     text = end_of("x" * LONGEST + "the end")
     assert text.endswith("the end")
@@ -424,7 +422,7 @@ def test_of_too_much_output_the_end_is_kept() -> None:
     assert len(encode({"text": end_of("\N{SNOWMAN}" * LONGEST)})) < LONGEST
 
 
-def test_names_that_tell_of_a_secret() -> None:
+def test_secret_variable_names_are_recognised() -> None:
     secret = [
         "DB_PASSWORD",
         "PGPASSWORD",
@@ -458,7 +456,7 @@ def test_names_that_tell_of_a_secret() -> None:
         ("HOME", "/root", False),
     ],
 )
-def test_an_address_without_a_secret_in_it_stays_in_what_is_archived(name: str, value: str, *, taken_out: bool) -> None:
+def test_a_url_without_a_secret_is_not_masked(name: str, value: str, *, taken_out: bool) -> None:
     assert is_secret_variable(name, value) is taken_out
 
 
@@ -471,7 +469,7 @@ def test_sources_of_secrets_are_known_by_their_shape() -> None:
     assert list(sources(tree)) == [{"fromFile": "/x"}, {"value": "v", "fromEnvVar": "E"}]
 
 
-def test_the_lines_of_a_long_secret_are_masked_each_for_itself() -> None:
+def test_each_line_of_a_multiline_secret_is_masked() -> None:
     key = "-----BEGIN-----\nAbCdEf\nGhIjKl\n-----END-----\n"
     assert redact("x AbCdEf y", [key]) == f"x {MASK} y"
     assert redact("abc", ["abc", ""]) == "abc"
@@ -497,7 +495,7 @@ ROWS = st.builds(
 
 
 @given(ROWS)
-def test_a_row_says_all_of_a_run_but_its_output(record: RunRecord) -> None:
+def test_a_run_round_trips_without_its_output(record: RunRecord) -> None:
     row = decode(encode(run_row(record, "node-a")))
     assert row is not None
     assert run_of("a", row) == record
@@ -507,15 +505,13 @@ KEYS = st.sampled_from(["outcome", "finishedAt", "trigger", "attempt", "exitCode
 
 
 @given(st.dictionaries(KEYS, st.none() | st.booleans() | st.text() | st.just([]) | st.just("success")))
-def test_what_is_no_row_is_none_and_never_an_error(row: dict[str, Any]) -> None:
-    # A time of the wrong type is never a row.
+def test_an_invalid_row_decodes_to_none(row: dict[str, Any]) -> None:
+    # A time of the wrong type makes the row invalid.
     assert run_of("a", row) is None
 
 
 @given(st.lists(ROWS, max_size=8), st.lists(ROWS, max_size=8), st.integers(0, 6))
-def test_the_latest_run_is_the_one_that_ended_last_whatever_order_records_stand_in(
-    one: list[RunRecord], two: list[RunRecord], limit: int
-) -> None:
+def test_the_latest_run_is_chosen_by_finish_time(one: list[RunRecord], two: list[RunRecord], limit: int) -> None:
     merged = merge_rows(limit, one, two, reversed(one))
     ends = [record.finished_at for record in merged]
     assert ends == sorted(ends)
@@ -527,7 +523,7 @@ def test_the_latest_run_is_the_one_that_ended_last_whatever_order_records_stand_
     assert len(merged) == min(limit, len(whole))
 
 
-def test_who_ran_a_run_knows_how_it_ended_better_than_who_took_it_for_dead() -> None:
+def test_a_known_outcome_replaces_an_unknown_one() -> None:
     key = RunKey("r1", "a", 60, 0, Trigger.SCHEDULE)
     guessed = RunRecord(key, Outcome.UNKNOWN, None, 60.0, 70.0, None, node="node-a")
     ended = RunRecord(key, Outcome.SUCCESS, 0, 60.0, 90.0, 30.0, node="node-a")
@@ -535,7 +531,7 @@ def test_who_ran_a_run_knows_how_it_ended_better_than_who_took_it_for_dead() -> 
     assert run_row(guessed, "node-b")["node"] == "node-a"
 
 
-def test_every_job_has_a_stream_that_a_store_takes_and_no_two_share_one() -> None:
+def test_stream_names_are_valid_and_unique_per_job() -> None:
     names = ["a", "a/b", "/", "//", "/a", "a/", "x" * 600, "x" * 601, "etc/cron.d/x:3"]
     streams = [stream("runs", name) for name in names]
     assert len(set(streams)) == len(names)

@@ -1,4 +1,4 @@
-"""What a killed daemon left behind: rows for what is lost, and runs that live on and count until they are gone."""
+"""Tests recovery of the runs of a killed daemon. A survivor is a run whose process is still alive."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ RUN = Decision(Verdict.RUN, Reason.NO_ELECTION)
 
 
 class Machine:
-    """Processes by id; outlives the daemons on it."""
+    """A process table that outlives its daemons."""
 
     def __init__(self, boot: str = "boot") -> None:
         self.boot = boot
@@ -89,8 +89,8 @@ class Store(MemoryStateStore):
 
 
 def job(name: str = "a", policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID, **options: Any) -> Job:
-    made = JobOptions(concurrency_policy=policy, kill_timeout=5.0, **options)
-    return Job(name, "true", Schedule.parse("* * * * *", job_name=name, zone=UTC), made)
+    created = JobOptions(concurrency_policy=policy, kill_timeout=5.0, **options)
+    return Job(name, "true", Schedule.parse("* * * * *", job_name=name, zone=UTC), created)
 
 
 async def is_restored(world, within):
@@ -168,12 +168,12 @@ def live(
     contents: Contents,
     machine: Machine,
     jobs: list[Job],
-    scene: Callable[[World], Awaitable[None]],
+    scenario: Callable[[World], Awaitable[None]],
     hostname: str = "host",
     topology: Topology = Topology.SINGLE_NODE,
     listen: Callable[[World], None] = lambda world: None,
 ) -> World:
-    """A daemon's life, at the end of which it is killed: nothing is flushed that was not written yet."""
+    """Run a daemon, then kill it without flushing its writes."""
 
     async def main() -> World:
         world = World(contents, machine, jobs, hostname)
@@ -183,7 +183,7 @@ def live(
             tasks.start_soon(world.client.run)
             tasks.start_soon(world.inflight.run)
             assert await is_restored(world, 5) == (not world.store.unreadable)
-            await scene(world)
+            await scenario(world)
             tasks.cancel_scope.cancel()
         machine.marks.pop(world.pid, None)
         return world
@@ -224,7 +224,7 @@ def test_a_run_whose_process_is_gone_becomes_one_row_unknown_and_blocks_nothing(
     live(contents, machine, [one], again)
 
 
-def test_one_stream_that_cannot_be_read_is_asked_for_again_and_no_other_one() -> None:
+def test_only_an_unreadable_stream_is_read_again() -> None:
     contents, machine, jobs = Contents(), Machine(), [job("a"), job("b")]
 
     async def die_during_both(world: World) -> None:
@@ -274,7 +274,7 @@ def test_a_survivor_counts_for_forbid_until_it_is_gone() -> None:
     assert kinds(contents)[-1] == "closed"
 
 
-def test_a_survivor_is_found_again_by_the_daemon_after_the_next_one_and_holds_up_no_stop() -> None:
+def test_a_survivor_is_found_after_two_restarts_and_does_not_block_shutdown() -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run)
 
@@ -306,7 +306,7 @@ def test_replace_ends_a_survivor_and_takes_its_place(deaf: bool) -> None:
     assert [number for _, number in machine.signals] == ([15, 9] if deaf else [15])
 
 
-def test_of_a_survivor_that_is_ended_no_child_is_left_and_the_time_given_counts() -> None:
+def test_ending_a_survivor_ends_its_children_and_respects_the_grace() -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run)
 
@@ -323,7 +323,7 @@ def test_of_a_survivor_that_is_ended_no_child_is_left_and_the_time_given_counts(
     assert [number for _, number in machine.signals] == [15, 9]
 
 
-def test_a_survivor_that_is_being_ended_is_left_no_more_than_a_later_request_grants() -> None:
+def test_a_later_request_can_shorten_a_survivors_kill_grace() -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run)
     machine.deaf = True
@@ -341,26 +341,26 @@ def test_a_survivor_that_is_being_ended_is_left_no_more_than_a_later_request_gra
     assert [number for _, number in machine.signals] == [15, 9]
 
 
-def test_whoever_minds_leases_is_told_of_a_survivor_and_of_its_end() -> None:
+def test_the_lease_guard_is_notified_of_a_survivor_and_its_end() -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run)
-    told: list[str] = []
+    reported: list[str] = []
 
     async def after(world: World) -> None:
         (run,) = world.launcher.live()["a"]
-        assert told == [f"adopted {run.key.run_id}"]
+        assert reported == [f"adopted {run.key.run_id}"]
         world.inflight.release_adopted(lambda run_id: run_id == run.key.run_id)
         assert world.launcher.busy == 1
         machine.marks = {world.pid: machine.marks[world.pid]}
         await until(lambda: not world.launcher.busy, within=5)
-        assert told[1:] == [f"gone {run.key.run_id}"]
+        assert reported[1:] == [f"gone {run.key.run_id}"]
 
     def listen(world: World) -> None:
         world.observers.append(
             Mock(
                 RunObserver,
-                on_adopted=lambda job, run: told.append(f"adopted {run.key.run_id}"),
-                on_released=lambda run_id: told.append(f"gone {run_id}"),
+                on_adopted=lambda job, run: reported.append(f"adopted {run.key.run_id}"),
+                on_released=lambda run_id: reported.append(f"gone {run_id}"),
             )
         )
 
@@ -380,7 +380,7 @@ def test_a_survivor_does_not_outlive_its_execution_timeout() -> None:
     assert machine.signals
 
 
-def test_a_later_process_of_the_same_id_is_not_the_survivor() -> None:
+def test_a_reused_pid_is_not_a_survivor() -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run)
     machine.marks = dict.fromkeys(machine.marks, "boot:another")
@@ -392,7 +392,7 @@ def test_a_later_process_of_the_same_id_is_not_the_survivor() -> None:
     live(contents, machine, [one], after)
 
 
-def test_a_run_of_a_daemon_that_lives_on_this_host_is_its_own_business() -> None:
+def test_a_run_of_another_live_daemon_is_not_adopted() -> None:
     contents, machine, one = Contents(), Machine(), job()
     world = live(contents, machine, [one], die_during_a_run)
     machine.marks[world.pid] = f"boot:{world.pid}0"
@@ -406,7 +406,7 @@ def test_a_run_of_a_daemon_that_lives_on_this_host_is_its_own_business() -> None
 
 
 @pytest.mark.parametrize(("topology", "rows"), [(Topology.SHARED, 0), (Topology.SINGLE_NODE, 1)])
-def test_what_another_host_left_is_settled_only_where_no_other_host_can_be(topology: Topology, rows: int) -> None:
+def test_runs_of_another_host_are_closed_only_in_an_unshared_store(topology: Topology, rows: int) -> None:
     contents, machine, one = Contents(), Machine(), job()
     live(contents, machine, [one], die_during_a_run, hostname="before", topology=topology)
 
@@ -417,7 +417,7 @@ def test_what_another_host_left_is_settled_only_where_no_other_host_can_be(topol
 
 
 @pytest.mark.parametrize("hostname", ["before", "host"])
-def test_whose_slot_was_taken_over_has_a_row_for_what_it_left_and_others_have_none(hostname: str) -> None:
+def test_a_slot_takeover_closes_only_the_previous_holders_run(hostname: str) -> None:
     contents, machine, one = Contents(), Machine(), job()
 
     async def after(world: World) -> None:
@@ -435,7 +435,7 @@ def test_whose_slot_was_taken_over_has_a_row_for_what_it_left_and_others_have_no
         assert world.outcomes() == [Outcome.UNKNOWN]
 
     async def other() -> None:
-        # It starts its run after the first one looked at what was left, and dies without its machine.
+        # This daemon starts its run after the first one's recovery scan. It dies, but its machine stays up.
         there = World(contents, machine, [one], hostname)
         there.store.topology = Topology.SHARED
         async with there.tasks as tasks:
@@ -450,7 +450,7 @@ def test_whose_slot_was_taken_over_has_a_row_for_what_it_left_and_others_have_no
     assert kinds(contents) == ["open", "closed"]
 
 
-def test_a_run_that_ended_between_its_row_and_its_record_gets_no_second_row() -> None:
+def test_a_crash_before_the_closing_record_adds_no_second_row() -> None:
     contents, machine, one = Contents(), Machine(), job()
 
     async def before(world: World) -> None:
@@ -473,7 +473,7 @@ KEYS = st.sampled_from(["kind", "proc", "pid", "runId", "startedAt", "trigger", 
 
 
 @given(st.lists(st.dictionaries(KEYS, st.text() | st.integers() | st.just("open"))))
-def test_records_that_say_nothing_are_no_runs(records: list[dict[str, Any]]) -> None:
+def test_invalid_records_are_not_open_runs(records: list[dict[str, Any]]) -> None:
     assert unfinished("a", records) == []
 
 

@@ -1,4 +1,4 @@
-"""Leases of the state store as locks: had by one, taken out of dead hands, found again after a lost answer."""
+"""Tests state store leases used as locks."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class Ids:
         return f"{self._name}{self._n}"
 
 
-class Door:
-    """One process's way to the store. ``deaf``: what it asks is done, and the answer is lost."""
+class Connection:
+    """One process's store connection. If ``deaf`` is set, calls take effect but their answers are lost."""
 
     def __init__(self, store: MemoryStateStore, clock: VirtualClock, name: str) -> None:
         self.deaf = False
@@ -39,13 +39,13 @@ class Door:
     def _find(self, name: str) -> Any:
         if not self.open:
             return None
-        lease, door = self._store.lease(name), self
+        lease, connection = self._store.lease(name), self
 
         class Through:
             def __getattr__(self, what: str) -> Any:
                 async def call(*args: Any, **more: Any) -> Any:
                     answer = await getattr(lease, what)(*args, **more)
-                    if door.deaf:
+                    if connection.deaf:
                         raise StoreUnavailable("lost", ambiguous=True)
                     return answer
 
@@ -57,17 +57,17 @@ class Door:
         return await self.leases.lock("retry-claim/job", TTL)
 
 
-def play(script: Callable[[Door, Door, VirtualClock], Awaitable[None]]) -> None:
+def play(script: Callable[[Connection, Connection, VirtualClock], Awaitable[None]]) -> None:
     async def scenario() -> None:
         clock = VirtualClock.of_loop()
         store = MemoryStateStore(clock, Contents())
-        await script(Door(store, clock, "a"), Door(store, clock, "b"), clock)
+        await script(Connection(store, clock, "a"), Connection(store, clock, "b"), clock)
 
     run_virtual(scenario)
 
 
-def test_a_lock_is_had_by_one_and_lasts_from_before_the_question() -> None:
-    async def script(a: Door, b: Door, clock: VirtualClock) -> None:
+def test_a_lock_is_exclusive_and_its_ttl_starts_before_the_request() -> None:
+    async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         asked = clock.now().boot
         held = await a.lock()
         assert isinstance(held, Lock)
@@ -79,8 +79,8 @@ def test_a_lock_is_had_by_one_and_lasts_from_before_the_question() -> None:
     play(script)
 
 
-def test_a_lock_is_taken_out_of_dead_hands_once_it_has_stood_still() -> None:
-    async def script(a: Door, b: Door, clock: VirtualClock) -> None:
+def test_an_unrenewed_lock_is_taken_over() -> None:
+    async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         assert isinstance(await a.lock(), Lock)
         for _ in range(6):
             assert isinstance(await b.lock(), Busy)
@@ -92,7 +92,7 @@ def test_a_lock_is_taken_out_of_dead_hands_once_it_has_stood_still() -> None:
 
 
 def test_a_lock_whose_answer_was_lost_is_found_again_by_its_own_process() -> None:
-    async def script(a: Door, b: Door, clock: VirtualClock) -> None:
+    async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         a.deaf = True
         assert await a.lock() is None
         a.deaf = False
@@ -103,7 +103,7 @@ def test_a_lock_whose_answer_was_lost_is_found_again_by_its_own_process() -> Non
 
 
 def test_a_store_that_is_not_open_answers_nothing() -> None:
-    async def script(a: Door, b: Door, clock: VirtualClock) -> None:
+    async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         a.open = False
         assert await a.lock() is None
         assert await a.leases.renew("retry-claim/job", Grant(a_holder(), 1, "n", TTL)) is None
@@ -115,8 +115,8 @@ def test_a_store_that_is_not_open_answers_nothing() -> None:
     play(script)
 
 
-def test_what_is_held_without_knowing_can_be_let_go_and_what_another_one_holds_cannot() -> None:
-    async def script(a: Door, b: Door, clock: VirtualClock) -> None:
+def test_an_unconfirmed_lock_can_be_released_but_a_foreign_one_cannot() -> None:
+    async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         a.deaf = True
         assert await a.leases.acquire("slots/job", TTL) is None
         a.deaf = False

@@ -61,14 +61,14 @@ class World:
         self.metrics.record_event(RunFinished(RunRecord(key, outcome, 0, 0.0, 10.0, took)))
 
 
-def live(contents: Contents, names: list[str], seconds: float, scene: Callable[[World], Awaitable[None]]) -> World:
+def live(contents: Contents, names: list[str], seconds: float, scenario: Callable[[World], Awaitable[None]]) -> World:
     async def main() -> World:
         world = World(contents, names)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(world.client.run)
             tasks.start_soon(world.counters.run)
             tasks.start_soon(world.manifests.run)
-            await scene(world)
+            await scenario(world)
             await world.clock.sleep(seconds)
             tasks.cancel_scope.cancel()
         return world
@@ -76,7 +76,7 @@ def live(contents: Contents, names: list[str], seconds: float, scene: Callable[[
     return run_virtual(main)
 
 
-def test_counts_go_on_where_they_were() -> None:
+def test_counters_survive_a_restart() -> None:
     contents = Contents()
 
     async def first(world: World) -> None:
@@ -100,7 +100,7 @@ def test_counts_go_on_where_they_were() -> None:
 def test_nothing_is_written_while_nothing_changes() -> None:
     contents = Contents()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.ran("a")
         await world.clock.sleep(40)
         before = contents.written
@@ -108,7 +108,7 @@ def test_nothing_is_written_while_nothing_changes() -> None:
         assert contents.written == before
         world.ran("a")
 
-    live(contents, ["a", "b"], 40, scene)
+    live(contents, ["a", "b"], 40, scenario)
     assert len([name for name in contents.streams if name.startswith("counters/")]) == 1
 
 
@@ -116,10 +116,10 @@ def test_a_manifest_names_every_job_and_comes_every_six_hours() -> None:
     contents = Contents()
     names = [f"job-{number}" for number in range(7000)]
 
-    async def scene(world: World) -> None:
-        """Let it run."""
+    async def scenario(world: World) -> None:
+        """Leave the scenario unchanged."""
 
-    live(contents, names, 13 * 3600, scene)
+    live(contents, names, 13 * 3600, scenario)
     records = [decode(raw) or {} for raw in contents.streams["manifests/node-a"].values()]
     assert len(records) == 3 * 2
     found: set[Any] = set()
@@ -145,7 +145,7 @@ TALLIES = st.builds(
 
 
 @given(st.dictionaries(st.text(), TALLIES, max_size=4))
-def test_a_record_of_counts_says_all_of_them(jobs: dict[str, JobTally]) -> None:
+def test_counters_round_trip(jobs: dict[str, JobTally]) -> None:
     data = decode(encode(record(jobs)))
     assert data is not None
     assert jobs_of(data) == jobs
@@ -154,10 +154,10 @@ def test_a_record_of_counts_says_all_of_them(jobs: dict[str, JobTally]) -> None:
 DAY = 86_400
 
 
-def test_what_a_removed_job_left_goes_after_its_grace_and_not_before() -> None:
+def test_records_of_a_removed_job_are_deleted_after_the_grace_period() -> None:
     contents = Contents()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         now = world.clock.now().wall
         for name in ("a", "removed", "recent"):
             at = now - (1 if name == "recent" else 0)
@@ -172,13 +172,13 @@ def test_what_a_removed_job_left_goes_after_its_grace_and_not_before() -> None:
         assert sorted(name for name in contents.streams if name.startswith("runs/")) == ["runs/a", "runs/recent"]
         assert await collector.collect() == 0
 
-    live(contents, ["a"], 1, scene)
+    live(contents, ["a"], 1, scenario)
 
 
-def test_the_collection_comes_once_a_day() -> None:
+def test_garbage_collection_runs_daily() -> None:
     contents = Contents()
 
-    async def scene(world: World) -> None:
+    async def scenario(world: World) -> None:
         world.client.write(WriteKind.RUN_RECORD, "runs/removed", {"finishedAt": world.clock.now().wall})
         collector = GarbageCollector(state=world.client, clock=world.clock, rng=SeededRng(), log=world.host.log)
         async with anyio.create_task_group() as tasks:
@@ -189,7 +189,7 @@ def test_the_collection_comes_once_a_day() -> None:
             assert not contents.streams.get("runs/removed")
             tasks.cancel_scope.cancel()
 
-    live(contents, ["a"], 1, scene)
+    live(contents, ["a"], 1, scenario)
 
 
 JUNK = st.recursive(st.none() | st.booleans() | st.integers() | st.text(), lambda inner: st.lists(inner, max_size=3))

@@ -1,4 +1,4 @@
-"""Cluster-wide slots around real launchers on virtual time: nodes that share a store, die, and lose it."""
+"""Tests cluster-wide slots with node crashes and store outages, on virtual time."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ GO = Decision(Verdict.RUN, Reason.MANUAL)
 TTL = 30.0
 
 
-class _Hangs:
+class _HangingLease:
     """A lease whose store does not answer."""
 
     async def acquire(self, *args: object, **more: object) -> None:
@@ -52,8 +52,8 @@ class _Hangs:
         raise RuntimeError("a bug")
 
 
-class _Slow:
-    """A lease whose answers are late: what was asked is done all the same."""
+class _SlowLease:
+    """A lease whose calls take effect but answer late."""
 
     def __init__(self, lease: LeaseStore, clock: VirtualClock, seconds: float) -> None:
         self._lease, self._clock, self._seconds = lease, clock, seconds
@@ -78,9 +78,9 @@ class FakeStateClient:
 
     def lease(self, name: str) -> Any:
         if self.hangs:
-            return _Hangs()
+            return _HangingLease()
         lease = self._store.lease(name)
-        return _Slow(lease, self._world.clock, self.slow) if self.slow else lease
+        return _SlowLease(lease, self._world.clock, self.slow) if self.slow else lease
 
     def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> None:
         streams = self._world.contents.streams.setdefault(stream, {})
@@ -102,7 +102,7 @@ class Ids:
 
 @dataclass
 class World:
-    """``living``: runs under way, by node; ``most``: of how many nodes at once there ever were."""
+    """The shared state. ``living`` holds active runs by node, and ``most`` is the peak number of active nodes."""
 
     clock: VirtualClock
     tasks: anyio.abc.TaskGroup
@@ -122,7 +122,7 @@ class Node:
         self.world, self.name = world, name
         self.lines: list[str] = []
         log = logging.Logger("test", logging.DEBUG)
-        log.addHandler(_Collect(self.lines))
+        log.addHandler(_LogCollector(self.lines))
         self.client = FakeStateClient(world)
         ids = Ids(f"{name}{world.serial}-")
         self.tasks = anyio.create_task_group()
@@ -188,7 +188,7 @@ class Node:
     def kill(self) -> None:
         self._scope.cancel()
 
-    def said(self, text: str) -> bool:
+    def logged(self, text: str) -> bool:
         return any(text in line for line in self.lines)
 
     @property
@@ -197,7 +197,7 @@ class Node:
         return [row.skip_reason or row.outcome.value for row in rows]
 
 
-class _Collect(logging.Handler):
+class _LogCollector(logging.Handler):
     def __init__(self, into: list[str]) -> None:
         super().__init__()
         self._into = into
@@ -232,7 +232,7 @@ def test_forbid_skips_while_another_node_runs_the_job_and_names_it() -> None:
         b.start()
         await anyio.sleep(1)
         assert b.outcomes == ["slot-held"]
-        assert b.said("not started, a runs it")
+        assert b.logged("not started, a runs it")
         assert a.slots.view() == {"job": SlotView(True, "a", 1)}
         assert b.slots.view() == {"job": SlotView(False, "a", 0)}
         await anyio.sleep(60)
@@ -283,7 +283,7 @@ def test_replace_ends_the_run_of_the_other_node_and_takes_its_place() -> None:
         await anyio.sleep(TTL)
         assert world.living == ["b"]
         assert a.outcomes == ["cancelled"]
-        assert a.said("b wants to run it")
+        assert a.logged("b wants to run it")
 
     assert play(script).most == 1
 
@@ -306,7 +306,7 @@ def test_replace_gives_up_on_a_holder_that_does_not_answer() -> None:
     play(script)
 
 
-def test_the_slot_of_a_killed_daemon_is_had_once_it_has_stood_still() -> None:
+def test_the_slot_of_a_killed_daemon_is_taken_after_its_ttl() -> None:
     async def script(world: World) -> None:
         a, b = world.nodes("a", "b")
         await anyio.sleep(0.1)
@@ -318,11 +318,11 @@ def test_the_slot_of_a_killed_daemon_is_had_once_it_has_stood_still() -> None:
         await anyio.sleep(1)
         assert b.outcomes == ["slot-held"]
         await anyio.sleep(TTL)
-        told = b.takeovers
+        reported = b.takeovers
         b.start()
         await anyio.sleep(TTL + 5)
         assert world.living == ["b"]
-        assert told == [("job", "a")]
+        assert reported == [("job", "a")]
 
     play(script)
 
@@ -347,7 +347,7 @@ def test_a_run_that_is_cancelled_while_it_waits_for_a_slot_starts_nothing_and_le
     play(script)
 
 
-def test_a_cancelled_question_whose_answer_was_yes_lets_the_slot_go_again() -> None:
+def test_a_cancelled_acquire_that_succeeded_releases_the_slot() -> None:
     async def script(world: World) -> None:
         (a,) = world.nodes("a")
         a.client.slow = 5.0
@@ -363,9 +363,7 @@ def test_a_cancelled_question_whose_answer_was_yes_lets_the_slot_go_again() -> N
 
 
 @pytest.mark.parametrize(("fail_closed", "outcomes"), [(False, ["success"]), (True, ["store-unavailable"])])
-def test_without_an_answer_of_the_store_the_run_counts_here_alone_or_is_skipped(
-    fail_closed: bool, outcomes: list[str]
-) -> None:
+def test_a_store_outage_falls_back_to_node_scope_or_skips(fail_closed: bool, outcomes: list[str]) -> None:
     async def script(world: World) -> None:
         (a,) = world.nodes("a")
         a.client.hangs, a.client.fail_closed = True, fail_closed
@@ -375,12 +373,12 @@ def test_without_an_answer_of_the_store_the_run_counts_here_alone_or_is_skipped(
         assert isinstance(a.start(), Decision)
         await anyio.sleep(90)
         assert [one for one in a.outcomes if one != "concurrency-forbid"] == outcomes
-        assert a.said("it runs here") is not fail_closed
+        assert a.logged("it runs here") is not fail_closed
 
     play(script)
 
 
-def test_losing_the_slot_is_said_and_never_ends_the_run() -> None:
+def test_a_lost_slot_is_logged_and_the_run_continues() -> None:
     async def script(world: World) -> None:
         world.lasts = 200.0
         a, b = world.nodes("a", "b")
@@ -392,12 +390,12 @@ def test_losing_the_slot_is_said_and_never_ends_the_run() -> None:
         b.start()
         await anyio.sleep(TTL + 5)
         assert sorted(world.living) == ["a", "b"]
-        assert a.said("its slot is lost, nobody can tell who has it")
+        assert a.logged("its slot is lost, the holder is unknown")
         assert a.slots.view() == {"job": SlotView(False, None, 1)}
         a.client.hangs = False
         await anyio.sleep(TTL)
         assert a.slots.view() == {"job": SlotView(False, "b", 1)}
-        assert a.said("its slot is lost, b has it")
+        assert a.logged("its slot is lost, b has it")
         await anyio.sleep(300)
         assert a.outcomes == ["success"]
         assert a.slots.view() == {}
@@ -405,7 +403,7 @@ def test_losing_the_slot_is_said_and_never_ends_the_run() -> None:
     play(script)
 
 
-def test_a_run_that_outlived_its_daemon_has_its_slot_back_and_lets_it_go() -> None:
+def test_a_surviving_run_reacquires_and_releases_its_slot() -> None:
     async def script(world: World) -> None:
         a, b = world.nodes("a", "b")
         await anyio.sleep(0.1)
@@ -431,7 +429,7 @@ def test_a_run_that_outlived_its_daemon_has_its_slot_back_and_lets_it_go() -> No
     play(script)
 
 
-def test_a_run_that_outlived_its_daemon_and_is_over_before_it_has_its_slot_back_keeps_none() -> None:
+def test_a_surviving_run_that_ends_before_reacquiring_keeps_no_slot() -> None:
     async def script(world: World) -> None:
         a, b = world.nodes("a", "b")
         await anyio.sleep(0.1)
@@ -453,7 +451,7 @@ def test_a_run_that_outlived_its_daemon_and_is_over_before_it_has_its_slot_back_
     play(script)
 
 
-def test_a_slot_that_nobody_took_in_an_outage_is_ours_again() -> None:
+def test_a_free_slot_is_reacquired_after_an_outage() -> None:
     async def script(world: World) -> None:
         world.lasts = 300.0
         (a,) = world.nodes("a")
@@ -464,7 +462,7 @@ def test_a_slot_that_nobody_took_in_an_outage_is_ours_again() -> None:
         await anyio.sleep(3 * TTL)
         a.client.hangs = False
         await anyio.sleep(TTL)
-        assert a.said("its slot is ours again")
+        assert a.logged("its slot was reacquired")
         assert a.slots.view() == {"job": SlotView(True, "a", 1)}
 
     play(script)

@@ -1,4 +1,4 @@
-"""The console: order kept, a reader that does not read costs lines and never time."""
+"""Tests that the console keeps order and drops lines instead of blocking."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def drained(fd: int) -> bytes:
         return reader.read()
 
 
-def test_what_is_written_comes_out_in_order() -> None:
+def test_writes_keep_their_order() -> None:
     reading, writing = os.pipe()
     console = Console(writing)
     for i in range(1000):
@@ -23,7 +23,7 @@ def test_what_is_written_comes_out_in_order() -> None:
     assert drained(reading) == b"".join(b"%d\n" % i for i in range(1000))
 
 
-def test_a_reader_that_never_reads_costs_lines_but_no_waiting_and_is_told_afterwards() -> None:
+def test_a_stalled_reader_loses_lines_and_gets_a_notice() -> None:
     reading, writing = os.pipe()
     console = Console(writing, limit=1 << 20)
     chunk = b"x" * 4095 + b"\n"

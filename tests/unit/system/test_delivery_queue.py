@@ -1,4 +1,4 @@
-"""Errands: in order per job, side by side between jobs, bounded, and quiet about what they carry."""
+"""Tests the ordering, limits and logging of the delivery queue."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from cronstable.system.delivery_queue import ABREAST, LIMIT, DeliveryQueue, Refu
 from cronstable.testing.clock import run_virtual
 
 
-class Bench:
+class Harness:
     def __init__(self, limit: int = 100) -> None:
         self.lines: list[tuple[str, str]] = []
         log = logging.Logger("test")
-        log.addHandler(_Collect(self.lines))
+        log.addHandler(_LogCollector(self.lines))
         self.tasks = anyio.create_task_group()
         self.queue = DeliveryQueue("check-in", tasks=self.tasks, log=log, deadline=5.0, limit=limit)
         self.done: list[str] = []
@@ -33,7 +33,7 @@ class Bench:
         return run
 
 
-class _Collect(logging.Handler):
+class _LogCollector(logging.Handler):
     def __init__(self, into: list[tuple[str, str]]) -> None:
         super().__init__()
         self._into = into
@@ -42,9 +42,9 @@ class _Collect(logging.Handler):
         self._into.append((record.levelname, record.getMessage()))
 
 
-def play(script: Callable[[Bench], Awaitable[None]], limit: int = 100) -> Bench:
-    async def scenario() -> Bench:
-        bench = Bench(limit)
+def play(script: Callable[[Harness], Awaitable[None]], limit: int = 100) -> Harness:
+    async def scenario() -> Harness:
+        bench = Harness(limit)
         async with bench.tasks:
             await script(bench)
             with anyio.fail_after(1000):
@@ -54,8 +54,8 @@ def play(script: Callable[[Bench], Awaitable[None]], limit: int = 100) -> Bench:
     return run_virtual(scenario)
 
 
-def test_errands_of_one_job_keep_their_order_and_do_not_wait_for_another_job() -> None:
-    async def script(bench: Bench) -> None:
+def test_deliveries_are_ordered_per_job_and_concurrent_across_jobs() -> None:
+    async def script(bench: Harness) -> None:
         bench.queue.submit("a", bench.delivery("a1", takes=3))
         bench.queue.submit("a", bench.delivery("a2"))
         bench.queue.submit("b", bench.delivery("b1", takes=1))
@@ -63,8 +63,8 @@ def test_errands_of_one_job_keep_their_order_and_do_not_wait_for_another_job() -
     assert play(script).done == ["b1", "a1", "a2"]
 
 
-def test_an_errand_that_hangs_is_given_up_and_the_next_goes_on() -> None:
-    async def script(bench: Bench) -> None:
+def test_a_hung_delivery_times_out_and_the_next_starts() -> None:
+    async def script(bench: Harness) -> None:
         bench.queue.submit("a", bench.delivery("never", takes=1e6))
         bench.queue.submit("a", bench.delivery("next"))
 
@@ -73,8 +73,8 @@ def test_an_errand_that_hangs_is_given_up_and_the_next_goes_on() -> None:
     assert bench.lines == [("WARNING", "check-in of job a: no answer in time")]
 
 
-def test_more_than_the_limit_is_dropped_and_said_once() -> None:
-    async def script(bench: Bench) -> None:
+def test_overflow_is_dropped_and_logged_once() -> None:
+    async def script(bench: Harness) -> None:
         for i in range(10):
             bench.queue.submit(f"job{i}", bench.delivery(str(i)))
 
@@ -84,11 +84,11 @@ def test_more_than_the_limit_is_dropped_and_said_once() -> None:
     assert len(bench.lines) == 1
 
 
-def test_jobs_that_start_in_the_same_minute_lose_no_errand_and_open_few_connections() -> None:
+def test_a_burst_loses_no_delivery_and_opens_few_connections() -> None:
     at_once: list[int] = []
     under_way = 0
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: Harness) -> None:
         async def delivery() -> None:
             nonlocal under_way
             under_way += 1
@@ -112,7 +112,7 @@ def test_jobs_that_start_in_the_same_minute_lose_no_errand_and_open_few_connecti
     [(OSError("https://hc.example/secret-uuid refused"), "OSError"), (Refusal("HTTP 404"), "HTTP 404")],
 )
 def test_a_failure_is_logged_once_per_episode_and_never_with_its_address(error: Exception, text: str) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: Harness) -> None:
         for _ in range(3):
             bench.queue.submit("a", bench.delivery("x", error=error))
         bench.queue.submit("a", bench.delivery("well"))

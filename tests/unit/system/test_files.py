@@ -1,4 +1,4 @@
-"""The real file system seam: thin, uncached, with real locks."""
+"""Tests the real file system adapter and its locks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def put(fs: SystemFiles, path: Path, data: bytes) -> None:
     fs.close(fd)
 
 
-def test_what_is_written_is_read_back_by_name(tmp_path: Path) -> None:
+def test_a_written_file_can_be_read_back(tmp_path: Path) -> None:
     fs = SystemFiles()
     put(fs, tmp_path / "a", b"abc")
     fd = fs.open(str(tmp_path / "a"), os.O_RDONLY)
@@ -70,7 +70,7 @@ def test_replace_overwrites_and_link_does_not(tmp_path: Path) -> None:
     assert (tmp_path / "b").read_bytes() == b"a"
 
 
-def test_every_directory_that_is_made_is_private_and_making_it_again_is_fine(tmp_path: Path) -> None:
+def test_directory_creation_is_private_and_idempotent(tmp_path: Path) -> None:
     fs = SystemFiles()
     for _ in range(2):
         fs.makedirs(str(tmp_path / "x" / "y"), 0o700)

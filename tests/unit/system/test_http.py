@@ -29,7 +29,7 @@ Server = Callable[..., AbstractAsyncContextManager[str]]
 
 @pytest.fixture
 def server() -> Server:
-    """``async with server(b"...", b"...") as url``: sends these pieces, then closes or stays silent."""
+    """Serve the given byte chunks and yield the URL. The server then closes the connection or hangs."""
 
     @asynccontextmanager
     async def serve(*pieces: bytes, close: bool = True) -> AsyncIterator[str]:
@@ -60,7 +60,7 @@ async def client() -> AsyncIterator[HttpxClient]:
     await client.close()
 
 
-async def test_the_client_has_both_sides_of_the_seam(client: HttpxClient) -> None:
+async def test_the_client_implements_both_http_protocols(client: HttpxClient) -> None:
     http: Http = client
     assert isinstance(http, HttpStreams)
 
@@ -102,7 +102,7 @@ async def test_a_line_without_an_end_is_refused(client: HttpxClient, server: Ser
             await anext(stream.lines)
 
 
-async def test_silence_ends_at_the_deadline_for_both(client: HttpxClient, server: Server) -> None:
+async def test_requests_and_streams_time_out(client: HttpxClient, server: Server) -> None:
     async with server(close=False) as url:
         with pytest.raises(TimeoutError):
             await client.request("GET", url, timeout=0.1)
@@ -111,9 +111,7 @@ async def test_silence_ends_at_the_deadline_for_both(client: HttpxClient, server
                 pass
 
 
-async def test_a_connection_closed_without_an_answer_is_told_from_one_that_was_never_made(
-    client: HttpxClient, server: Server
-) -> None:
+async def test_a_dropped_connection_differs_from_a_failed_connect(client: HttpxClient, server: Server) -> None:
     async with server() as url:
         with pytest.raises(ConnectionResetError, match="RemoteProtocolError"):
             await client.request("GET", url, timeout=10)
@@ -129,7 +127,7 @@ async def test_replaced_tls_contexts_are_not_kept_for_ever(client: HttpxClient, 
     assert len(client._clients) == CONTEXTS_KEPT
 
 
-async def test_an_address_that_is_none_is_an_os_error_for_both(client: HttpxClient) -> None:
+async def test_an_invalid_url_raises_os_error_for_requests_and_streams(client: HttpxClient) -> None:
     with pytest.raises(OSError, match="InvalidURL"):
         await client.request("GET", "http://a b:x/", timeout=10)
     with pytest.raises(OSError, match="InvalidURL"):
@@ -137,7 +135,7 @@ async def test_an_address_that_is_none_is_an_os_error_for_both(client: HttpxClie
             pass
 
 
-async def test_who_speaks_no_tls_is_given_no_authorities_and_who_does_is(client: HttpxClient, server: Server) -> None:
+async def test_certificate_authorities_are_loaded_only_for_tls(client: HttpxClient, server: Server) -> None:
     async with server(HEAD + b"Content-Length: 0\r\n\r\n") as url:
         await client.request("GET", url, timeout=10)
         (context,) = client._clients
@@ -148,7 +146,7 @@ async def test_who_speaks_no_tls_is_given_no_authorities_and_who_does_is(client:
         assert None in client._clients
 
 
-def test_the_client_comes_without_its_command_line() -> None:
+def test_the_httpx_command_line_is_not_imported() -> None:
     script = """
 import sys
 from cronstable.system.http import import_httpx
@@ -162,8 +160,8 @@ print("httpx._main" in sys.modules)
     assert (done.stdout, done.stderr) == ("[]\nTrue\n", "")
 
 
-def test_a_request_looks_for_no_module_that_is_not_there() -> None:
-    """What httpx stands on imports one for each request, which is a walk along the whole path when there is none."""
+def test_a_request_imports_no_missing_module() -> None:
+    """A dependency of httpx imports a module per request. If it is missing, each import searches all of sys.path."""
     script = """
 import sys
 looked = []

@@ -1,4 +1,4 @@
-"""Blocking calls: results and errors come back, a hung call costs its caller a timeout and nobody else anything."""
+"""Tests blocking calls in thread lanes, including calls that hang."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ async def test_a_hung_lane_does_not_touch_another_lane() -> None:
     release.set()
 
 
-async def test_a_thread_for_a_rare_call_ends_with_it_and_another_one_serves_the_next() -> None:
+async def test_a_rare_call_gets_a_short_lived_thread() -> None:
     class Probe:
-        """Lives as long as the thread that it is local to."""
+        """A thread-local object that is freed when its thread ends."""
 
     lanes, local = ThreadLanes(), threading.local()
 
@@ -84,7 +84,7 @@ async def test_a_thread_for_a_rare_call_ends_with_it_and_another_one_serves_the_
                 await anyio.lowlevel.checkpoint()
 
 
-async def test_in_a_lane_for_long_calls_one_runs_at_a_time_and_holds_up_no_other_lane() -> None:
+async def test_long_calls_run_serially_and_block_no_other_lane() -> None:
     lanes, release, begun, second = ThreadLanes(), threading.Event(), threading.Event(), threading.Event()
 
     def long() -> None:
@@ -107,9 +107,7 @@ def no_threads(*given: object) -> int:
 
 
 @pytest.mark.parametrize("lane", ["config", "mount"])
-async def test_a_lane_that_could_start_no_thread_starts_one_again_once_the_machine_lets_it(
-    monkeypatch: pytest.MonkeyPatch, lane: str
-) -> None:
+async def test_a_lane_recovers_from_a_failed_thread_start(monkeypatch: pytest.MonkeyPatch, lane: str) -> None:
     lanes, ran = ThreadLanes(), threading.Event()
     with monkeypatch.context() as patch:
         patch.setattr("cronstable.system.threads.start_new_thread", no_threads)
@@ -121,7 +119,7 @@ async def test_a_lane_that_could_start_no_thread_starts_one_again_once_the_machi
     assert not ran.is_set(), "whoever asked for it was told that it failed"
 
 
-async def test_a_call_for_which_no_thread_can_be_started_is_left_to_one_that_is_there(
+async def test_a_call_uses_an_existing_thread_if_none_can_be_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     lanes, release, begun = ThreadLanes(), threading.Event(), threading.Event()
@@ -158,8 +156,8 @@ async def test_many_calls_at_once_all_come_back() -> None:
     assert sorted(results) == [n * n for n in range(200)]
 
 
-async def test_a_call_that_waits_behind_hung_ones_is_forgotten_when_its_caller_gives_up() -> None:
-    """A mount may hang for days, and it is asked again and again meanwhile."""
+async def test_a_queued_call_is_freed_when_its_caller_times_out() -> None:
+    """Calls must not accumulate while a mount hangs for days."""
 
     class Payload:
         pass
