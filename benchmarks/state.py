@@ -27,7 +27,7 @@ from anyio.abc import TaskGroup
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
 from cronstable_etcd.gateway import Gateway
-from cronstable_etcd.layout import Layout, name_of
+from cronstable_etcd.layout import Layout, format_record_name
 from cronstable_etcd.tls import Tls
 from cronstable_fs.state_layout import StateLayout
 from support import read_rss_mib, start_etcd
@@ -48,7 +48,7 @@ from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
-from cronstable.state.rules.records import encode, run_row, stream
+from cronstable.state.rules.records import encode, make_stream_name
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
@@ -127,10 +127,10 @@ class Node:
         return RunRecord(request.key, Outcome.SUCCESS, 0, now, now + 0.01, 0.01)
 
 
-def encode_run(name: str, number: int) -> bytes:
+def encode_sample_run(name: str, number: int) -> bytes:
     """Encode the record of a successful run in minute ``number``."""
     key = RunKey(f"{name}-{number}", name, number * 60)
-    return encode(run_row(RunRecord(key, Outcome.SUCCESS, 0, number * 60.0, number * 60.0 + 1, 1.0), "node"))
+    return encode(encode_sample_run(RunRecord(key, Outcome.SUCCESS, 0, number * 60.0, number * 60.0 + 1, 1.0), "node"))
 
 
 class Directory:
@@ -153,10 +153,13 @@ class Directory:
     async def fill(self, names: Sequence[str], rows: int) -> None:
         """Write the records of a few jobs and hard-link the rest. Ten million separate files would take 40 GB."""
         await self._write(names[:WRITTEN_JOBS], rows)
-        originals = [self._layout.stream(stream("runs", name)) for name in names[:WRITTEN_JOBS]]
+        originals = [self._layout.locate_stream(make_stream_name("runs", name)) for name in names[:WRITTEN_JOBS]]
         listed = [os.listdir(original) for original in originals]
         for number, name in enumerate(names[WRITTEN_JOBS:]):
-            copy, original = self._layout.stream(stream("runs", name)), originals[number % WRITTEN_JOBS]
+            copy, original = (
+                self._layout.locate_stream(make_stream_name("runs", name)),
+                originals[number % WRITTEN_JOBS],
+            )
             os.mkdir(copy, 0o700)
             for record in listed[number % WRITTEN_JOBS]:
                 os.link(os.path.join(original, record), os.path.join(copy, record))
@@ -169,7 +172,7 @@ class Directory:
         async def write_all() -> None:
             for name in waiting:
                 for number in range(rows):
-                    await store.append(stream("runs", name), encode_run(name, number))
+                    await store.append(make_stream_name("runs", name), encode_sample_run(name, number))
 
         async with anyio.create_task_group() as tasks:
             for _ in range(8):
@@ -210,14 +213,18 @@ class Etcd:
 
         async def write_all() -> None:
             for name in waiting:
-                runs = stream("runs", name)
+                runs = make_stream_name("runs", name)
                 for first in range(0, rows, 100):
                     numbers = range(first, min(rows, first + 100))
                     found = [
-                        (layout.record(runs, name_of(n + 1)), b"benchmarking " + encode_run(name, n)) for n in numbers
+                        (
+                            layout.locate_record(runs, format_record_name(n + 1)),
+                            b"benchmarking " + encode_sample_run(name, n),
+                        )
+                        for n in numbers
                     ]
                     await client.transact((), [wire.put(key, value) for key, value in found])
-                await client.transact((), (wire.put(layout.end_of(runs), b"%d" % rows),))
+                await client.transact((), (wire.put(layout.locate_counter(runs), b"%d" % rows),))
 
         async with anyio.create_task_group() as tasks:
             for _ in range(4):
@@ -238,13 +245,13 @@ async def measure_startup(target: Directory | Etcd, jobs: dict[str, Job], rows: 
         node, worst, size = Node(target, jobs, tasks), 0.0, read_rss_mib(os.getpid())
         begun, cpu = time.monotonic(), time.process_time()
         tasks.start_soon(node.client.run)
-        await node.client.settled(30)
+        await node.client.wait_first_open(30)
         opened = time.monotonic()
         tasks.start_soon(node.inflight.run)
         await node.inflight.wait_restored()
         ready = time.monotonic()
         tasks.start_soon(node.history.run)
-        while len(node.launcher.history()) < len(jobs):
+        while len(node.launcher.get_history()) < len(jobs):
             before = time.monotonic()
             await anyio.sleep(0.05)
             worst = max(worst, time.monotonic() - before - 0.05)
@@ -278,7 +285,7 @@ async def measure_runs(target: Directory | Etcd, jobs: dict[str, Job]) -> None:
     async with anyio.create_task_group() as tasks:
         node = Node(target, jobs, tasks)
         tasks.start_soon(node.client.run)
-        await node.client.settled(30)
+        await node.client.wait_first_open(30)
         names = list(jobs)[:RUNS]
         for title in ("first", "next", "next"):
             written = _count_appends(node)
@@ -286,7 +293,7 @@ async def measure_runs(target: Directory | Etcd, jobs: dict[str, Job]) -> None:
             for number in range(RUNS):
                 job = jobs[names[number % len(names)]]
                 node.launcher.start(job, RUN, scheduled_at=number, trigger=Trigger.SCHEDULE, recheck=lambda: RUN)
-            await node.launcher.idle()
+            await node.launcher.wait_idle()
             launched = time.monotonic()
             await node.client.flush(600)
             ended, used = time.monotonic(), time.process_time() - cpu

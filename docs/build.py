@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cronstable.api import JobOptions, quorum_size
-from cronstable.builtin.web.documents.metric_families import OF_JOBS, OF_NODE
+from cronstable.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 from cronstable.config import compose_schema
 from cronstable.plugin.manager import load_plugins
 
@@ -101,8 +101,8 @@ def _render_code(match: re.Match[str]) -> str:
 
 
 def _render_metrics(match: re.Match[str]) -> str:
-    families = OF_JOBS if match[2] == "jobs" else OF_NODE
-    lines = "".join(f"| `{f.shown}` | {f.kind} | {', '.join(f.labels)} | {f.about} |\n" for f in families)
+    families = JOB_FAMILIES if match[2] == "jobs" else NODE_FAMILIES
+    lines = "".join(f"| `{f.query_name}` | {f.kind} | {', '.join(f.labels)} | {f.description} |\n" for f in families)
     return f"{match[1]}| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
 

@@ -37,7 +37,7 @@ class Lease(Struct):
     returned: tuple[str, ...] = ()
     fence: int = 0
 
-    def look(self) -> Seen | Vacant | Unreadable:
+    def observe(self) -> Seen | Vacant | Unreadable:
         """Return the lease as an observation."""
         return Seen(self.record) if self.record is not None else Vacant(self.fence or None, self.returned)
 
@@ -51,7 +51,7 @@ class Contents(Struct):
     aside: dict[tuple[str, str], bytes] = field(default_factory=dict)
     written: int = 0
 
-    def number(self) -> str:
+    def allocate_id(self) -> str:
         """Return a new identifier that sorts after all earlier ones."""
         self.written += 1
         return f"{self.written:0{_ID_DIGITS}d}"
@@ -76,7 +76,7 @@ class MemoryStateStore:
         """Do nothing, because the store holds no resources."""
 
     async def append(self, stream: str, data: bytes) -> str:
-        name = self.contents.number()
+        name = self.contents.allocate_id()
         self.contents.streams.setdefault(stream, {})[name] = data
         return name
 
@@ -100,7 +100,7 @@ class MemoryStateStore:
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
         if not self._has_version(document, expect):
             return None
-        current = self.contents.documents[document] = Document(data, self.contents.number())
+        current = self.contents.documents[document] = Document(data, self.contents.allocate_id())
         return current
 
     async def delete(self, document: str, expect: str) -> bool:
@@ -139,7 +139,7 @@ class _MemoryLease:
         self._clock = clock
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
-        current = self._get_lease().look()
+        current = self._get_lease().observe()
         match current:
             case Unreadable():
                 return current
@@ -153,16 +153,16 @@ class _MemoryLease:
         return self._hold(Grant(me, self._get_lease().fence, nonce, ttl))
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
-        current = self._get_lease().look()
+        current = self._get_lease().observe()
         if not isinstance(current, Seen) or not grant.owns(current.record):
             return current
         return self._hold(replace(grant, nonce=nonce))
 
     async def observe(self) -> Observation:
-        return self._get_lease().look()
+        return self._get_lease().observe()
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
-        current = self._get_lease().look()
+        current = self._get_lease().observe()
         if isinstance(current, Seen) and grant.owns(current.record):
             self._get_lease().record, self._get_lease().returned = None, tuple(returned)
 
@@ -171,7 +171,7 @@ class _MemoryLease:
 
     def _hold(self, grant: Grant) -> Held:
         expires = self._clock.now().wall + grant.ttl
-        mark = self._contents.number()
+        mark = self._contents.allocate_id()
         lease = self._get_lease()
         lease.record = LeaseRecord(grant.holder, grant.fence, grant.nonce, grant.ttl, expires, mark)
         lease.returned = ()

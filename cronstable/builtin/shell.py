@@ -95,7 +95,7 @@ class Shell:
 
     async def send(self, message: Message) -> None:
         """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
-        env = environment(template_variables(message))
+        env = build_environment(template_variables(message))
         try:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)
         except OSError as error:
@@ -108,7 +108,7 @@ class Shell:
             raise NotDelivered(f"the command ended with {end.exit_code}{detail}")
 
 
-def environment(variables: Mapping[str, Json]) -> dict[str, str]:
+def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
     """Return the ``CRONSTABLE_*`` variables for the command. Missing values become empty strings."""
     values = {
         "EVENT": variables["event"],

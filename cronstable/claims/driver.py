@@ -15,37 +15,37 @@ import anyio
 from msgspec import Struct
 
 from cronstable.claims.handover import HandoverNotes
-from cronstable.claims.launch import ClaimLaunch, Gate
-from cronstable.claims.overdue import Over, OverdueClaims
+from cronstable.claims.launch import ClaimLauncher, Gate
+from cronstable.claims.overdue import EndCallback, OverdueClaims
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules.handover import Handover
-from cronstable.claims.rules.pending import LocalFacts, PendingClaims, starts_alone
-from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
-from cronstable.claims.rules.sweep import Mode, auto_window, is_claimable
+from cronstable.claims.rules.pending import LocalFacts, PendingClaims, should_start_unclaimed
+from cronstable.claims.rules.session import STAND_DOWN_SECONDS, STORE_RETRY_DELAY, SWEEP_INTERVAL, Session
+from cronstable.claims.rules.sweep import CatchUpMode, compute_auto_window, is_claimable
 from cronstable.claims.rules.types import (
     Alarm,
-    Answer,
     Append,
+    AppendAnswered,
     Command,
-    Found,
     Logged,
-    Look,
-    Looked,
     Read,
+    ReadSpan,
     Ready,
+    RecordReceived,
     Refused,
     Skip,
+    SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
 )
 from cronstable.election.manager import ClusterManager
-from cronstable.model.clock import Clock, EpochSeconds, Seconds, until_next
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown
-from cronstable.model.occurrence import scheduled_at_text
+from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.runs import LiveRun
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
@@ -54,7 +54,7 @@ from cronstable.runs.observer import RunObserver
 
 IDLE_INTERVAL: Final[Seconds] = 30.0
 """How long the loop sleeps when there is no claim log. A change of leadership wakes it earlier."""
-STOP_WITHIN: Final[Seconds] = 3.0
+STOP_TIMEOUT: Final[Seconds] = 3.0
 LOG_INTERVAL: Final[Seconds] = 60.0
 
 
@@ -99,8 +99,8 @@ class ClaimsDriver(RunObserver):
         self._wake = anyio.Event()
         self._overdue = OverdueClaims()
         self._pending = PendingClaims(self._overdue)
-        self._local_facts = LocalFacts(launcher.occupied, gate.paused_at)
-        self._launch = ClaimLaunch(
+        self._local_facts = LocalFacts(launcher.is_active, gate.is_paused_at)
+        self._launch = ClaimLauncher(
             clock=clock,
             gate=gate,
             launcher=launcher,
@@ -117,30 +117,30 @@ class ClaimsDriver(RunObserver):
 
     # -- requests from other components -------------------------------------------------------------------------------
 
-    def owns(self, job: Job) -> bool:
+    def needs_claim(self, job: Job) -> bool:
         """Return True if occurrences of ``job`` must be claimed before they start."""
         return self._cluster.claims is not None and is_claimable(job)
 
-    def takes(self, job: Job, scheduled_at: EpochSeconds) -> bool:
+    def submit(self, job: Job, scheduled_at: EpochSeconds) -> bool:
         """Queue a due occurrence to be claimed and launched. Return False if the caller must launch it instead.
 
         A PreferLeader job starts without a claim while the store is unreachable.
         """
-        if not self.owns(job) or not self._pending.takes(job, scheduled_at, quorate=self._is_quorate()):
+        if not self.needs_claim(job) or not self._pending.register_due(job, scheduled_at, quorate=self._is_quorate()):
             return False
         self.wake()
         return True
 
     def retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool:
         """Queue a due retry to be claimed and launched. Return False if the caller must launch it instead."""
-        if not self.owns(job) or starts_alone(job, quorate=self._is_quorate()):
+        if not self.needs_claim(job) or should_start_unclaimed(job, quorate=self._is_quorate()):
             return False
         session = self._session
         if session is None or session.closing:
             self._on_retry_refused(job.name)
             return True
         # The retry waits until a new term has read the log, which may already contain this attempt.
-        self._pending.retry(session, (job.name, scheduled_at, attempt), first_run_id, self._clock.now())
+        self._pending.queue_retry(session, (job.name, scheduled_at, attempt), first_run_id, self._clock.now())
         self.wake()
         return True
 
@@ -156,19 +156,19 @@ class ClaimsDriver(RunObserver):
     def get_window(self, name: str) -> Seconds:
         """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
         job = self._gate.jobs.get(name)
-        return (self.window or math.inf) if job is not None and self.owns(job) else 0.0
+        return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
 
     @property
     def has_swept(self) -> bool:
         """True once the sweep has checked the current job set and given up the occurrences outside its window."""
         return self._session is not None and self._session.swept_at > float("-inf")
 
-    def catch_up(self, job: Job, at: EpochSeconds, on_over: Over) -> bool:
+    def catch_up(self, job: Job, at: EpochSeconds, on_over: EndCallback) -> bool:
         """Claim and launch an occurrence that is older than the window. Return False if that is not possible now."""
         session = self._session
-        if session is None or not self.owns(job) or not self._may_work(session):
+        if session is None or not self.needs_claim(job) or not self._may_work(session):
             return False
-        if session.state.ledger.mark(job.name, at) is not None:
+        if session.state.ledger.get_mark(job.name, at) is not None:
             on_over(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
             return True
         self._overdue.add((job.name, at, 1), on_over)
@@ -178,7 +178,7 @@ class ClaimsDriver(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         session = self._session
-        if session is not None and self._pending.lives(session, job.name, run.key.run_id, self._clock.now()):
+        if session is not None and self._pending.record_spawn(session, job.name, run.key.run_id, self._clock.now()):
             self.wake()
 
     def load(self) -> None:
@@ -213,7 +213,7 @@ class ClaimsDriver(RunObserver):
                 self._end_session()
                 active, again = None, False
                 self._defer_overdue()
-                await self._clock.sleep(SWEEP_EVERY)
+                await self._clock.sleep(SWEEP_INTERVAL)
                 self.wake()
             if not again:
                 with anyio.move_on_after(self._compute_delay(active)):
@@ -221,8 +221,8 @@ class ClaimsDriver(RunObserver):
 
     def _compute_delay(self, active: ActiveLog | None) -> Seconds:
         if active is None:
-            return until_next(IDLE_INTERVAL, self._clock.now())
-        return active.session.pause(self._clock.now(), may_work=self._may_work(active.session))
+            return time_until_next_tick(IDLE_INTERVAL, self._clock.now())
+        return active.session.compute_sleep(self._clock.now(), may_work=self._may_work(active.session))
 
     async def _step(self, active: ActiveLog) -> bool:
         session = active.session
@@ -262,8 +262,8 @@ class ClaimsDriver(RunObserver):
             self._launcher.node,
             token,
             Handover(token, claims.ttl, self._tokens),
-            window=float(window) if isinstance(window, int | float) else auto_window(claims.worst_handover),
-            mode=Mode(str(settings.get("mode", "all"))),
+            window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
+            mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,
         )
         self._tokens.append(token)
@@ -275,12 +275,12 @@ class ClaimsDriver(RunObserver):
             self._started_unlogged, self._active = (*state.begun, *state.spawning), None
 
     def _follow_term(self, active: ActiveLog) -> None:
-        if active.session.follow(active.claims.term, self._clock.now()):
+        if active.session.follow_term(active.claims.term, self._clock.now()):
             self._refuse_retries()
             self._defer_overdue()
 
     def _refuse_retries(self) -> None:
-        for job in self._pending.refused_retries(self._session):
+        for job in self._pending.withdraw_retries(self._session):
             self._on_retry_refused(job)
 
     def _defer_overdue(self) -> None:
@@ -296,7 +296,7 @@ class ClaimsDriver(RunObserver):
     async def _lead(self, active: ActiveLog) -> bool:
         """Do one round of work as leader. Return True if more work may be ready at once."""
         session = active.session
-        session.revive(self._clock.now())
+        session.reopen_if_due(self._clock.now())
         if session.is_open:
             known = await active.notes.read_if_due()
             # The lease may have been lost and won again during the read.
@@ -306,7 +306,7 @@ class ClaimsDriver(RunObserver):
                 await self._back_off(session, answered=False)
                 return True
         now = self._clock.now()
-        wants = self._pending.wants(session, self._local_facts, now)
+        wants = self._pending.plan_append(session, self._local_facts, now)
         self._record_lost(wants.lost)
         commands = session.feed(Ready(self._ids.token(8), wants), now)
         await self._execute_all(active, commands)
@@ -326,10 +326,10 @@ class ClaimsDriver(RunObserver):
     async def _execute(self, active: ActiveLog, command: Command) -> None:
         session, claims = active.session, active.claims
         match command:
-            case Look():
+            case ReadSpan():
                 span = await claims.span()
                 if span is not None:
-                    session.feed(Looked(span), self._clock.now())
+                    session.feed(SpanReceived(span), self._clock.now())
                 term = session.state.term
                 if span is None or (term is not None and term.doubt is not None):
                     await self._back_off(session, answered=span is not None)
@@ -338,8 +338,8 @@ class ClaimsDriver(RunObserver):
                 if answer is None:
                     await self._back_off(session, answered=False)
                 else:
-                    session.heard()
-                    await self._execute_all(active, session.feed(Found(number, answer[0]), self._clock.now()))
+                    session.reset_retry_delay()
+                    await self._execute_all(active, session.feed(RecordReceived(number, answer[0]), self._clock.now()))
             case Append(number, data):
                 await self._append(active, number, data)
             case Spawn(won):
@@ -352,14 +352,14 @@ class ClaimsDriver(RunObserver):
             case Alarm(kind, text):
                 self._warn(kind, text)
             case StandDown():
-                await claims.stand_down(STAND_DOWN)
+                await claims.stand_down(STAND_DOWN_SECONDS)
             case _:
                 assert_never(command)
 
     def _handle_refusal(self, start: Start, reason: Reason) -> None:
         key = (start.job, start.at, start.attempt)
         is_taken = reason is Reason.CLAIM_TAKEN
-        if self._pending.withdrawn(start):
+        if self._pending.withdraw_retry(start):
             (self._on_retry_spent if is_taken else self._on_retry_refused)(start.job)
         elif self._overdue.end(key, Decision(Verdict.SKIP if is_taken else Verdict.DEFER, reason)):
             return
@@ -375,27 +375,27 @@ class ClaimsDriver(RunObserver):
         self._on_append(self._boot() - sent_at, type(appended).__name__.lower())
         # The term may have changed during the append. An answer for the old term does not count for the new one.
         self._follow_term(active)
-        await self._execute_all(active, session.feed(Answer(appended), self._clock.now()))
+        await self._execute_all(active, session.feed(AppendAnswered(appended), self._clock.now()))
         if isinstance(appended, Unknown):
             self._warn("unknown", "the claim log did not answer; the same claim is sent again until it does")
             await self._back_off(session, answered=False)
             return
-        low = session.trim_to(appended)
+        low = session.plan_trim(appended)
         if low is not None:
             await active.claims.trim(low)
-            session.trimmed(low)
+            session.record_trim(low)
         if isinstance(appended, Full):
             await self._back_off(session, answered=False)
 
     async def _back_off(self, session: Session, *, answered: bool) -> None:
-        await self._clock.sleep(session.breath(int(self._ids.token(1), 16) / 255, answered=answered))
+        await self._clock.sleep(session.compute_retry_delay(int(self._ids.token(1), 16) / 255, answered=answered))
 
     # -- recording ----------------------------------------------------------------------------------------------------
 
     def _record_skips(self, skips: Iterable[Skip]) -> None:
-        for skip in self._pending.logged(skips):
+        for skip in self._pending.record_skips(skips):
             if skip.reason == Reason.CLAIMED_NOT_STARTED:
-                due = scheduled_at_text(skip.at)
+                due = format_scheduled_at(skip.at)
                 self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
             self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)))
 
@@ -422,18 +422,18 @@ class ClaimsDriver(RunObserver):
             return
         session = active.session
         session.closing = True
-        with anyio.move_on_after(STOP_WITHIN, shield=True):
+        with anyio.move_on_after(STOP_TIMEOUT, shield=True):
             while session.term is not None and session.is_open:
                 commands = session.feed(Ready(self._ids.token(8), flush=True), self._clock.now())
                 appends = [command for command in commands if isinstance(command, Append)]
                 if not appends:
                     break
                 appended = await active.claims.append(appends[0].number, appends[0].data)
-                for command in session.feed(Answer(appended), self._clock.now()):
+                for command in session.feed(AppendAnswered(appended), self._clock.now()):
                     if isinstance(command, Logged):
                         self._record_skips(command.skips)
                 if isinstance(appended, Unknown | Full):
-                    await self._clock.sleep(PAUSE)
+                    await self._clock.sleep(STORE_RETRY_DELAY)
             if session.term is not None:
                 await active.notes.publish()
         session.state, ids = claim_log.give_back(session.state)
@@ -449,5 +449,5 @@ class ClaimsDriver(RunObserver):
     async def leave(self) -> None:
         """Write the final handover note after the last run."""
         if self._active is not None and self._active.session.term is not None:
-            with anyio.move_on_after(STOP_WITHIN, shield=True):
+            with anyio.move_on_after(STOP_TIMEOUT, shield=True):
                 await self._active.notes.publish()

@@ -27,41 +27,45 @@ class HandoverNotes:
     async def read_if_due(self) -> bool:
         """Read the notes as leader if a read is due. Return False until they have been read in this term."""
         boot = self._clock.now().boot
-        if not self._handover.is_look_due(boot):
+        if not self._handover.is_read_due(boot):
             return True
         notes = await self._claims.entries()
         if notes is not None:
-            to_end = self._handover.looked(notes, boot, self._clock.now().boot)
+            to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
             if to_end is not None:
                 await self._write({}, to_end, ())
-        return self._handover.known
+        return self._handover.has_read_notes
 
     async def publish(self) -> None:
         """Write which runs are still active here. Call this before the lease is released, and regularly after."""
         await self._write(
-            runs_to_announce(self._launcher.running(), self._session.unspawned), (), self._list_unlogged()
+            runs_to_announce(self._launcher.get_active_jobs(), self._session.unspawned), (), self._list_unlogged()
         )
 
     async def drain(self) -> None:
         """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
         while True:
-            await self._clock.sleep(self._handover.refresh_every)
+            await self._clock.sleep(self._handover.refresh_interval)
             await self._refresh()
 
     async def refresh_if_due(self) -> None:
         """Refresh this node's note once if that is due. The driver calls this while the node does not lead."""
-        if self._handover.tends(self._launcher.running(), self._list_unlogged(), self._clock.now().boot):
+        if self._handover.begin_refresh_if_due(
+            self._launcher.get_active_jobs(), self._list_unlogged(), self._clock.now().boot
+        ):
             await self._refresh()
 
     async def _refresh(self) -> None:
         notes = await self._claims.entries()
         if notes is not None:
-            for job, run in self._handover.to_end(notes, self._launcher.running(), self._clock.now().boot):
+            for job, run in self._handover.find_cancelled_runs(
+                notes, self._launcher.get_active_jobs(), self._clock.now().boot
+            ):
                 self._launcher.end(job.name, run, "replaced by a run of the current leader")
         await self.publish()
 
     async def _write(self, runs: dict[str, str], cancel: tuple[str, ...], started: tuple[str, ...]) -> None:
-        await self._claims.put_entry(self._handover.entry(self._ids.token(8), runs, cancel, started))
+        await self._claims.put_entry(self._handover.encode_note(self._ids.token(8), runs, cancel, started))
 
     def _list_unlogged(self) -> tuple[str, ...]:
-        return self._session.not_yet_logged(self._clock.now().boot)
+        return self._session.list_unlogged_starts(self._clock.now().boot)

@@ -9,8 +9,8 @@ from typing import Protocol
 import anyio
 
 from cronstable.claims.overdue import OverdueClaims
-from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, PendingClaims, key_of
-from cronstable.claims.rules.session import PAUSE, Session
+from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, PendingClaims, make_claim_key
+from cronstable.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable.claims.rules.types import Claim
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -26,11 +26,11 @@ class Gate(Protocol):
     def jobs(self) -> Mapping[str, Job]: ...
     def decide(self, job: Job) -> Decision: ...
     def recheck(self, job: Job) -> Decision: ...
-    def paused_at(self, job: Job, at: EpochSeconds) -> bool: ...
+    def is_paused_at(self, job: Job, at: EpochSeconds) -> bool: ...
     def after_success(self, job: Job) -> Decision | None: ...
 
 
-class ClaimLaunch:
+class ClaimLauncher:
     """Passes won claims to the launcher.
 
     ``may_work`` checks whether a session may start runs now. ``refused`` receives the name of a job whose retry could
@@ -62,28 +62,28 @@ class ClaimLaunch:
     async def spawn(self, session: Session, claims: tuple[Claim, ...]) -> None:
         """Launch the claims in order, in batches. Each run checks the lease deadline again before its spawn."""
         pending = self._pending
-        for batch in pending.batches(claims):
+        for batch in pending.split_into_batches(claims):
             for claim in batch:
                 self._launch(session, claim)
             end = self._boot() + LAUNCH_TIMEOUT
-            while pending.awaited(session, batch):
+            while pending.list_launching(session, batch):
                 self._progress = anyio.Event()
                 with anyio.move_on_after(max(0.0, end - self._boot())):
                     await self._progress.wait()
                 if self._boot() >= end:
-                    pending.hold_up_no_longer(session, batch, self._clock.now())
+                    pending.stop_waiting(session, batch, self._clock.now())
             if not self._may_work(session):
                 return
         if pending.has_unlaunched(session):
-            await self._clock.sleep(PAUSE)
+            await self._clock.sleep(STORE_RETRY_DELAY)
 
     def _launch(self, session: Session, claim: Claim) -> None:
         start, pending = claim.start, self._pending
         # Record deferred run ends first, because one of them may end this attempt's retry sequence.
-        self._launcher.ends.settle(start.job)
-        launch = pending.launch(session, claim, self._gate.jobs.get(start.job), self._clock.now())
+        self._launcher.ends.flush(start.job)
+        launch = pending.prepare_launch(session, claim, self._gate.jobs.get(start.job), self._clock.now())
         if launch is None:
-            self._overdue.end(key_of(start), Decision(Verdict.SKIP, Reason.DISABLED))
+            self._overdue.end(make_claim_key(start), Decision(Verdict.SKIP, Reason.DISABLED))
             return
         result = self._launcher.start(
             launch.job,
@@ -98,11 +98,11 @@ class ClaimLaunch:
             on_over=lambda refusal: self._handle_end(session, claim, refusal),
         )
         refusal = result if isinstance(result, Decision) else None
-        waits = refusal is None and self._launcher.waits(claim.run_id)
-        if pending.launched(session, claim, refusal, waits, self._clock.now()):
+        waits = refusal is None and self._launcher.is_waiting(claim.run_id)
+        if pending.record_launch(session, claim, refusal, waits, self._clock.now()):
             self._refused(start.job)
         elif refusal is not None:
-            self._overdue.end(key_of(start), refusal)
+            self._overdue.end(make_claim_key(start), refusal)
 
     def _permit(self, session: Session, claim: Claim, job: Job) -> Decision:
         gate = self._gate.recheck(job)
@@ -110,25 +110,25 @@ class ClaimLaunch:
             gate = self._gate.after_success(job) or gate
         decision = self._pending.permit(session, claim, gate, self._may_work(session), self._clock.now())
         if decision.verdict is Verdict.RUN:
-            self._overdue.mark_started(key_of(claim.start), claim.run_id)
+            self._overdue.mark_started(make_claim_key(claim.start), claim.run_id)
             self._progress.set()
         return decision
 
     def _handle_end(self, session: Session, claim: Claim, refusal: Decision | None) -> None:
-        again = self._pending.over(session, claim, refusal, self._clock.now())
+        again = self._pending.finish_launch(session, claim, refusal, self._clock.now())
         self._progress.set()
         is_final = refusal is None or refusal.verdict is not Verdict.DEFER
         if not self._overdue.finish_run(claim.run_id, refusal) and is_final:
-            self._overdue.end(key_of(claim.start), refusal)
+            self._overdue.end(make_claim_key(claim.start), refusal)
         if again:
             self._wake()
 
     def start_alone(self, session: Session) -> None:
         """Start PreferLeader occurrences without a claim if the store became unreachable after they were due."""
-        for job, at in self._pending.left_alone(session, self._gate.jobs, self._clock.now()):
+        for job, at in self._pending.take_unclaimed(session, self._gate.jobs, self._clock.now()):
             decision = self._gate.recheck(job)
             if decision.verdict is Verdict.RUN:
-                self._pending.start_alone(session, job, at, self._clock.now())
+                self._pending.record_unclaimed_start(session, job, at, self._clock.now())
                 recheck = partial(self._gate.recheck, job)
                 self._launcher.start(job, decision, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=recheck)
 

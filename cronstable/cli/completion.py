@@ -118,9 +118,9 @@ class _Commands(click.Group):
 
 def _list_targets() -> dict[str, str]:
     """Return the ``module:attribute`` of every subcommand, including those of plugins."""
-    from cronstable.cli.loading import plugins_with_warnings
+    from cronstable.cli.loading import load_plugins_and_warn
 
-    provided = plugins_with_warnings(lambda _: None).cli_commands
+    provided = load_plugins_and_warn(lambda _: None).cli_commands
     builtin = {name: f"cronstable.cli.{target}" for name, (_, target) in COMMANDS.items()}
     return {name: command.descriptor.target for name, command in provided.items()} | builtin
 

@@ -11,22 +11,22 @@ from cronstable.config import LoadResult, format_findings, load
 from cronstable.plugin.manager import Plugins, load_plugins
 
 
-def plugins_with_warnings(on_warning: Callable[[str], None]) -> Plugins:
+def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
     """Load the installed plugins. Skip each broken one and pass a warning about it to ``on_warning``."""
     plugins = load_plugins(os.environ)
-    for warning in plugins.warnings():
+    for warning in plugins.list_warnings():
         on_warning(warning)
     return plugins
 
 
-def loader(path: str, plugins: Plugins) -> Callable[[], LoadResult]:
+def create_loader(path: str, plugins: Plugins) -> Callable[[], LoadResult]:
     """Return a function that loads the configuration at ``path`` each time it is called."""
     return lambda: load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname())
 
 
 def load_once(path: str) -> LoadResult:
     """Load the configuration at ``path`` with the installed plugins. Warn on stderr about broken plugins."""
-    return loader(path, plugins_with_warnings(warn))()
+    return create_loader(path, load_plugins_and_warn(warn))()
 
 
 def warn(message: str) -> None:

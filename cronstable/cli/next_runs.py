@@ -31,7 +31,7 @@ from cronstable.cli.schedule_tools import (
 )
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
-from cronstable.cron.lint import zone_name
+from cronstable.cron.lint import get_zone_name
 from cronstable.model.job import Json
 
 PAGE_SIZE: Final = 1000
@@ -118,7 +118,7 @@ def _preview_schedule(context: click.Context, schedule: Schedule, name: str, que
     fires = localize_times(
         schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
     )
-    return Preview(f"{name}: {describe(schedule)} ({zone_name(schedule)})", fires, schedule.reboot)
+    return Preview(f"{name}: {describe(schedule)} ({get_zone_name(schedule)})", fires, schedule.reboot)
 
 
 def _preview_from_config(context: click.Context, path: str, name: str, query: Query, parse_error: str) -> Preview:

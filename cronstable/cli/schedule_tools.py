@@ -13,7 +13,7 @@ from msgspec import Struct
 from cronstable.cli.terminal import show_json
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
-from cronstable.cron.lint import zone_name
+from cronstable.cron.lint import get_zone_name
 from cronstable.model.clock import Clock
 
 _EXPLAINED_OCCURRENCES = 5
@@ -59,7 +59,7 @@ def explain_command(
             {
                 "expression": schedule.text,
                 "resolved": schedule.resolved,
-                "timezone": zone_name(schedule),
+                "timezone": get_zone_name(schedule),
                 "dayMatch": schedule.day_match,
                 "words": describe(schedule),
                 "findings": list(findings),
@@ -69,7 +69,7 @@ def explain_command(
             }
         )
         return
-    click.echo(f"{schedule.text}\n  {describe(schedule)} ({zone_name(schedule)})")
+    click.echo(f"{schedule.text}\n  {describe(schedule)} ({get_zone_name(schedule)})")
     if schedule.resolved != schedule.text:
         click.echo(f"  the same as {schedule.resolved}" + (f" for the job {job_name!r}" if job_name else ""))
     for finding in findings:

@@ -6,7 +6,7 @@ import json
 
 import click
 
-from cronstable.cli.loading import plugins_with_warnings, warn
+from cronstable.cli.loading import load_plugins_and_warn, warn
 from cronstable.config import compose_schema
 
 
@@ -17,5 +17,5 @@ def schema_command(indent: int) -> int:
 
     Point your editor's YAML support at it to have keys completed and checked.
     """
-    print(json.dumps(compose_schema(plugins_with_warnings(warn)), indent=indent or None))
+    print(json.dumps(compose_schema(load_plugins_and_warn(warn)), indent=indent or None))
     return 0

@@ -12,17 +12,17 @@ from typing import cast
 import anyio
 from msgspec import Struct
 
-from cronstable.cli.loading import loader, plugins_with_warnings, print_findings
+from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.model import StateConfig
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.components import Dependencies
 from cronstable.daemon.host import Seams
-from cronstable.daemon.json_log import JsonFormatter, json_lines
+from cronstable.daemon.json_log import JsonFormatter, format_json_lines
 from cronstable.daemon.run_factory import make_execute
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Severity
-from cronstable.monitoring.tracing import RunSpans, spans_of
+from cronstable.monitoring.tracing import RunSpans, create_tracer
 from cronstable.plugin.contract.election import Election, ElectionContext
 from cronstable.plugin.contract.host import Host, Service
 from cronstable.plugin.contract.notifier import Notifier
@@ -61,7 +61,7 @@ def serve(options: DaemonOptions) -> int:
     clean_signal_state()
     errors, output = Console(2), Console(1)
     log = _set_up_logging(errors, options)
-    spans = spans_of(os.environ, log)
+    spans = create_tracer(os.environ, log)
     try:
         return _serve(options, log, output, spans)
     finally:
@@ -72,8 +72,8 @@ def serve(options: DaemonOptions) -> int:
 
 
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
-    plugins = plugins_with_warnings(log.warning)
-    load = loader(options.path, plugins)
+    plugins = load_plugins_and_warn(log.warning)
+    load = create_loader(options.path, plugins)
     first = load()
     if first.config is None:
         print_findings(first, options.form)
@@ -101,13 +101,16 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
         make_notifier=_PluginFactories(plugins).notifier,
         make_store=_PluginFactories(plugins).store,
         make_execute=make_execute(
-            output, spawner, dict(os.environ), json_lines if options.log_format == "json" else LineBatch.logged
+            output,
+            spawner,
+            dict(os.environ),
+            format_json_lines if options.log_format == "json" else LineBatch.format_text,
         ),
         load=load,
         hostname=socket.gethostname(),
         log=log,
         configure_logging=configure,
-        reaper=Reaper(spawner.owned, clock),
+        reaper=Reaper(spawner.get_owned_pids, clock),
         tracer=spans,
         shutdown_grace=options.grace,
         environ=dict(os.environ),

@@ -117,14 +117,14 @@ def simulate_command(
 def _simulate_years(setup: Setup, years: float, backends: Sequence[str], path: str, *, as_json: bool) -> int:
     from cronstable.testing.sim import years as simulated
 
-    setups = simulated.months(setup, years, backends)
+    setups = simulated.split_into_months(setup, years, backends)
     done = []
     for month in simulated.run(setups, processes=2):
         done.append(month)
         click.echo(f"{len(done)} of {len(setups)} months", err=True)
         if month.violations and not as_json:
             click.echo(f"{month.violations[0]}\n  again: {_format_command(month.setup, path)}")
-    counts, faults = simulated.total(done)
+    counts, faults = simulated.sum_months(done)
     broken = sum(len(month.violations) for month in done)
     summary = {
         "years": years,
@@ -159,7 +159,7 @@ def _parse_faults(text: str) -> tuple[Kind, ...]:
 
 def _build_setup(config: Config, backend: str | None) -> Setup:
     """Return a simulation setup with the jobs and cluster settings of ``config``."""
-    from cronstable.claims.rules.sweep import Mode
+    from cronstable.claims.rules.sweep import CatchUpMode
     from cronstable.testing.sim import Setup
 
     chosen = backend or _choose_backend(config.cluster)
@@ -175,7 +175,7 @@ def _build_setup(config: Config, backend: str | None) -> Setup:
         retry_period=_get_setting(section, chosen, "retryPeriodSeconds") if chosen == "kubernetes" else None,
         connect_timeout=config.cluster.connect_timeout if config.cluster is not None else 10.0,
         window=float(window) if isinstance(window, int | float) else None,
-        mode=Mode(str(given.get("mode", "all"))),
+        mode=CatchUpMode(str(given.get("mode", "all"))),
         limit=limit if isinstance(limit, int) else 100,
     )
 

@@ -21,7 +21,7 @@ def invoke(name: str, arguments: Sequence[str]) -> int:
         return _run(pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}"), name, arguments)
     plugins = load_plugins(os.environ)
     if name not in plugins.cli_commands:
-        missing = plugins.why_missing("command", name)
+        missing = plugins.explain_missing("command", name)
         near = difflib.get_close_matches(name, [*COMMANDS, *plugins.cli_commands], n=1)
         hint = f"; did you mean {near[0]!r}?" if near else "; 'cronstable --help' lists the commands"
         print(f"cronstable: there is no command {name!r}{hint if missing is None else f'; {missing}'}", file=sys.stderr)

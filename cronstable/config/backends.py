@@ -59,7 +59,7 @@ def select_election(cluster: Section, chosen: str, plugins: Plugins) -> Selectio
         problems.append(_report_gossip_keys(gossip_keys, chosen))
     if "observability" in cluster and not any(f"{path}.".startswith("cluster.observability.") for path in owned):
         skipped.add("observability")
-        reason = plugins.why_missing("configuration key", "cluster.observability")
+        reason = plugins.explain_missing("configuration key", "cluster.observability")
         problems.append(Problem(("cluster", "observability"), "no plugin provides this key", hint=reason))
     return _select(plugins.election_backends[chosen].descriptor, _omit(cluster, skipped), problems)
 
@@ -102,7 +102,7 @@ def parse_cluster(
         distribution=str(section.get("distribution", "single-leader")),
         settings=settings,
         section=section,
-        beside={key: filled[key] for key in services if key in cluster},
+        service_sections={key: filled[key] for key in services if key in cluster},
     )
 
 
@@ -175,10 +175,10 @@ def _report_missing(name: str, section: Section, chosen: str, plugins: Plugins) 
         (name, "backend") if "backend" in section else (name,),
         f"there is no {kind} `{chosen}`{'' if 'backend' in section else ' (the default)'} in this installation",
         allowed=tuple(sorted(installed)),
-        hint=f"did you mean `{meant}`?" if meant else plugins.why_missing(kind, chosen),
+        hint=f"did you mean `{meant}`?" if meant else plugins.explain_missing(kind, chosen),
     )
     # The backend's keys cannot be checked without its plugin, so do not report them as well.
-    skipped = {chosen, *(key for key in section if hints.path_provider(f"{name}.{key}") is not None)}
+    skipped = {chosen, *(key for key in section if hints.find_path_provider(f"{name}.{key}") is not None)}
     return Selection(None, _omit(section, skipped), [problem])
 
 

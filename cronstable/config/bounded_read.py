@@ -8,7 +8,7 @@ from typing import Final
 MAX_CONFIG_BYTES: Final = 64 << 20
 """Maximum bytes of one configuration file. Ten thousand realistic jobs take a few MiB."""
 
-LONGEST_ENV_FILE: Final = 1 << 20
+MAX_ENV_FILE_BYTES: Final = 1 << 20
 """Maximum bytes of one ``env_file``."""
 
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Literal
 
-from cronstable.model.finding import Finding, Severity, key_path
+from cronstable.model.finding import Finding, Severity, format_key_path
 
 
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
@@ -20,7 +20,7 @@ def _format_line(finding: Finding) -> str:
     place = f"{finding.file}:{finding.line}:{finding.column}" if finding.line else finding.file
     parts = [place]
     if finding.path:
-        parts.append(key_path(finding.path))
+        parts.append(format_key_path(finding.path))
     message = finding.message
     if finding.severity is Severity.ADVISORY:
         message = f"advisory: {message}"
@@ -36,7 +36,7 @@ def _to_json(finding: Finding) -> dict[str, object]:
         "file": finding.file,
         "line": finding.line,
         "column": finding.column,
-        "path": key_path(finding.path),
+        "path": format_key_path(finding.path),
         "severity": finding.severity.value,
         "message": finding.message,
         "allowed": list(finding.allowed),

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.bounded_read import LONGEST_ENV_FILE, read_up_to
+from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.report_sections import check_reporters
@@ -22,7 +22,7 @@ from cronstable.model.finding import Problem
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, JobOptions, Json
 from cronstable.plugin.manager import Plugins
 
-_PLAIN: Final[Mapping[str, str]] = {
+_FIELD_BY_KEY: Final[Mapping[str, str]] = {
     "enabled": "enabled",
     "shell": "shell",
     "captureStdout": "capture_stdout",
@@ -96,7 +96,7 @@ class OptionsBuilder(Struct):
         return self._cache[key]
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
-        fields: dict[str, object] = {_PLAIN[key]: value for key, value in merged.items() if key in _PLAIN}
+        fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
         if "concurrencyPolicy" in merged:
             fields["concurrency_policy"] = ConcurrencyPolicy(str(merged["concurrencyPolicy"]))
         if "clusterPolicy" in merged:
@@ -112,7 +112,9 @@ class OptionsBuilder(Struct):
         directory = fields.get("working_directory")
         if isinstance(directory, str):
             fields["working_directory"] = self._expand_home(directory)
-        raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _PLAIN and k not in _CONVERTED})
+        raw, problems = self._share_raw(
+            {k: v for k, v in merged.items() if k not in _FIELD_BY_KEY and k not in _CONVERTED}
+        )
         fields["raw"] = raw
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)
@@ -184,7 +186,7 @@ class OptionsBuilder(Struct):
 
     def _read_env_file(self, path: str) -> str | None:
         try:
-            text = read_up_to(path, LONGEST_ENV_FILE).decode("utf-8")
+            text = read_up_to(path, MAX_ENV_FILE_BYTES).decode("utf-8")
             self.env_names[path] = frozenset(parse_env_file(text))
         except EnvFileError as error:
             return f"env_file {path}, {error}"

@@ -25,7 +25,7 @@ from cronstable.config.validation.messages import UNKNOWN_KEY
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
-from cronstable.model.fingerprint import job_set_id
+from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
@@ -94,7 +94,7 @@ class _Loader(Struct):
             sections=self.sections,
             settings=self.settings,
             logging=self.sections.pop("logging", None),
-            job_set_id=job_set_id(jobs, self._get_env_file_names),
+            job_set_id=compute_job_set_id(jobs, self._get_env_file_names),
             watched=watched,
             state=self.state,
         )
@@ -151,7 +151,7 @@ class _Loader(Struct):
         if problem.hint is not None or not problem.message.startswith(UNKNOWN_KEY):
             return problem
         dotted = to_dotted_path(problem.path)
-        return replace(problem, hint=self.plugins.why_missing(KEY, dotted))
+        return replace(problem, hint=self.plugins.explain_missing(KEY, dotted))
 
     def _select_backends(self, root: Map) -> dict[str, Selection]:
         """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
@@ -255,7 +255,7 @@ class _Loader(Struct):
             owner = self.plugins.election_backends[backend.name].plugin.distribution
             self._report(source, prefix_paths(("cluster", backend.name), error.problems), owner)
             return
-        for key, value in self.cluster.beside.items():
+        for key, value in self.cluster.service_sections.items():
             if isinstance(value, Mapping):
                 self._load_service(source, f"cluster.{key}", value)
 

@@ -16,9 +16,9 @@ from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBa
 class ClusterConfig(Struct, frozen=True):
     """The parsed ``cluster`` section.
 
-    ``settings`` is the result of the backend's ``parse``, or its own section if it has no ``parse``. ``beside`` holds
-    the keys that configure services, and ``section`` all other keys, with defaults filled in. ``connect_timeout`` is in
-    seconds. ``elect_leader`` is always true for a lease backend.
+    ``settings`` is the result of the backend's ``parse``, or its own section if it has no ``parse``.
+    ``service_sections`` holds the keys that configure services, and ``section`` all other keys, with defaults filled
+    in. ``connect_timeout`` is in seconds. ``elect_leader`` is always true for a lease backend.
     """
 
     backend: ElectionBackend
@@ -28,7 +28,7 @@ class ClusterConfig(Struct, frozen=True):
     distribution: str
     settings: object
     section: Mapping[str, Json]
-    beside: Mapping[str, Json] = field(default_factory=dict)
+    service_sections: Mapping[str, Json] = field(default_factory=dict)
 
 
 class StateConfig(Struct, frozen=True):

@@ -13,7 +13,7 @@ from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import Plugins
 
 
-def notifier_settings(backend: NotifierBackend, section: Mapping[str, Json]) -> object:
+def parse_notifier_settings(backend: NotifierBackend, section: Mapping[str, Json]) -> object:
     """Parse a reporter's section into the settings for its factory. Return None if it has no destination.
 
     Raises ``InvalidSettings``. A faulty plugin may raise any other exception.
@@ -31,7 +31,7 @@ def check_reporters(report: Json, path: KeyPath, plugins: Plugins) -> Iterator[P
         if provided is None or not isinstance(section, Mapping):
             continue
         try:
-            notifier_settings(provided.descriptor, section)
+            parse_notifier_settings(provided.descriptor, section)
         except InvalidSettings as error:
             yield from prefix_paths((*path, name), error.problems)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding

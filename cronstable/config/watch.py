@@ -20,21 +20,21 @@ _HASH_LIMIT: Final = 64 * 1024
 _Entry: TypeAlias = tuple[str, str, tuple[int, ...], str]
 
 
-class Signature(Struct, frozen=True):
+class FileSnapshot(Struct, frozen=True):
     """A snapshot of the watched paths. Two snapshots are equal if nothing changed between them."""
 
     entries: tuple[_Entry, ...]
 
-    def changed(self, other: Signature) -> tuple[str, ...]:
+    def list_changes(self, other: FileSnapshot) -> tuple[str, ...]:
         """Return the paths that differ between the two snapshots."""
         before = {entry[0]: entry for entry in self.entries}
         after = {entry[0]: entry for entry in other.entries}
         return tuple(sorted(path for path in before.keys() | after.keys() if before.get(path) != after.get(path)))
 
 
-def signature(paths: Iterable[str]) -> Signature:
+def take_snapshot(paths: Iterable[str]) -> FileSnapshot:
     """Take a snapshot of the paths, including missing and unreadable ones. Blocks on file I/O."""
-    return Signature(tuple(_inspect_path(path) for path in sorted(set(paths))))
+    return FileSnapshot(tuple(_inspect_path(path) for path in sorted(set(paths))))
 
 
 def _inspect_path(path: str) -> _Entry:

@@ -39,7 +39,7 @@ def lint_schedule(schedule: Lintable) -> Iterator[str]:
         yield from check(schedule)
 
 
-def zone_name(schedule: Lintable) -> str:
+def get_zone_name(schedule: Lintable) -> str:
     """Return the name of the schedule's time zone, such as ``Europe/Berlin``."""
     return str(getattr(schedule.zone, "key", None) or schedule.zone)
 
@@ -125,7 +125,7 @@ def _describe_change(schedule: Lintable, change: ClockChange) -> str | None:
     if not times:
         return None
     listed = join_words(times) if len(times) <= 3 else f"{times[0]} to {times[-1]}"
-    zone, low, high = zone_name(schedule), _format_time(change.wall_low), _format_time(change.wall_high)
+    zone, low, high = get_zone_name(schedule), _format_time(change.wall_low), _format_time(change.wall_high)
     because = "because the minute column starts with *"
     if change.is_gap:
         verb = "does" if len(times) == 1 else "do"

@@ -102,7 +102,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         log=log,
         claimer=lambda: claims,
         paused_since=lambda job, at: pauses.paused_since(job, at),
-        after_success=lambda job: history.after_success(job),
+        after_success=lambda job: history.check_last_succeeded(job),
     )
     claims: ClaimsDriver = ClaimsDriver(
         clock=clock,
@@ -112,8 +112,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         launcher=launcher,
         log=log,
         on_append=metrics.record_append,
-        on_retry_refused=lambda job: retries.refused(job),
-        on_retry_spent=lambda job: retries.spent(job),
+        on_retry_refused=lambda job: retries.on_claim_refused(job),
+        on_retry_spent=lambda job: retries.on_already_claimed(job),
     )
     guard = LeaseGuard(clock=clock, gate=scheduler, cluster=cluster, launcher=launcher, log=log)
 
@@ -199,7 +199,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         claimer=claims,
         saved=saved,
     )
-    context = ScanContext(scheduler, cluster, retries, history.last, markers.boot_id)
+    context = ScanContext(scheduler, cluster, retries, history.read_latest, markers.boot_id)
     scan = RetryScan(retry_log=retry_log, saved=saved, context=context, rng=rng, log=log)
 
     # The launcher notifies these in order: first those that decide what runs, then those that report and store.

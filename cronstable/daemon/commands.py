@@ -62,7 +62,7 @@ class Commands:
         if job is None:
             return NoSuchJob(command.job)
         # Record deferred run ends first, so that the command sees those runs as finished.
-        self._launcher.ends.settle(job.name)
+        self._launcher.ends.flush(job.name)
         match command:
             case StartRun():
                 return self._start(job)

@@ -109,7 +109,7 @@ class Daemon:
 
     async def _wait_for_state(self) -> None:
         with anyio.move_on_after(RESTORE_TIMEOUT):
-            if await self.parts.state.settled(RESTORE_TIMEOUT):
+            if await self.parts.state.wait_first_open(RESTORE_TIMEOUT):
                 for wait in self.parts.restore_steps:
                     await wait()
 
@@ -127,13 +127,13 @@ class Daemon:
     def request_stop(self) -> None:
         """Begin a graceful shutdown. A second call also ends the running jobs."""
         if self.parts.launcher.stopping:
-            self._log.warning("second stop signal: ending %d runs", self.parts.launcher.busy)
+            self._log.warning("second stop signal: ending %d runs", self.parts.launcher.active_count)
             self._end_runs()
             self.parts.cluster.hurry()
             return
         # Record runs that have already ended first, so that their failures are still reported and retried.
         self.parts.launcher.ends.release()
-        self._log.info("stopping: no new runs, %d to finish", self.parts.launcher.busy)
+        self._log.info("stopping: no new runs, %d to finish", self.parts.launcher.active_count)
         self._stop_asked_at = self._clock.now().boot
         self.parts.launcher.stopping = True
         self.parts.retries.stop()
@@ -142,7 +142,7 @@ class Daemon:
         self.parts.scheduler.wake()
 
     def _end_runs(self) -> None:
-        self.parts.launcher.force()
+        self.parts.launcher.end_all()
         self._forced = True
         self._drain_wait.cancel()
 
@@ -150,25 +150,27 @@ class Daemon:
         """Wait for the runs to end, and log regularly which ones remain. A second stop request shortens the wait."""
         grace = self._deps.shutdown_grace
         end = float("inf") if grace is None else self._stop_asked_at + grace
-        while self.parts.launcher.busy:
+        while self.parts.launcher.active_count:
             forced = self._forced
             timeout = (
                 FORCED_DRAIN_TIMEOUT if forced else min(DRAIN_LOG_INTERVAL, max(0.0, end - self._clock.now().boot))
             )
             with anyio.move_on_after(timeout) as self._drain_wait:
-                await self.parts.launcher.idle()
-            if not self.parts.launcher.busy:
+                await self.parts.launcher.wait_idle()
+            if not self.parts.launcher.active_count:
                 return
-            waiting = ", ".join(sorted(self.parts.launcher.live())[:5])
+            waiting = ", ".join(sorted(self.parts.launcher.get_live_runs())[:5])
             if forced:
-                self._log.error("giving up on %d runs that did not end (%s)", self.parts.launcher.busy, waiting)
+                self._log.error("giving up on %d runs that did not end (%s)", self.parts.launcher.active_count, waiting)
                 runs.cancel()
                 return
             if self._clock.now().boot >= end:
-                self._log.warning("the time to stop is over: ending %d runs (%s)", self.parts.launcher.busy, waiting)
+                self._log.warning(
+                    "the time to stop is over: ending %d runs (%s)", self.parts.launcher.active_count, waiting
+                )
                 self._end_runs()
                 continue
-            self._log.info("waiting for %d runs to end (%s)", self.parts.launcher.busy, waiting)
+            self._log.info("waiting for %d runs to end (%s)", self.parts.launcher.active_count, waiting)
 
     async def _handle_signals(self) -> None:
         with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as received:
@@ -204,7 +206,7 @@ class Daemon:
         self.parts.claims.load()
         self.parts.reports.configure(config.sections.get("notify"))
         self.parts.metrics.configure(config.sections.get("web"), self.parts.scheduler.jobs)
-        self.parts.retries.reloaded()
+        self.parts.retries.drop_changed_jobs()
         await self.parts.services.reconcile(config.settings)
         self._deps.configure_logging(config.logging)
         if config.job_set_id != before.job_set_id:
@@ -249,11 +251,11 @@ class Daemon:
             at=self._clock.now().wall,
             started_at=self._started_at,
             jobs=self.parts.scheduler.jobs,
-            live=self.parts.launcher.live(),
+            live=self.parts.launcher.get_live_runs(),
             next_fires=self.parts.scheduler.next_fires(),
-            history=self.parts.launcher.history(),
-            last_runs=self.parts.launcher.last_runs(),
-            days=self.parts.launcher.days(),
+            history=self.parts.launcher.get_history(),
+            last_runs=self.parts.launcher.get_last_runs(),
+            days=self.parts.launcher.get_daily_counts(),
             job_set_id=self.config.job_set_id,
             reload=self.parts.reloader.health,
             cluster_configured=self.parts.cluster.configured,

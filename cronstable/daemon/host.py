@@ -11,7 +11,7 @@ from typing import Literal
 from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import DecisionRecord, DecisionRing, settled
+from cronstable.model.decision import DecisionRecord, DecisionRing, finalise_old_skip
 from cronstable.model.events import Event
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
@@ -86,7 +86,9 @@ class DaemonHost:
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
         daemon = self._daemon()
         wall, window = self.clock.now().wall, daemon.catch_up_window(job)
-        return tuple(settled(record, wall, window) for record in islice(daemon.decisions.for_job(job), max(0, limit)))
+        return tuple(
+            finalise_old_skip(record, wall, window) for record in islice(daemon.decisions.iter_job(job), max(0, limit))
+        )
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
         return await self._daemon().runs(job, max(0, limit))

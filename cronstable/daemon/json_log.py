@@ -28,7 +28,7 @@ class JsonFormatter(logging.Formatter):
         return json.dumps(entry)
 
 
-def json_lines(batch: LineBatch) -> str:
+def format_json_lines(batch: LineBatch) -> str:
     """Format each line of job output as one line of JSON. ``streamPrefix`` is not applied."""
     head = {
         "time": _format_time(batch.at),

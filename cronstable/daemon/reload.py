@@ -8,7 +8,7 @@ from collections.abc import Callable
 import anyio
 
 from cronstable.config import LoadResult, format_findings
-from cronstable.config.watch import Signature, signature
+from cronstable.config.watch import FileSnapshot, take_snapshot
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.finding import Severity
 from cronstable.plugin.contract.host import ReloadHealth
@@ -36,7 +36,7 @@ class Reloader:
         self._clock = clock
         self._threads = threads
         self._log = log
-        self._seen: Signature | None = None
+        self._seen: FileSnapshot | None = None
         self._watched = first.watched
         self._forced = False
         self._sleep = anyio.CancelScope()
@@ -116,9 +116,9 @@ class Reloader:
             ok=False, at=self._clock.now().wall, last_success=self.health.last_success, error=error
         )
 
-    async def _read_signature(self) -> Signature | None:
+    async def _read_signature(self) -> FileSnapshot | None:
         try:
-            return await self._threads.run(lambda: signature(self._watched), timeout=STAT_DEADLINE, lane="config")
+            return await self._threads.run(lambda: take_snapshot(self._watched), timeout=STAT_DEADLINE, lane="config")
         except TimeoutError:
             self._log.warning("the configuration files could not be checked within %g s", STAT_DEADLINE)
             return None

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from cronstable.daemon.host import DaemonHost
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.occurrence import occurrence_env
+from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import LiveRun, RunRecord, Trigger
 from cronstable.process.spawn import Spawner
 from cronstable.runs.capture import LineBatch
@@ -22,11 +22,15 @@ STDOUT_POLL_INTERVAL: Seconds = 0.02
 DEPLOYMENT = "default"
 
 
-class Lines:
+class OutputSink:
     """A ``LineSink`` that writes job output to the daemon's stdout and to the live log."""
 
     def __init__(
-        self, console: Console, hub: RecentOutput, clock: Clock, render: Callable[[LineBatch], str] = LineBatch.logged
+        self,
+        console: Console,
+        hub: RecentOutput,
+        clock: Clock,
+        render: Callable[[LineBatch], str] = LineBatch.format_text,
     ) -> None:
         self._console = console
         self._render = render
@@ -56,7 +60,7 @@ def make_execute(
     console: Console,
     spawner: Spawner,
     environ: Mapping[str, str],
-    render: Callable[[LineBatch], str] = LineBatch.logged,
+    render: Callable[[LineBatch], str] = LineBatch.format_text,
 ) -> Callable[[DaemonHost, RecentOutput, Callable[[], str]], Execute]:
     """Return a factory for the function that executes one run.
 
@@ -68,7 +72,7 @@ def make_execute(
             spawner=spawner,
             clock=host.clock,
             threads=host.threads,
-            sink=Lines(console, hub, host.clock, render),
+            sink=OutputSink(console, hub, host.clock, render),
             log=host.log,
             environ=environ,
         )
@@ -77,7 +81,7 @@ def make_execute(
             request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
         ) -> Awaitable[RunRecord]:
             catchup = request.key.trigger is Trigger.CATCHUP
-            own = occurrence_env(request.key, node(), DEPLOYMENT, catchup, first_run_id=request.first_run_id)
+            own = build_occurrence_env(request.key, node(), DEPLOYMENT, catchup, first_run_id=request.first_run_id)
             complete = RunRequest(
                 request.key, request.job, request.cancellation, {**request.variables, **own}, request.first_run_id
             )

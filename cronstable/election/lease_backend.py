@@ -15,7 +15,6 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
-    Cut,
     Event,
     Failed,
     Finished,
@@ -37,7 +36,8 @@ from cronstable.election.rules.lease_state import (
     Stop,
     Tick,
     Wait,
-    initial,
+    WatchCancelled,
+    make_initial_state,
 )
 from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.clock import Instant, Seconds
@@ -87,7 +87,7 @@ class LeaseBackend:
         self._timing = timing
         self._lease_fields = lease_fields
         self._describe = describe
-        self._state = initial(
+        self._state = make_initial_state(
             Holder(identity or context.node_name, host.ids.token(6)),
             timing,
             expires_itself=Capability.EXPIRES_ITSELF in capabilities,
@@ -128,9 +128,9 @@ class LeaseBackend:
             node_name=self._context.node_name,
             job_set_id=self._context.job_set_id(),
             quorate=lease.is_quorate(state, boot),
-            leader=lease.leader_name(state, boot),
+            leader=lease.get_leader_name(state, boot),
             is_leader=lease.is_leader(state, boot),
-            available=lease.available(state, boot),
+            available=lease.is_available(state, boot),
             deadline=state.deadline,
             lease=LeaseView(
                 identity=state.me.name,
@@ -174,7 +174,7 @@ class LeaseBackend:
     @property
     def term(self) -> HeldTerm | None:
         """The current term with the run ids that it inherited, or None."""
-        return self._returned_claims.term(self.grant)
+        return self._returned_claims.make_term(self.grant)
 
     @property
     def leads(self) -> bool:
@@ -244,7 +244,7 @@ class LeaseBackend:
                         wait = command
                     case Acquire() | Renew() | Observe() | Release():
                         event = await self._send_with_timeout(command)
-                        self._returned_claims = self._returned_claims.note(command, event)
+                        self._returned_claims = self._returned_claims.record_outcome(command, event)
                         self._step(event)
                     case Finished():
                         return False
@@ -270,7 +270,7 @@ class LeaseBackend:
                 self._log.log_bug(error)
                 return Failed(f"{type(error).__name__}: {error}")
         if cut is not None and cut < request.by:
-            return Cut()
+            return WatchCancelled()
         return Failed(f"no answer within {min(timeout, self._timing.op_timeout):.3g} s")
 
     def _send(self, request: Request) -> Awaitable[Observation | None]:
@@ -338,7 +338,7 @@ class LeaseBackend:
 
     @staticmethod
     def _summarise(state: LeaseState, now: Instant) -> tuple[bool, bool, str | None]:
-        return state.leading, state.quorate, lease.leader_name(state, now.boot)
+        return state.leading, state.quorate, lease.get_leader_name(state, now.boot)
 
     def _notify(self) -> None:
         event, self._change = self._change, None

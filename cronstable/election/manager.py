@@ -35,10 +35,10 @@ STOP_DEADLINE: Seconds = 15.0
 START_DEADLINE: Seconds = 60.0
 FILE_CHECK_TIMEOUT: Seconds = 30.0
 """How long an election may take to load the files that an edited section names."""
-POLL: Seconds = 0.25
+POLL_INTERVAL: Seconds = 0.25
 """How often the view of an election is polled for changes."""
 
-ANNOUNCED_POLL: Seconds = 5.0
+FALLBACK_POLL_INTERVAL: Seconds = 5.0
 """The fallback poll interval for an election that announces all its changes."""
 
 MakeElection = Callable[[ClusterConfig, ElectionContext, Host], Election]
@@ -192,12 +192,15 @@ class ClusterManager:
         """Return True if ``reconcile(config)`` would not stop a running election."""
         if self._running is None:
             return True
-        return config is not None and replace(config, beside=self._running.config.beside) == self._running.config
+        return (
+            config is not None
+            and replace(config, service_sections=self._running.config.service_sections) == self._running.config
+        )
 
     def _keep(self, running: _RunningElection, config: ClusterConfig) -> None:
         """Keep the election running, and pass it any changed service settings of the cluster section."""
-        if running.config.beside != config.beside and isinstance(running.election, Adjustable):
-            running.election.adjust(config.beside)
+        if running.config.service_sections != config.service_sections and isinstance(running.election, Adjustable):
+            running.election.adjust(config.service_sections)
         running.config = self._wanted = config
 
     async def _check_files(self, election: object) -> bool:
@@ -228,7 +231,7 @@ class ClusterManager:
             connect_timeout=config.connect_timeout,
             elect_leader=config.elect_leader,
             distribution=config.distribution,
-            beside=config.beside,
+            beside=config.service_sections,
             memory=self._memories.setdefault(config.backend.name, {}),
         )
         try:
@@ -305,7 +308,7 @@ class ClusterManager:
         announces = isinstance(running.election, Observable)
         while self._running is running and not running.ended.is_set():
             # A lease can expire without an announcement, so its view is polled often.
-            with anyio.move_on_after(ANNOUNCED_POLL if announces and running.leaseless else POLL):
+            with anyio.move_on_after(FALLBACK_POLL_INTERVAL if announces and running.leaseless else POLL_INTERVAL):
                 if announces and isinstance(running.election, Observable):
                     try:
                         await running.election.wait_change()

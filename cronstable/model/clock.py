@@ -23,7 +23,7 @@ class Instant(NamedTuple):
     boot: float
 
 
-def until_next(every: Seconds, now: Instant) -> Seconds:
+def time_until_next_tick(every: Seconds, now: Instant) -> Seconds:
     """Return the seconds until the boot clock reaches the next multiple of ``every``. The result is never 0.
 
     Periodic polls use this to align with each other, so that an idle daemon wakes once for all of them.

@@ -93,7 +93,7 @@ class DecisionRecord:
     provisional: bool = False
 
 
-def settled(record: DecisionRecord, wall: float, window: Seconds) -> DecisionRecord:
+def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> DecisionRecord:
     """Return ``record``, marked final if it is a skip whose scheduled time is more than ``window`` before ``wall``.
 
     Within the catch-up window, a leader may still start the occurrence late.
@@ -144,7 +144,7 @@ class DecisionRing:
         """Return the record of an occurrence, if it is still in the buffer."""
         return self._records.get((job, scheduled_at, 0))
 
-    def for_job(self, job: str) -> Iterator[DecisionRecord]:
+    def iter_job(self, job: str) -> Iterator[DecisionRecord]:
         """Iterate lazily over the records of ``job``, newest first."""
         return (self._records[key] for key in reversed(self._keys_by_job.get(job, ())))
 

@@ -18,7 +18,7 @@ from typing import Final
 
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, RETRY_DEFAULTS, drop_defaults, dump_canonical
 from cronstable.model.job import FailsWhen, Job, JobOptions, Json
-from cronstable.model.redaction import SOURCES, is_secret_place, looks_secret, tells_secret
+from cronstable.model.redaction import SOURCES, contains_secret, is_secret_path, looks_secret
 
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(
     {
@@ -88,7 +88,7 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
         yield job, Definition({**own, **entry[1].keys}, entry[1].hidden)
 
 
-def usual(path: tuple[str, ...]) -> Json:
+def get_default(path: tuple[str, ...]) -> Json:
     """Return the default value of the key at ``path``, or None if it has none."""
     if len(path) == 2 and path[0] == "failsWhen":
         return next((getattr(FailsWhen(), field) for field, key in _FAILS_WHEN.items() if key == path[1]), None)
@@ -170,14 +170,14 @@ def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *,
         return {k: _mask((*path, k), v, masked, in_secret=in_secret) for k, v in value.items()}
     if isinstance(value, list):
         return [_mask((*path, str(i)), item, masked, in_secret=in_secret) for i, item in enumerate(value)]
-    return _mask_leaf(path, value, masked, hide=in_secret or is_secret_place(path))
+    return _mask_leaf(path, value, masked, hide=in_secret or is_secret_path(path))
 
 
 def _mask_leaf(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, hide: bool) -> Json:
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, str):
-        hide = hide or _TEMPLATE.search(value) is not None or tells_secret(value)
+        hide = hide or _TEMPLATE.search(value) is not None or contains_secret(value)
     if not hide and not isinstance(value, Mapping | list):
         return _to_json(value)
     masked.append((".".join(path), value))

@@ -50,7 +50,7 @@ class Finding(Struct, frozen=True):
     owner: str = "cronstable"
 
 
-def key_path(path: KeyPath) -> str:
+def format_key_path(path: KeyPath) -> str:
     """Format ``("jobs", 1, "name")`` as ``jobs[1].name``. The root is the empty string."""
     out = ""
     for part in path:

@@ -39,19 +39,19 @@ REPORTER_DEFAULTS: Mapping[str, Mapping[str, Json]] = MappingProxyType(
 _SECRETS = frozenset({("sentry", "dsn"), ("mail", "password"), ("webhook", "url")})
 
 
-def job_digest(job: Job, env_names: EnvNames | None = None) -> str:
+def hash_job(job: Job, env_names: EnvNames | None = None) -> str:
     """Return the SHA-256 of a job's definition in hex. Stored records use it to detect that the job has changed."""
     return _hash_document(job, _dump_options(job.options, _list_env_names(job, env_names)))
 
 
-def job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -> str:
+def compute_job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -> str:
     """Return the ID of a job set, which may be empty: ``v1:`` followed by 64 hex digits."""
     cache: dict[int, tuple[JobOptions, str]] = {}
     digests = []
     for job in jobs:
         options = job.options
         if env_names is not None and options.env_file is not None:
-            digests.append(job_digest(job, env_names))
+            digests.append(hash_job(job, env_names))
             continue
         # Keep a reference to the options, so that their id is not reused.
         entry = cache.get(id(options))

@@ -26,7 +26,7 @@ class Lateness:
     since: float | None = None
 
 
-def hooks_of(outcome: Outcome, *, will_retry: bool, stopping: bool = False) -> tuple[JobEvent, ...]:
+def select_hooks(outcome: Outcome, *, will_retry: bool, stopping: bool = False) -> tuple[JobEvent, ...]:
     """Return the hooks to fire for a finished run, in order.
 
     An unknown outcome counts as a failure. A failure is permanent unless ``will_retry``. Failures are not reported

@@ -22,7 +22,7 @@ class LastRun:
         return self.judged is not None and self.judged.outcome is Outcome.FAILURE
 
 
-def last_run(before: LastRun | None, rows: Iterable[RunRecord], now: float = math.inf) -> LastRun | None:
+def update_last_run(before: LastRun | None, rows: Iterable[RunRecord], now: float = math.inf) -> LastRun | None:
     """Return ``before`` updated with ``rows``, which may be in any order.
 
     Pass the wall time as ``now`` if the rows are new. They then replace a run whose finish time is in the future, which

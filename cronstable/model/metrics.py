@@ -29,7 +29,7 @@ class Histogram:
         return Histogram(tuple(bounds), (0,) * (len(bounds) + 1))
 
 
-class Observed:
+class HistogramBuilder:
     """A mutable histogram."""
 
     __slots__ = ("bounds", "counts", "total")
@@ -44,13 +44,13 @@ class Observed:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
-    def join(self, other: Histogram) -> None:
+    def merge(self, other: Histogram) -> None:
         """Add the observations of ``other``, unless its buckets differ."""
         if other.bounds == self.bounds:
             self.counts = [own + added for own, added in zip(self.counts, other.counts, strict=True)]
             self.total += other.total
 
-    def value(self) -> Histogram:
+    def freeze(self) -> Histogram:
         """Return an immutable copy."""
         return Histogram(self.bounds, tuple(self.counts), self.total)
 

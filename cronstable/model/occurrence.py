@@ -19,14 +19,14 @@ def make_occurrence_id(deployment: str, job: str, scheduled_at: EpochSeconds) ->
 
 
 @lru_cache(maxsize=16)
-def scheduled_at_text(scheduled_at: EpochSeconds | None) -> str:
+def format_scheduled_at(scheduled_at: EpochSeconds | None) -> str:
     """Format a scheduled time as ``2026-01-01T00:00:00Z``. None gives an empty string."""
     if scheduled_at is None:
         return ""
     return datetime.fromtimestamp(scheduled_at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def occurrence_env(
+def build_occurrence_env(
     key: RunKey,
     node: str,
     deployment: str,
@@ -47,7 +47,7 @@ def occurrence_env(
         occurrence = make_occurrence_id(deployment, key.job, key.scheduled_at)
     variables = {
         "CRONSTABLE_JOB_NAME": key.job,
-        "CRONSTABLE_SCHEDULED_AT": scheduled_at_text(key.scheduled_at),
+        "CRONSTABLE_SCHEDULED_AT": format_scheduled_at(key.scheduled_at),
         "CRONSTABLE_OCCURRENCE_ID": occurrence,
         "CRONSTABLE_ATTEMPT": str(key.attempt),
         "CRONSTABLE_RUN_ID": key.run_id,

@@ -8,11 +8,11 @@ from typing import Final
 
 from cronstable.model.decision import Reason, Verdict
 
-VERDICTS: Final[Mapping[str, str]] = MappingProxyType(
+VERDICT_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
     {Verdict.RUN.value: "ran", Verdict.SKIP.value: "skipped", Verdict.DEFER.value: "waits"}
 )
 
-WORDS: Final[Mapping[str, str]] = MappingProxyType(
+REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
     {
         Reason.NO_ELECTION: "no cluster is configured, so this node runs everything",
         Reason.EVERY_NODE: "its clusterPolicy is EveryNode, so every node runs it",
@@ -20,7 +20,7 @@ WORDS: Final[Mapping[str, str]] = MappingProxyType(
         Reason.OWNER: "this node owns the job",
         Reason.AVAILABLE: "its clusterPolicy is PreferLeader, and this node leads or knows of no leader",
         Reason.MANAGER_ABSENT: "the cluster backend is not running, so PreferLeader jobs run but not Leader jobs",
-        Reason.MANUAL: "somebody asked for it",
+        Reason.MANUAL: "it was started manually",
         Reason.NOT_LEADER: "another node leads",
         Reason.NOT_OWNER: "another node owns the job",
         Reason.NO_QUORUM: "this node has no fresh contact with the store, or sees too few of its peers",
@@ -31,7 +31,7 @@ WORDS: Final[Mapping[str, str]] = MappingProxyType(
         Reason.DUE_BEFORE_TERM: "it was due before this node became responsible for the job",
         Reason.GATE_ERROR: "the cluster backend failed to check whether this node may run it; see the log",
         Reason.CONCURRENCY_FORBID: "an earlier run was still running, and concurrencyPolicy does not allow two",
-        Reason.QUEUED: "an earlier run still lives, and this one waits for it to end",
+        Reason.QUEUED: "an earlier run is still running, and this one waits for it to end",
         Reason.QUEUE_FULL: "an earlier run was still running, and another was already queued",
         Reason.PAUSED: "the job is paused",
         Reason.DISABLED: "the job is disabled or not configured any more",
@@ -61,4 +61,4 @@ WORDS: Final[Mapping[str, str]] = MappingProxyType(
 
 def because(reason: str) -> str:
     """Return the clause that explains a reason code, or a generic one if the code is unknown."""
-    return WORDS.get(reason, "for a reason that this version of cronstable has no words for")
+    return REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")

@@ -51,7 +51,7 @@ def is_secret_variable(name: str, value: str) -> bool:
 _key_looks_secret: Final = lru_cache(maxsize=1024)(looks_secret)
 
 
-def is_secret_place(path: Sequence[object]) -> bool:
+def is_secret_path(path: Sequence[object]) -> bool:
     """Return True if any key on ``path`` suggests a secret. Reporter names, as in ``report.webhook``, are exempt."""
     return any(
         isinstance(part, str) and _key_looks_secret(part) and not (at > 0 and _is_reporter(path[at - 1 : at + 2]))
@@ -64,7 +64,7 @@ def _is_reporter(parts: Sequence[object]) -> bool:
     return len(parts) == 3 and parts[0] == "report" and not str(parts[2]).isdigit()
 
 
-def tells_secret(text: str) -> bool:
+def contains_secret(text: str) -> bool:
     """Return True if the form of ``text`` suggests that it contains a secret.
 
     This covers URLs with user info, a path or a query, ``user:password@host``, and assignments to secret names such as
@@ -76,7 +76,7 @@ def tells_secret(text: str) -> bool:
     return "://" in text.rpartition("@")[0] or any(":" in word.rpartition("@")[0] for word in text.split())
 
 
-def sources(value: object) -> Iterator[Mapping[str, Json]]:
+def find_secret_sources(value: object) -> Iterator[Mapping[str, Json]]:
     """Yield every secret source (a mapping of ``value``, ``fromFile`` or ``fromEnvVar``) nested in ``value``.
 
     No schema is used, so this also finds the secrets in the section of an uninstalled plugin.
@@ -86,10 +86,10 @@ def sources(value: object) -> Iterator[Mapping[str, Json]]:
             yield value
             return
         for child in value.values():
-            yield from sources(child)
+            yield from find_secret_sources(child)
     elif isinstance(value, list | tuple):
         for child in value:
-            yield from sources(child)
+            yield from find_secret_sources(child)
 
 
 def redact(text: str, secrets: Iterable[str]) -> str:

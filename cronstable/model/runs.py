@@ -130,7 +130,7 @@ class Line:
     at: float
 
 
-def which_row(record: RunRecord) -> tuple[str, int | None, float]:
+def identify_row(record: RunRecord) -> tuple[str, int | None, float]:
     """Return a key that is equal for two records of the same run or skip of a job."""
     key = record.key
     return (key.run_id, None, 0.0) if key.run_id else ("", key.scheduled_at, record.finished_at)
@@ -145,7 +145,7 @@ def merge_rows(limit: int, *sources: Iterable[RunRecord]) -> tuple[RunRecord, ..
     merged: dict[tuple[str, int | None, float], RunRecord] = {}
     for source in sources:
         for record in source:
-            key = which_row(record)
+            key = identify_row(record)
             before = merged.get(key)
             if before is None or (before.outcome is Outcome.UNKNOWN and record.outcome is not Outcome.UNKNOWN):
                 merged[key] = record

@@ -14,9 +14,9 @@ from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.monitoring.rules.lateness import Breach, Check, Facts, breaches, latch, limits_of
+from cronstable.monitoring.rules.lateness import Breach, Check, SlaFacts, find_breaches, latch, read_limits
 from cronstable.plugin.contract.notifier import Report
-from cronstable.retry.rules.policy import moved
+from cronstable.retry.rules.policy import has_job_moved
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.scheduler.scheduler import Scheduler
@@ -89,7 +89,7 @@ class LatenessWatch(RunObserver):
 
     def _record_span(self, job: Job, check: Check, since: float, span: Seconds) -> None:
         """Keep the longest span between two checks. Ignore a span that was already over its limit at the last check."""
-        limit = limits_of(job.options.raw).get(check)
+        limit = read_limits(job.options.raw).get(check)
         if limit is not None and since + limit >= self._checked_at:
             worst = self._worst_spans.setdefault(job.name, {})
             worst[check] = max(span, worst.get(check, 0.0))
@@ -97,15 +97,15 @@ class LatenessWatch(RunObserver):
     async def run(self) -> None:
         """Check once at the start, then after each full minute while any job has limits."""
         while True:
-            self.look()
+            self.check()
             if not any("sla" in job.options.raw for job in self._scheduler.jobs.values()):
-                await self._scheduler.loaded()
+                await self._scheduler.wait_for_load()
                 # Breaches from before the reload are not reported.
                 self._checked_at = self._clock.now().wall
             wall = self._clock.now().wall
             await self._clock.sleep(60 - (wall - CHECK_OFFSET) % 60)
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check the limits of every job now."""
         jobs = self._scheduler.jobs
         self._began = min(self._began, self._clock.now().wall)
@@ -130,7 +130,7 @@ class LatenessWatch(RunObserver):
         now = self._clock.now().wall
         between = self._worst_spans.pop(job.name, {})
         schedule, since = self._since.get(job.name, (None, now))
-        if not self._owns(job) or self._scheduler.paused(job) is not None or not job.options.enabled:
+        if not self._owns(job) or self._scheduler.check_pause(job) is not None or not job.options.enabled:
             self._since[job.name] = (job.schedule, now)
             self._latched.pop(job.name, None)
             self._found.pop(job.name, None)
@@ -139,7 +139,7 @@ class LatenessWatch(RunObserver):
             since = now
         self._since[job.name] = (job.schedule, since)
         facts = self._collect_facts(job, since, now, between)
-        tripped = breaches(limits_of(job.options.raw), facts)
+        tripped = find_breaches(read_limits(job.options.raw), facts)
         self._latched[job.name], fresh, recovered = latch(self._latched.get(job.name, frozenset()), tripped)
         self._store_breaches(job, tripped, now)
         for breach in fresh:
@@ -152,20 +152,22 @@ class LatenessWatch(RunObserver):
             self._owned.add(job.name)
         else:
             try:
-                has_moved = moved(job.name, self._cluster.view())
+                has_moved = has_job_moved(job.name, self._cluster.view())
             except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate has logged its failure
                 has_moved = False
             if has_moved:
                 self._owned.discard(job.name)
         return job.name in self._owned
 
-    def _collect_facts(self, job: Job, since: float, now: float, between: Mapping[Check, Seconds]) -> Facts:
+    def _collect_facts(self, job: Job, since: float, now: float, between: Mapping[Check, Seconds]) -> SlaFacts:
         success, duration = self._succeeded.get(job.name, (since, None))
         watched_from = 0.0 if since <= self._began else since
-        return Facts(
+        return SlaFacts(
             now=now,
             due=self._find_unstarted(job, max(since, self._started.get(job.name, since)), now),
-            oldest_start=min((run.started_at for run in self._launcher.live().get(job.name, ())), default=None),
+            oldest_start=min(
+                (run.started_at for run in self._launcher.get_live_runs().get(job.name, ())), default=None
+            ),
             success_since=max(success, watched_from),
             last_duration=duration,
             late_start=between.get(Check.LATE_START),
@@ -189,13 +191,15 @@ class LatenessWatch(RunObserver):
         if found:
             self._found[job.name] = found
 
-    def _report(self, job: Job, breach: Breach, facts: Facts) -> None:
-        self._log.warning("job %s: %s", job.name, breach.words)
+    def _report(self, job: Job, breach: Breach, facts: SlaFacts) -> None:
+        self._log.warning("job %s: %s", job.name, breach.description)
         counted = (job.name, breach.check.value)
         self.breaches[counted] = self.breaches.get(counted, 0) + 1
         if self._reports is None:
             return
         key = RunKey("", job.name, facts.due)
-        record = RunRecord(key, Outcome.FAILURE, None, facts.oldest_start, facts.now, None, fail_reason=breach.words)
+        record = RunRecord(
+            key, Outcome.FAILURE, None, facts.oldest_start, facts.now, None, fail_reason=breach.description
+        )
         lateness = next(item for item in self._found[job.name] if item.check == breach.check)
         self._reports.report(Report("onLate", job, record, facts=lateness))

@@ -8,17 +8,24 @@ from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
 from typing import Protocol
 
-from cronstable.model.clock import Clock, Seconds, until_next
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.events import Decided, Event, RunFinished, RunStarted
 from cronstable.model.job import Json
-from cronstable.model.metrics import DELAY_BOUNDS, DURATION_BOUNDS, JobMetrics, Metrics, NotifierMetrics, Observed
+from cronstable.model.metrics import (
+    DELAY_BOUNDS,
+    DURATION_BOUNDS,
+    HistogramBuilder,
+    JobMetrics,
+    Metrics,
+    NotifierMetrics,
+)
 from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 
-LOOK: Seconds = 5.0
+LAG_SAMPLE_INTERVAL: Seconds = 5.0
 """How often the event loop's lag is sampled. The interval is long to keep an idle daemon cheap."""
-LOOKS = 12
+LAG_SAMPLES = 12
 """The number of lag samples, one minute's worth, from which the maximum is reported."""
 
 
@@ -49,7 +56,7 @@ class _JobCounters:
     def __init__(self, bounds: tuple[Seconds, ...]) -> None:
         self.outcomes = dict.fromkeys(Outcome, 0)
         self.retries = self.permanent_failures = self.start_failures = self.peak_rss = 0
-        self.duration = Observed(bounds)
+        self.duration = HistogramBuilder(bounds)
         self.last_success: float | None = None
         self.last_failure: float | None = None
         self.breaches: dict[str, int] = {}
@@ -64,7 +71,7 @@ class _JobCounters:
         self.start_failures += other.start_failures
         self.peak_rss = max(self.peak_rss, other.peak_rss)
         if other.duration is not None:
-            self.duration.join(other.duration)
+            self.duration.merge(other.duration)
         self.last_success = max(self.last_success or 0.0, other.last_success or 0.0) or None
         self.last_failure = max(self.last_failure or 0.0, other.last_failure or 0.0) or None
         for check, count in other.breaches.items():
@@ -77,7 +84,7 @@ class _JobCounters:
             retries=self.retries,
             permanent_failures=self.permanent_failures,
             start_failures=self.start_failures,
-            duration=self.duration.value(),
+            duration=self.duration.freeze(),
             last_success=self.last_success,
             last_failure=self.last_failure,
             breaches=MappingProxyType(dict(self.breaches)),
@@ -107,11 +114,11 @@ class MetricsCollector:
         self._jobs: dict[str, _JobCounters] = {}
         self._names: Collection[str] = ()
         self._decisions: dict[tuple[str, str, bool], int] = {}
-        self._decision_delay = Observed(DELAY_BOUNDS)
-        self._claim_delay = Observed(DELAY_BOUNDS)
+        self._decision_delay = HistogramBuilder(DELAY_BOUNDS)
+        self._claim_delay = HistogramBuilder(DELAY_BOUNDS)
         self._claims: dict[str, int] = {}
         self._catch_ups = 0
-        self._lags: deque[Seconds] = deque(maxlen=LOOKS)
+        self._lags: deque[Seconds] = deque(maxlen=LAG_SAMPLES)
         self._job_views: dict[str, JobMetrics] = {}
         self._stale: set[str] = set()
         self._jobs_view: Mapping[str, JobMetrics] = MappingProxyType({})
@@ -124,11 +131,11 @@ class MetricsCollector:
         Changing the buckets resets the duration histograms.
         """
         self._names = jobs
-        bounds = duration_bounds(web)
+        bounds = parse_duration_bounds(web)
         if bounds != self._bounds:
             self._bounds = bounds
             for job in self._jobs.values():
-                job.duration = Observed(bounds)
+                job.duration = HistogramBuilder(bounds)
             self._stale.update(self._jobs)
         for name in [name for name in self._jobs if name not in jobs]:
             del self._jobs[name]
@@ -173,7 +180,7 @@ class MetricsCollector:
         """Sample the event loop's lag until cancelled."""
         now = self._clock.now()
         while True:
-            before, pause = now, until_next(LOOK, now)
+            before, pause = now, time_until_next_tick(LAG_SAMPLE_INTERVAL, now)
             await self._clock.sleep(pause)
             now = self._clock.now()
             self._lags.append(max(0.0, now.boot - before.boot - pause))
@@ -237,8 +244,8 @@ class MetricsCollector:
             bounds=self._bounds,
             jobs=self._jobs_view,
             decisions=MappingProxyType(dict(self._decisions)),
-            decision_delay=self._decision_delay.value(),
-            claim_delay=self._claim_delay.value(),
+            decision_delay=self._decision_delay.freeze(),
+            claim_delay=self._claim_delay.freeze(),
             claims=MappingProxyType(dict(self._claims)),
             catch_ups=self._catch_ups,
             loop_lag=(self._lags[-1], max(self._lags)) if self._lags else (0.0, 0.0),
@@ -248,7 +255,7 @@ class MetricsCollector:
         )
 
 
-def duration_bounds(web: object) -> tuple[Seconds, ...]:
+def parse_duration_bounds(web: object) -> tuple[Seconds, ...]:
     """Return ``web.metrics.durationBuckets``, or the default buckets if it is missing or invalid."""
     metrics: object = web.get("metrics") if isinstance(web, Mapping) else None
     buckets: Json | object = metrics.get("durationBuckets") if isinstance(metrics, Mapping) else None

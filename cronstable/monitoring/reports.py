@@ -17,10 +17,10 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
-from cronstable.config.report_sections import notifier_settings
+from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged
-from cronstable.model.hooks import hooks_of
+from cronstable.model.hooks import select_hooks
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
@@ -30,19 +30,19 @@ from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.system.event_bus import EventBus
 
-QUEUE: int = 1000
+QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
-SEND_DEADLINE: Seconds = 60.0
+SEND_TIMEOUT: Seconds = 60.0
 """The timeout of one send, for a notifier that declares no timeout of its own."""
-BOUNDED_EXTRA: Seconds = 5.0
+TIMEOUT_MARGIN: Seconds = 5.0
 """The margin that is added to a notifier's own timeout."""
 CREATE_TIMEOUT: Seconds = 30.0
 ATTEMPTS: int = 3
-PAUSE: Seconds = 1.0
+RETRY_DELAY: Seconds = 1.0
 """The delay before the second try. The delay before the third is four times as long."""
-LONGEST_PAUSE: Seconds = 30.0
+MAX_RETRY_DELAY: Seconds = 30.0
 """The longest delay between tries, even if the receiver asks for more."""
-GRACE: Seconds = 5.0
+SHUTDOWN_GRACE: Seconds = 5.0
 """How long a stopping daemon keeps delivering queued messages."""
 
 MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
@@ -127,12 +127,12 @@ class Reports:
 
     # -- submitting ---------------------------------------------------------------------------------------------------
 
-    def run_over(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
+    def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         """Report each event that follows from the outcome of a finished run."""
-        for event in hooks_of(record.outcome, will_retry=will_retry, stopping=self._stopping()):
+        for event in select_hooks(record.outcome, will_retry=will_retry, stopping=self._stopping()):
             self.report(Report(event, job, record, self._hostname))
 
-    def gave_up(self, job: Job, record: RunRecord) -> None:
+    def report_permanent_failure(self, job: Job, record: RunRecord) -> None:
         """Report a permanent failure for a run whose planned retry will not happen."""
         self.report(Report("onPermanentFailure", job, record, self._hostname))
 
@@ -162,7 +162,7 @@ class Reports:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
                 self.announce(QuorumLoss(event.node, event.at, event.reason, self._hostname))
 
-    async def finish(self, grace: Seconds = GRACE) -> None:
+    async def finish(self, grace: Seconds = SHUTDOWN_GRACE) -> None:
         """Deliver queued messages for at most ``grace`` seconds at shutdown, then drop the rest."""
         # Let the bus subscriber queue the last events first.
         await anyio.lowlevel.checkpoint()
@@ -200,7 +200,7 @@ class Reports:
         provided = self._notifiers[name]
         if key not in self._settings:
             try:
-                self._settings[key] = notifier_settings(provided.descriptor, section)
+                self._settings[key] = parse_notifier_settings(provided.descriptor, section)
             except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
                 self._get_counts(name).failed += 1
                 self._log.error("%s: %s could not be told: %s", label, name, _describe_error(error))
@@ -213,8 +213,8 @@ class Reports:
         return target
 
     def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
-        if len(target.queue) >= QUEUE:
-            self._drop(target, target.queue[0], f"{QUEUE} others wait")
+        if len(target.queue) >= QUEUE_LIMIT:
+            self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others wait")
         target.queue.append(entry)
         self._chains.setdefault(entry.chain, deque()).append(entry)
         target.wake.set()
@@ -278,7 +278,7 @@ class Reports:
 
     async def _deliver(self, target: _Target, notifier: Notifier, message: Message) -> None:
         try:
-            deadline = notifier.longest_send + BOUNDED_EXTRA if isinstance(notifier, HasSendTimeout) else SEND_DEADLINE
+            deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
             self._record_failure(target, message, _describe_error(error))
             return
@@ -297,13 +297,13 @@ class Reports:
         self, notifier: Notifier, message: Message, deadline: Seconds, attempt: int
     ) -> tuple[str | None, Seconds | None]:
         """Send once. Return the error (None on success) and the delay before a retry (None for no retry)."""
-        backoff = PAUSE * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
+        backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:
             try:
                 await notifier.send(message)
                 return None, None
             except NotDelivered as error:
-                delay = backoff if error.after is None else min(max(error.after, backoff), LONGEST_PAUSE)
+                delay = backoff if error.after is None else min(max(error.after, backoff), MAX_RETRY_DELAY)
                 return _describe_error(error), delay if error.retry else None
             except OSError as error:
                 return _describe_error(error), backoff

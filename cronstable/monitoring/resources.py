@@ -34,22 +34,22 @@ Sampler: TypeAlias = Callable[[int], "Usage | None"]
 """A blocking function that returns the usage of a process tree, or None if the process is gone."""
 
 
-class Monitoring(Struct, frozen=True):
+class SamplingSettings(Struct, frozen=True):
     """A job's sampling interval in seconds, and the number of samples to keep."""
 
     interval: Seconds = 1.0
     history: int = 120
 
 
-def monitoring_of(keys: Mapping[str, Json]) -> Monitoring | None:
+def parse_sampling(keys: Mapping[str, Json]) -> SamplingSettings | None:
     """Parse the ``monitorResources`` key of a job's raw options. Return None if sampling is off."""
     setting = keys.get("monitorResources")
     if setting is True:
-        return Monitoring()
+        return SamplingSettings()
     if not isinstance(setting, dict) or setting.get("enabled", True) is not True:
         return None
     interval, history = setting.get("interval", 1.0), setting.get("history", 120)
-    return Monitoring(
+    return SamplingSettings(
         float(interval) if isinstance(interval, int | float) else 1.0, history if isinstance(history, int) else 120
     )
 
@@ -108,7 +108,7 @@ class ResourceMonitor(RunObserver):
         return MappingProxyType({run_id: w.total for run_id, w in self._watched.items() if w.total is not None})
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        monitoring = monitoring_of(job.options.raw)
+        monitoring = parse_sampling(job.options.raw)
         if monitoring is not None:
             watched = self._watched[run.key.run_id] = _SampledRun(deque(maxlen=monitoring.history))
             self._tasks.start_soon(self._sample_run, run, monitoring, watched)
@@ -121,7 +121,7 @@ class ResourceMonitor(RunObserver):
         watched.scope.cancel()
         return replace(record, resources=watched.total)
 
-    async def _sample_run(self, run: LiveRun, monitoring: Monitoring, watched: _SampledRun) -> None:
+    async def _sample_run(self, run: LiveRun, monitoring: SamplingSettings, watched: _SampledRun) -> None:
         with watched.scope:
             while True:
                 try:

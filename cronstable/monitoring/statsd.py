@@ -27,7 +27,7 @@ class Target(Struct, frozen=True):
     port: int
 
 
-def target_of(keys: Mapping[str, Json]) -> Target | None:
+def parse_target(keys: Mapping[str, Json]) -> Target | None:
     """Parse the ``statsd`` key of a job's raw options. Return None if it is missing."""
     statsd = keys.get("statsd")
     if not isinstance(statsd, dict):
@@ -38,12 +38,12 @@ def target_of(keys: Mapping[str, Json]) -> Target | None:
     return None
 
 
-def start_figures(prefix: str) -> bytes:
+def encode_start(prefix: str) -> bytes:
     """Build the datagram for the start of a run."""
     return f"{prefix}.start:1|g\n".encode()
 
 
-def end_figures(prefix: str, *, success: bool, duration: Seconds, used: Resources | None = None) -> bytes:
+def encode_end(prefix: str, *, success: bool, duration: Seconds, used: Resources | None = None) -> bytes:
     """Build the datagram for the end of a run. Times are sent in milliseconds."""
     lines = [f"{prefix}.stop:1|g", f"{prefix}.success:{int(success)}|g", f"{prefix}.duration:{duration * 1000:.0f}|ms"]
     if used is not None:
@@ -63,15 +63,15 @@ class Statsd(RunObserver):
         await self._queue.finish(RESOLVE_TIMEOUT)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        target = target_of(job.options.raw)
+        target = parse_target(job.options.raw)
         if target is not None:
-            self._submit(job.name, target, start_figures(target.prefix))
+            self._submit(job.name, target, encode_start(target.prefix))
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
-        target = target_of(job.options.raw)
+        target = parse_target(job.options.raw)
         if target is not None:
             success, duration = record.outcome is Outcome.SUCCESS, record.duration or 0.0
-            datagram = end_figures(target.prefix, success=success, duration=duration, used=record.resources)
+            datagram = encode_end(target.prefix, success=success, duration=duration, used=record.resources)
             self._submit(job.name, target, datagram)
 
     def _submit(self, name: str, target: Target, datagram: bytes) -> None:

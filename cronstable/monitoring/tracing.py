@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.model.occurrence import scheduled_at_text
+from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 if TYPE_CHECKING:
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Span
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
-FLUSH: Seconds = 5.0
+FLUSH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for spans to be exported."""
 
 
-def spans_of(environ: Mapping[str, str], log: logging.Logger) -> RunSpans | None:
+def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans | None:
     """Create the tracer. Return None if no endpoint is set, or with a warning if the SDK is missing."""
     configured = next((name for name in ENDPOINTS if environ.get(name)), None)
     if configured is None or environ.get("OTEL_SDK_DISABLED", "").lower() == "true":
@@ -69,7 +69,7 @@ class RunSpans:
                 "cronstable.run_id": key.run_id,
                 "cronstable.attempt": key.attempt,
                 "cronstable.trigger": key.trigger.value,
-                "cronstable.scheduled_at": scheduled_at_text(key.scheduled_at),
+                "cronstable.scheduled_at": format_scheduled_at(key.scheduled_at),
             },
         )
         self._spans[key.run_id] = span
@@ -97,4 +97,4 @@ class RunSpans:
         # Use a daemon thread, so that a hung collector cannot keep the process from exiting.
         flush = threading.Thread(target=self._provider.shutdown, name="cronstable-otel", daemon=True)
         flush.start()
-        flush.join(FLUSH)
+        flush.join(FLUSH_TIMEOUT)

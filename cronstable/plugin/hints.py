@@ -47,12 +47,12 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
 """The distribution that owns each dotted key path."""
 
 
-def provider(kind: str, name: str) -> str | None:
+def find_provider(kind: str, name: str) -> str | None:
     """Return the distribution that provides the backend or notifier ``name``, or None if it is unknown."""
     return PROVIDERS.get((kind, name))
 
 
-def path_provider(path: str) -> str | None:
+def find_path_provider(path: str) -> str | None:
     """Return the distribution that owns the dotted key ``path``, or None if it is unknown."""
     return PATHS.get(path)
 

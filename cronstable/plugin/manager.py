@@ -120,7 +120,7 @@ class Plugins:
                 hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
                 yield plugin, Problem(path=(), message=failed, hint=hint)
 
-    def warnings(self) -> Iterator[str]:
+    def list_warnings(self) -> Iterator[str]:
         """Yield a warning for each broken plugin and each unknown name in CRONSTABLE_DISABLED_PLUGINS."""
         for health in self.health:
             if health.error is not None:
@@ -128,12 +128,12 @@ class Plugins:
         for name in self.unknown_disabled:
             yield f"{DISABLED_VARIABLE} names {name!r}, which no installed plugin is called"
 
-    def why_missing(self, kind: str, name: str) -> str | None:
+    def explain_missing(self, kind: str, name: str) -> str | None:
         """Explain why no plugin provides ``name``, for use in an error message. Return None if no reason is known.
 
         ``kind`` is a kind from ``PluginHealth.provides``, or ``KEY`` if ``name`` is a dotted key path.
         """
-        known = hints.path_provider(name) if kind == KEY else hints.provider(kind, name)
+        known = hints.find_path_provider(name) if kind == KEY else hints.find_provider(kind, name)
         broken = [health for health in self.health if health.error is not None]
         for health in broken:
             if f"{kind}:{name}" in health.provides or health.plugin.distribution == known:

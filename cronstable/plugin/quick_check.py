@@ -34,7 +34,7 @@ _TYPE_NAMES: Final[Mapping[type, set[str]]] = {
 _URI: Final = re.compile(r"https?://[A-Za-z0-9./_-]+")
 
 
-def surely_valid(value: object, schema: object) -> bool:
+def is_surely_valid(value: object, schema: object) -> bool:
     """Return True only if jsonschema would accept ``value``. ``schema`` must be a valid schema."""
     if schema is True:
         return True
@@ -49,7 +49,7 @@ def surely_valid(value: object, schema: object) -> bool:
             return _is_valid_object(value, schema)
         case list():
             items = schema.get("items", True)
-            return _has_allowed_length(value, schema, "Items") and all(surely_valid(item, items) for item in value)
+            return _has_allowed_length(value, schema, "Items") and all(is_surely_valid(item, items) for item in value)
         case str():
             pattern = schema.get("pattern")
             return _has_allowed_length(value, schema, "Length") and (
@@ -78,7 +78,7 @@ def _is_valid_object(value: dict[Any, object], schema: JsonSchema) -> bool:
     properties, extra = schema.get("properties", {}), schema.get("additionalProperties", True)
     if not all(name in value for name in schema.get("required", ())):
         return False
-    return all(surely_valid(child, properties.get(key, extra)) for key, child in value.items())
+    return all(is_surely_valid(child, properties.get(key, extra)) for key, child in value.items())
 
 
 def _has_allowed_length(value: list[object] | str, schema: JsonSchema, suffix: str) -> bool:

@@ -22,7 +22,7 @@ from cronstable.plugin.descriptors import (
     StateStoreBackend,
 )
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.quick_check import is_surely_a_schema, surely_valid
+from cronstable.plugin.quick_check import is_surely_a_schema, is_surely_valid
 
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 _TARGET = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*:[A-Za-z_]\w*(\.[A-Za-z_]\w*)*")
@@ -58,7 +58,9 @@ def check(descriptor: Descriptor) -> None:
 def validate_schemas(descriptor: Descriptor) -> None:
     """Check that a descriptor's schemas are valid, self-contained and matched by their examples."""
     for where, schema in list_schemas(descriptor):
-        if is_surely_a_schema(schema) and all(surely_valid(example, schema) for example in schema.get("examples", ())):
+        if is_surely_a_schema(schema) and all(
+            is_surely_valid(example, schema) for example in schema.get("examples", ())
+        ):
             continue
         _validate_with_jsonschema(where, schema)
 

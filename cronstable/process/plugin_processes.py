@@ -74,7 +74,7 @@ class HostProcesses:
         for signum, timeout in ((signal.SIGTERM, KILL_TIMEOUT), (signal.SIGKILL, EXIT_TIMEOUT)):
             process.signal_group(signum)
             with anyio.move_on_after(timeout):
-                while process.group_alive():
+                while process.is_group_alive():
                     await self._clock.sleep(POLL_INTERVAL)
 
 

@@ -11,13 +11,13 @@ from typing import Protocol
 class ProcessTable(Protocol):
     """Access to processes that an earlier daemon started."""
 
-    def mark(self, pid: int) -> str | None:
+    def identify(self, pid: int) -> str | None:
         """Return a token that distinguishes this process from later ones with the same pid, or None if it exited."""
 
     def signal_group(self, pid: int, number: int) -> None:
         """Send a signal to the process group ``pid``. Do nothing if the group does not exist."""
 
-    def group_lives(self, pid: int) -> bool:
+    def is_group_alive(self, pid: int) -> bool:
         """Return True if the process group ``pid`` still has a member."""
 
 
@@ -28,7 +28,7 @@ class ProcTable:
         self._root = root
         self._boot_id: str | None = None
 
-    def mark(self, pid: int) -> str | None:
+    def identify(self, pid: int) -> str | None:
         fields = read_stat(pid, self._root)
         if len(fields) < 20 or fields[0] in (b"Z", b"X"):
             return None
@@ -43,7 +43,7 @@ class ProcTable:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, number)
 
-    def group_lives(self, pid: int) -> bool:
+    def is_group_alive(self, pid: int) -> bool:
         try:
             with suppress(PermissionError):
                 os.killpg(pid, 0)

@@ -16,7 +16,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import TaskStatus
 
-from cronstable.model.clock import Clock, Seconds, until_next
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.process.process_table import read_stat
 
 ZOMBIE_TIMEOUT: Seconds = 2.0
@@ -57,7 +57,7 @@ class Reaper:
             if sys.platform != "linux":
                 return
             while not self._has_unknown_child():
-                await self._clock.sleep(until_next(SCAN_INTERVAL, self._clock.now()))
+                await self._clock.sleep(time_until_next_tick(SCAN_INTERVAL, self._clock.now()))
             if not needed():
                 return
         await self.run()

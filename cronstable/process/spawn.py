@@ -66,9 +66,9 @@ class Process(Protocol):
 
     @property
     def direct(self) -> bool:
-        """True if the command is already running, so that there is no need to await ``started``."""
+        """True if the command is already running, so that there is no need to await ``wait_started``."""
 
-    async def started(self) -> None:
+    async def wait_started(self) -> None:
         """Wait until the exec helper has executed the command. Raise SpawnFailed if it could not."""
 
     async def wait(self) -> int | None:
@@ -83,7 +83,7 @@ class Process(Protocol):
     def signal_group(self, signum: int) -> None:
         """Send a signal to the process group. Do nothing if the group is empty."""
 
-    def group_alive(self) -> bool:
+    def is_group_alive(self) -> bool:
         """Return True if any process of the group is still running. Zombies do not count."""
 
     def renice(self, nice: int) -> None:
@@ -107,7 +107,7 @@ class PosixSpawner:
         self._pidfd_open = pidfd_open
         self._unreaped: dict[int, PosixProcess] = {}
 
-    def owned(self) -> frozenset[int]:
+    def get_owned_pids(self) -> frozenset[int]:
         """Return the pids that this spawner will reap itself."""
         return frozenset(self._unreaped)
 
@@ -258,7 +258,7 @@ class PosixProcess:
     def direct(self) -> bool:
         return self._status is None
 
-    async def started(self) -> None:
+    async def wait_started(self) -> None:
         if self._status is None:
             return
         answer = b""
@@ -285,7 +285,7 @@ class PosixProcess:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self.pid, signum)
 
-    def group_alive(self) -> bool:
+    def is_group_alive(self) -> bool:
         return not self._exited.is_set() or any(
             pid != self.pid and _is_running_in(self.pid, pid) for pid in _list_pids()
         )

@@ -9,7 +9,7 @@ import pwd
 from msgspec import Struct
 
 
-class IdentityError(Exception):
+class UserSwitchError(Exception):
     """The job cannot run as its configured user or group."""
 
 
@@ -25,13 +25,13 @@ class ProcessUser(Struct, frozen=True):
     variables: tuple[tuple[str, str], ...] = ()
 
 
-def resolve_identity(user: str | int | None, group: str | int | None, *, effective_uid: int) -> ProcessUser:
+def resolve_process_user(user: str | int | None, group: str | int | None, *, effective_uid: int) -> ProcessUser:
     """Look up ``user`` and ``group``. This can block, because account databases may be on the network.
 
     Raise IdentityError if the daemon is not root or a name is unknown. There is no fallback to another user.
     """
     if effective_uid != 0:
-        raise IdentityError(
+        raise UserSwitchError(
             f"user/group: only root may switch, and the daemon runs as uid {effective_uid}; "
             "run the daemon as root, or remove the keys from the job"
         )
@@ -39,20 +39,20 @@ def resolve_identity(user: str | int | None, group: str | int | None, *, effecti
         gid = None if group is None else _resolve_group(group)
         if user is None:
             if gid is None:
-                raise IdentityError("neither user nor group is given")
+                raise UserSwitchError("neither user nor group is given")
             return ProcessUser(None, gid, (gid,))
         return _resolve_user(user, gid)
     except OSError as error:
-        raise IdentityError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
+        raise UserSwitchError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
 
 
 def _resolve_user(user: str | int, gid: int | None) -> ProcessUser:
     entry = _find_account(user)
     if entry is None:
         if not isinstance(user, int):
-            raise IdentityError(f"user: there is no user {user!r} on this host")
+            raise UserSwitchError(f"user: there is no user {user!r} on this host")
         if gid is None:
-            raise IdentityError(f"user: uid {user} has no account on this host, so group is needed as well")
+            raise UserSwitchError(f"user: uid {user} has no account on this host, so group is needed as well")
         return ProcessUser(user, gid, (gid,))
     primary = entry.pw_gid if gid is None else gid
     variables = (("HOME", entry.pw_dir), ("LOGNAME", entry.pw_name), ("USER", entry.pw_name))
@@ -72,4 +72,4 @@ def _resolve_group(group: str | int) -> int:
     try:
         return grp.getgrnam(group).gr_gid
     except KeyError:
-        raise IdentityError(f"group: there is no group {group!r} on this host") from None
+        raise UserSwitchError(f"group: there is no group {group!r} on this host") from None

@@ -13,12 +13,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.fingerprint import job_digest
+from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
-from cronstable.retry.record_log import RetryLog, retry_stream, voided
-from cronstable.retry.rules.ownership import Taken, Written, hand_over, take, take_alone
+from cronstable.retry.record_log import RetryLog, get_retry_stream, list_revoked_tokens
+from cronstable.retry.rules.ownership import LaunchVerdict, WriteResult, hand_over, take, take_without_lock
 from cronstable.retry.rules.policy import RetrySequence
-from cronstable.retry.rules.records import Handoff, Pending, Place, Settled, Settling, in_microseconds
+from cronstable.retry.rules.records import (
+    Handoff,
+    Pending,
+    PlannedAttempt,
+    Settled,
+    SettleReason,
+    round_to_microseconds,
+)
 from cronstable.system.background_tasks import BackgroundTasks
 
 LOCK_RETRY_DELAY: Final[Seconds] = 5.0
@@ -81,25 +88,25 @@ class SavedRetries:
         if previous is not None and not previous.taken:
             return
         now = self._clock.now()
-        place = Place(
+        place = PlannedAttempt(
             wait.attempt,
             sequence.first.run_id,
             sequence.first.scheduled_at,
-            job_digest(job),
-            in_microseconds(now.wall + max(0.0, wait.due - now.boot)),
-            in_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
+            hash_job(job),
+            round_to_microseconds(now.wall + max(0.0, wait.due - now.boot)),
+            round_to_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
         )
-        voids = () if previous is None else voided(previous.pending, previous.tries)
+        voids = () if previous is None else list_revoked_tokens(previous.pending, previous.tries)
         if previous is not None:
             self._unconfirmed.pop(job.name, None)
         retry_log = self._retry_log
         pending = Pending(
-            place, retry_log.node(), retry_log.token(), retry_log.wall(), boot_id=self.boot_id, voids=voids
+            place, retry_log.node(), retry_log.make_token(), retry_log.read_time(), boot_id=self.boot_id, voids=voids
         )
         entry = self._entries[job.name] = _SavedRetry(pending)
         self._background.start(partial(self._write_pending, job.name, entry))
 
-    def close(self, name: str, why: Settling | None) -> None:
+    def close(self, name: str, why: SettleReason | None) -> None:
         """Record why a job's retry is no longer pending.
 
         ``why`` is None at shutdown. The retry then stays in the store, or is put back if it was taken but not started.
@@ -110,7 +117,7 @@ class SavedRetries:
         if why is not None:
             if not entry.taken:
                 self._background.start(
-                    partial(self._settle, name, entry, self._retry_log.settled(why, entry.pending.place))
+                    partial(self._settle, name, entry, self._retry_log.make_closing_record(why, entry.pending.place))
                 )
         elif entry.taken:
             self._put_back(name, entry)
@@ -118,8 +125,8 @@ class SavedRetries:
             entry.put_back = entry.taking
 
     def _put_back(self, name: str, entry: _SavedRetry) -> None:
-        voids = voided(entry.pending, entry.tries)
-        self._retry_log.write(name, replace(entry.pending, token=self._retry_log.token(), voids=voids))
+        voids = list_revoked_tokens(entry.pending, entry.tries)
+        self._retry_log.write(name, replace(entry.pending, token=self._retry_log.make_token(), voids=voids))
 
     def is_taking(self, name: str) -> bool:
         """Return True while the job's due attempt is being taken from the store."""
@@ -145,16 +152,16 @@ class SavedRetries:
     def try_hand_over(self, job: Job) -> bool:
         """Leave the attempt to the job's new owner. Return False if that node could not find it in the store."""
         entry = self._entries.get(job.name)
-        if entry is None or entry.taking or not self._retry_log.moves(job.name):
+        if entry is None or entry.taking or not self._retry_log.can_move(job.name):
             return False
         del self._entries[job.name]
         retry_log = self._retry_log
         record = Handoff(
             entry.pending.place,
             retry_log.node(),
-            retry_log.token(),
-            retry_log.wall(),
-            voided(entry.pending, entry.tries),
+            retry_log.make_token(),
+            retry_log.read_time(),
+            list_revoked_tokens(entry.pending, entry.tries),
         )
         self._background.start(partial(self._hand_over, job.name, entry, record))
         return True
@@ -176,65 +183,65 @@ class SavedRetries:
     # -- store operations, serialized per job -------------------------------------------------------------------------
 
     async def _write_pending(self, name: str, entry: _SavedRetry) -> None:
-        async with self._retry_log.turn(name):
-            if self._retry_log.state.lease(retry_stream(name)) is None:
+        async with self._retry_log.get_lock(name):
+            if self._retry_log.state.lease(get_retry_stream(name)) is None:
                 # The store is not open. Queue the write until it is.
                 self._retry_log.write(name, entry.pending)
             else:
                 entry.landed = await self._retry_log.append(name, entry.pending)
 
     async def _take(self, name: str, entry: _SavedRetry) -> None:
-        launched = self._retry_log.settled(Settling.LAUNCHED, entry.pending.place)
-        written: list[Written] = []
-        async with self._retry_log.turn(name):
+        launched = self._retry_log.make_closing_record(SettleReason.LAUNCHED, entry.pending.place)
+        written: list[WriteResult] = []
+        async with self._retry_log.get_lock(name):
             if self._entries.get(name) is not entry:
                 return
             closed = self._retry_log.state.fail_closed
             move = (
                 take(entry.pending, launched, tries=entry.tries, landed=entry.landed, fail_closed=closed)
-                if self._retry_log.moves(name)
-                else take_alone(launched, fail_closed=closed)
+                if self._retry_log.can_move(name)
+                else take_without_lock(launched, fail_closed=closed)
             )
-            taken = await self._retry_log.drive(name, move, written)
+            taken = await self._retry_log.execute(name, move, written)
             entry.tries = (*entry.tries, launched)
             entry.taking = False
         if self._entries.get(name) is not entry:
-            if entry.put_back and taken is Taken.GO:
+            if entry.put_back and taken is LaunchVerdict.GO:
                 self._put_back(name, entry)
             return
         match taken:
-            case Taken.GO:
+            case LaunchVerdict.GO:
                 entry.taken = True
-                if Written.YES not in written:
+                if WriteResult.YES not in written:
                     # The attempt starts without confirmation. Queue its record for when the store returns.
                     self._unconfirmed[name] = launched
                     self._retry_log.write(name, launched)
                 self._retries().wake()
-            case Taken.LATER:
+            case LaunchVerdict.LATER:
                 self._retries().defer_attempt(name)
-            case Taken.GONE:
+            case LaunchVerdict.GONE:
                 del self._entries[name]
                 self._retries().drop_attempt(name)
             case _:
                 assert_never(taken)
 
     async def _settle(self, name: str, entry: _SavedRetry, record: Settled) -> None:
-        async with self._retry_log.turn(name):
-            if not entry.landed or not self._retry_log.moves(name):
+        async with self._retry_log.get_lock(name):
+            if not entry.landed or not self._retry_log.can_move(name):
                 await self._retry_log.append(name, record)
                 return
             for _ in range(CLOSE_TRIES):
-                written: list[Written] = []
-                await self._retry_log.drive(name, hand_over(entry.pending, record, entry.tries), written)
-                tail = None if written else await self._retry_log.tail(name)
+                written: list[WriteResult] = []
+                await self._retry_log.execute(name, hand_over(entry.pending, record, entry.tries), written)
+                tail = None if written else await self._retry_log.read_tail(name)
                 if written or (tail is not None and tail.newest != entry.pending):
                     return
                 # Another node holds the lock.
                 await self._clock.sleep(LOCK_RETRY_DELAY)
 
     async def _hand_over(self, name: str, entry: _SavedRetry, record: Handoff) -> None:
-        async with self._retry_log.turn(name):
-            await self._retry_log.drive(name, hand_over(entry.pending, record, entry.tries), [])
+        async with self._retry_log.get_lock(name):
+            await self._retry_log.execute(name, hand_over(entry.pending, record, entry.tries), [])
 
 
 def _is_same_attempt(record: Pending, attempt: int, first_run_id: str) -> bool:

@@ -14,32 +14,32 @@ from cronstable.model.job import ClusterPolicy, Job
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
 from cronstable.retry.rules.ownership import (
-    ASK_WITHIN,
     LOCK_TTL,
-    Answered,
-    Ask,
-    Locked,
-    Look,
+    REQUEST_TIMEOUT,
+    LockResult,
+    ReadTail,
+    StoreAnswer,
+    StoreRequest,
     Tail,
     Unlock,
     Write,
-    Written,
+    WriteResult,
 )
 from cronstable.retry.rules.ownership import Lock as AskLock
 from cronstable.retry.rules.records import (
     Handoff,
     Pending,
-    Place,
+    PlannedAttempt,
     RetryRecord,
     Settled,
-    Settling,
+    SettleReason,
     decode,
     encode,
-    in_microseconds,
+    round_to_microseconds,
 )
 from cronstable.state.client import StateClient
 from cronstable.state.locks import Busy, Lock, StoreLeases
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
 SHARED_RECORDS_KEPT: Final = 64
 """The number of records kept for a job that runs on every node. All nodes write to the same stream."""
@@ -80,12 +80,12 @@ class RetryLog:
         self._leases = StoreLeases(find=state.lease, clock=clock, ids=ids, log=log, node=node)
         self._locks: dict[str, anyio.Lock] = {}
 
-    def turn(self, name: str) -> anyio.Lock:
+    def get_lock(self, name: str) -> anyio.Lock:
         """Return the lock that serializes this process's store operations on one job."""
         return self._locks.setdefault(name, anyio.Lock())
 
     @property
-    def resumes(self) -> bool:
+    def supports_takeover(self) -> bool:
         """True if retries can move between nodes, which needs a shared store and a running election."""
         try:
             return self.state.shared and self._cluster.elects and self._cluster.view() is not None
@@ -101,68 +101,76 @@ class RetryLog:
             and not job.schedule.reboot
         )
 
-    def moves(self, name: str) -> bool:
+    def can_move(self, name: str) -> bool:
         """Return True if the job's retries can move to another node now."""
         job = self._jobs().get(name)
-        return job is not None and self.resumes and self.is_movable(job)
+        return job is not None and self.supports_takeover and self.is_movable(job)
 
     # -- records ------------------------------------------------------------------------------------------------------
 
-    async def tail(self, name: str) -> Tail | None:
+    async def read_tail(self, name: str) -> Tail | None:
         """Return the latest records of a job, or None if the store did not answer."""
-        rows = await self.state.read(retry_stream(name), limit=self._get_retention(name))
+        rows = await self.state.read(get_retry_stream(name), limit=self._get_retention(name))
         return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
 
-    async def newest(self, name: str) -> RetryRecord | None:
+    async def read_newest(self, name: str) -> RetryRecord | None:
         """Return the newest record of a job, or None if it is missing or cannot be read."""
-        rows = await self.state.read(retry_stream(name), limit=1)
+        rows = await self.state.read(get_retry_stream(name), limit=1)
         return decode(rows[-1]) if rows else None
 
     async def append(self, name: str, record: RetryRecord) -> bool:
         """Append a record, and return True if the store confirmed it."""
-        stream_name = retry_stream(name)
+        stream_name = get_retry_stream(name)
         return await self.state.append(WriteKind.RETRY, stream_name, encode(record), keep=self._get_retention(name))
 
     def write(self, name: str, record: RetryRecord) -> None:
         """Queue a record without waiting for the store."""
-        self.state.write(WriteKind.RETRY, retry_stream(name), encode(record), keep=self._get_retention(name))
+        self.state.write(WriteKind.RETRY, get_retry_stream(name), encode(record), keep=self._get_retention(name))
 
     def _get_retention(self, name: str) -> int:
         job = self._jobs().get(name)
         alone = job is not None and self.state.shared and not self.is_movable(job)
-        return SHARED_RECORDS_KEPT if alone else KEEP[WriteKind.RETRY]
+        return SHARED_RECORDS_KEPT if alone else RECORDS_KEPT[WriteKind.RETRY]
 
-    def settled(self, reason: Settling, place: Place) -> Settled:
+    def make_closing_record(self, reason: SettleReason, place: PlannedAttempt) -> Settled:
         """Build a record that closes an attempt."""
-        return Settled(reason, self.node(), self.token(), self.wall(), place.attempt, place.first_run_id)
+        return Settled(reason, self.node(), self.make_token(), self.read_time(), place.attempt, place.first_run_id)
 
-    def token(self) -> str:
+    def make_token(self) -> str:
         """Return a unique token for a new record."""
         return self._ids.token(8)
 
-    def wall(self) -> float:
+    def read_time(self) -> float:
         """Return the wall time, rounded to the precision of the records."""
-        return in_microseconds(self._clock.now().wall)
+        return round_to_microseconds(self._clock.now().wall)
 
     # -- moves --------------------------------------------------------------------------------------------------------
 
-    async def drive(self, name: str, operation: Generator[Ask, Answered, T], written: list[Written]) -> T:
+    async def execute(
+        self, name: str, operation: Generator[StoreRequest, StoreAnswer, T], written: list[WriteResult]
+    ) -> T:
         """Run an ownership operation against the store. The result of each write is appended to ``written``."""
         held: Lock | None = None
-        answer: Answered = None
+        answer: StoreAnswer = None
         try:
             request = next(operation)
             while True:
                 match request:
                     case AskLock():
-                        found = await self._leases.lock(stream("retry-claim", name), LOCK_TTL)
+                        found = await self._leases.lock(make_stream_name("retry-claim", name), LOCK_TTL)
                         held = found if isinstance(found, Lock) else None
-                        answer = Locked.YES if held else Locked.BUSY if isinstance(found, Busy) else Locked.UNKNOWN
-                    case Look():
-                        answer = await self.tail(name)
+                        answer = (
+                            LockResult.YES
+                            if held
+                            else LockResult.BUSY
+                            if isinstance(found, Busy)
+                            else LockResult.UNKNOWN
+                        )
+                    case ReadTail():
+                        answer = await self.read_tail(name)
                     case Write(record, locked):
                         answer = await self._send(name, record, held, locked=locked)
-                        if answer is not Written.NOT_SENT:
+                        if answer is not WriteResult.NOT_SENT:
                             written.append(answer)
                     case Unlock():
                         answer = None
@@ -175,23 +183,23 @@ class RetryLog:
             result: T = end.value
             return result
 
-    async def _send(self, name: str, record: RetryRecord, held: Lock | None, *, locked: bool) -> Written:
-        if locked and (held is None or self._clock.now().boot + ASK_WITHIN > held.until):
-            return Written.NOT_SENT
-        return Written.YES if await self.append(name, record) else Written.UNKNOWN
+    async def _send(self, name: str, record: RetryRecord, held: Lock | None, *, locked: bool) -> WriteResult:
+        if locked and (held is None or self._clock.now().boot + REQUEST_TIMEOUT > held.until):
+            return WriteResult.NOT_SENT
+        return WriteResult.YES if await self.append(name, record) else WriteResult.UNKNOWN
 
 
-def retry_stream(name: str) -> str:
+def get_retry_stream(name: str) -> str:
     """Return the name of a job's retry stream."""
-    return stream("retries", name)
+    return make_stream_name("retries", name)
 
 
-def newest_of(records: Iterable[RetryRecord], node: str) -> RetryRecord | None:
+def find_newest_by_node(records: Iterable[RetryRecord], node: str) -> RetryRecord | None:
     """Return the newest record that ``node`` wrote."""
     own = [r for r in records if (r.from_host if isinstance(r, Handoff) else r.host) == node]
     return own[-1] if own else None
 
 
-def voided(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
+def list_revoked_tokens(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
     """Return the tokens of the "launched" records that must be revoked to make an attempt pending again."""
     return (*pending.voids, *(record.token for record in tries))

@@ -10,9 +10,9 @@ from typing import Protocol, assert_never
 import anyio
 
 from cronstable.election.manager import ClusterManager
-from cronstable.model.clock import Clock, EpochSeconds, Seconds, until_next
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.fingerprint import job_digest
+from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
 from cronstable.retry.persistence import SavedRetries
@@ -20,6 +20,7 @@ from cronstable.retry.rules.policy import (
     Abandon,
     Action,
     Admitted,
+    AlreadyClaimed,
     Answer,
     Arm,
     Defer,
@@ -34,13 +35,12 @@ from cronstable.retry.rules.policy import (
     RetryEvent,
     RetrySequence,
     Settled,
-    Spent,
     Succeeded,
-    moved,
-    retry_policy,
+    has_job_moved,
+    read_retry_policy,
     step,
 )
-from cronstable.retry.rules.records import Settling
+from cronstable.retry.rules.records import SettleReason
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.scheduler.scheduler import Scheduler
@@ -52,8 +52,8 @@ MAX_SLEEP: Seconds = 60.0
 class RunReports(Protocol):
     """The part of ``Reports`` that sends the results of runs. Its methods neither block nor raise."""
 
-    def run_over(self, job: Job, record: RunRecord, *, will_retry: bool) -> None: ...
-    def gave_up(self, job: Job, record: RunRecord) -> None: ...
+    def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None: ...
+    def report_permanent_failure(self, job: Job, record: RunRecord) -> None: ...
 
 
 class RetryClaimer(Protocol):
@@ -63,12 +63,12 @@ class RetryClaimer(Protocol):
     def forget_retries(self, job: str) -> None: ...
 
 
-_END_MESSAGES: Mapping[Settling, str] = MappingProxyType(
+_END_MESSAGES: Mapping[SettleReason, str] = MappingProxyType(
     {
-        Settling.JOB_REMOVED: "the job was removed",
-        Settling.DISABLED: "the job was disabled",
-        Settling.CONFIG_CHANGED: "the job was changed",
-        Settling.CANCELLED: "cancelled",
+        SettleReason.JOB_REMOVED: "the job was removed",
+        SettleReason.DISABLED: "the job was disabled",
+        SettleReason.CONFIG_CHANGED: "the job was changed",
+        SettleReason.CANCELLED: "cancelled",
     }
 )
 
@@ -116,7 +116,7 @@ class Retries(RunObserver):
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
         """Begin a new sequence for a scheduled run. A manual run joins the existing sequence."""
-        policy = retry_policy(job.options.raw)
+        policy = read_retry_policy(job.options.raw)
         if not policy.allows(1) and job.name not in self._sequences:
             # The common case: a job without retries needs no sequence.
             return
@@ -131,7 +131,7 @@ class Retries(RunObserver):
     def on_denied(self, job: Job, key: RunKey, decision: Decision) -> None:
         """Try a refused attempt again later, unless the job is disabled or has moved to another node."""
         if decision.reason in (Reason.STOPPING, Reason.DISABLED):
-            self._end_sequence(job.name, Settling.DISABLED if decision.reason is Reason.DISABLED else None)
+            self._end_sequence(job.name, SettleReason.DISABLED if decision.reason is Reason.DISABLED else None)
         elif key.trigger is Trigger.RETRY:
             answer = self._check_gate(job)[0]
             if answer is not Answer.MOVED or not self._try_hand_over(job, key.attempt):
@@ -150,7 +150,7 @@ class Retries(RunObserver):
         if self._reports is not None and not (stopping and record.outcome is Outcome.FAILURE):
             sequence = self._sequences.get(job.name)
             again = record.outcome is Outcome.FAILURE and sequence is not None and sequence.waiting is not None
-            self._reports.run_over(job, record, will_retry=again)
+            self._reports.report_result(job, record, will_retry=again)
 
     def _apply_outcome(self, job: Job, record: RunRecord) -> None:
         match record.outcome:
@@ -164,7 +164,7 @@ class Retries(RunObserver):
 
     # -- ending a sequence --------------------------------------------------------------------------------------------
 
-    def reloaded(self) -> None:
+    def drop_changed_jobs(self) -> None:
         """Give up the retries of jobs that a reload removed, disabled or changed."""
         for name, job in tuple(self._jobs.items()):
             change = self._detect_change(job)
@@ -174,7 +174,7 @@ class Retries(RunObserver):
     def cancel(self, name: str) -> bool:
         """Cancel a job's retries. Return True if one was pending."""
         waiting = name in self._pending
-        self._end_sequence(name, Settling.CANCELLED)
+        self._end_sequence(name, SettleReason.CANCELLED)
         return waiting
 
     def stop(self) -> None:
@@ -182,28 +182,28 @@ class Retries(RunObserver):
         for name in tuple(self._sequences):
             self._end_sequence(name, None)
 
-    def _give_up(self, name: str, change: Settling | None) -> None:
+    def _give_up(self, name: str, change: SettleReason | None) -> None:
         failed = self._failed.get(name) if name in self._pending else None
         self._end_sequence(name, change)
         if failed is not None and self._reports is not None:
-            self._reports.gave_up(*failed)
+            self._reports.report_permanent_failure(*failed)
 
-    def _end_sequence(self, name: str, why: Settling | None) -> None:
+    def _end_sequence(self, name: str, why: SettleReason | None) -> None:
         """End a job's sequence. ``why`` is None at shutdown."""
         if name in self._pending:
             text = _END_MESSAGES[why] if why is not None else "the daemon is stopping"
             self._log.info("job %s: retry %d will not be made (%s)", name, self._pending[name].attempt, text)
         self._step(name, Settled(), why)
 
-    def _detect_change(self, job: Job) -> Settling | None:
+    def _detect_change(self, job: Job) -> SettleReason | None:
         """Return how the configured job differs from ``job``, or None if it is the same."""
         current = self._scheduler.jobs.get(job.name)
         if current is None:
-            return Settling.JOB_REMOVED
+            return SettleReason.JOB_REMOVED
         if not current.options.enabled:
-            return Settling.DISABLED
-        same = current is job or job_digest(current) == job_digest(job)
-        return None if same else Settling.CONFIG_CHANGED
+            return SettleReason.DISABLED
+        same = current is job or hash_job(current) == hash_job(job)
+        return None if same else SettleReason.CONFIG_CHANGED
 
     # -- saved retries ------------------------------------------------------------------------------------------------
 
@@ -241,7 +241,7 @@ class Retries(RunObserver):
             for name in tuple(self._sequences):
                 if self._is_due(name, now):
                     # Record deferred run ends first, because one of them may end the sequence.
-                    self._launcher.ends.settle(name)
+                    self._launcher.ends.flush(name)
                     if self._is_due(name, now):
                         self._start_attempt(name, self._sequences[name])
             with anyio.CancelScope() as self._sleep:
@@ -263,7 +263,7 @@ class Retries(RunObserver):
             if sequence.waiting is not None and not self._is_taking(name)
         ]
         now = self._clock.now()
-        return min(min(dues, default=float("inf")) - now.boot, until_next(MAX_SLEEP, now))
+        return min(min(dues, default=float("inf")) - now.boot, time_until_next_tick(MAX_SLEEP, now))
 
     def _is_taking(self, name: str) -> bool:
         return self._saved is not None and self._saved.is_taking(name)
@@ -277,7 +277,7 @@ class Retries(RunObserver):
         answer, decision = self._check_gate(job)
         if answer is Answer.GO and self._saved is not None and self._saved.enabled:
             # Check for overlap first, to avoid taking the attempt from the store only to put it back.
-            if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._launcher.occupied(name):
+            if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._launcher.is_active(name):
                 answer = Answer.NOT_NOW
             elif not self._saved.may_start(name):
                 return
@@ -309,15 +309,15 @@ class Retries(RunObserver):
         """Return True if the claims driver takes over the launch of this attempt."""
         return self._claimer is not None and self._claimer.retry(job, scheduled_at, attempt, first_run_id)
 
-    def refused(self, name: str) -> None:
+    def on_claim_refused(self, name: str) -> None:
         """Postpone an attempt that could not be claimed."""
         self._step(name, Refused(None, Answer.NOT_NOW))
 
-    def spent(self, name: str) -> None:
+    def on_already_claimed(self, name: str) -> None:
         """Move past an attempt that an earlier leader has already claimed."""
         failed = self._failed.get(name)
-        if isinstance(self._step(name, Spent()), GiveUp) and failed is not None and self._reports is not None:
-            self._reports.gave_up(*failed)
+        if isinstance(self._step(name, AlreadyClaimed()), GiveUp) and failed is not None and self._reports is not None:
+            self._reports.report_permanent_failure(*failed)
 
     def _try_hand_over(self, job: Job, attempt: int) -> bool:
         """Leave the retry to the job's new owner. Return False if it cannot be handed over."""
@@ -333,14 +333,14 @@ class Retries(RunObserver):
         if decision.verdict is Verdict.RUN:
             return Answer.GO, decision
         try:
-            has_moved = self._cluster.elects and moved(job.name, self._cluster.view())
+            has_moved = self._cluster.elects and has_job_moved(job.name, self._cluster.view())
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate has logged its failure
             has_moved = False
         return (Answer.MOVED if has_moved and decision.reason is not Reason.PAUSED else Answer.NOT_NOW), decision
 
     # -- state changes ------------------------------------------------------------------------------------------------
 
-    def _step(self, name: str, event: RetryEvent, why: Settling | None = None) -> Action:
+    def _step(self, name: str, event: RetryEvent, why: SettleReason | None = None) -> Action:
         before = self._sequences.get(name)
         sequence, action = step(before, event, self._clock.now().boot)
         self._persist(name, before, sequence, why or _get_end_reason(event, action))
@@ -357,7 +357,7 @@ class Retries(RunObserver):
         return action
 
     def _persist(
-        self, name: str, before: RetrySequence | None, sequence: RetrySequence | None, why: Settling | None
+        self, name: str, before: RetrySequence | None, sequence: RetrySequence | None, why: SettleReason | None
     ) -> None:
         """Save a pending attempt, or close the saved attempt of a sequence that has ended."""
         if self._saved is None:
@@ -395,7 +395,7 @@ class Retries(RunObserver):
                 key = RunKey("", name, scheduled_at, attempt, Trigger.RETRY)
                 why = "the retry was abandoned: another node owns the job now"
                 now = self._clock.now().wall
-                self._launcher.remember(RunRecord(key, Outcome.CANCELLED, None, None, now, None, fail_reason=why))
+                self._launcher.add_row(RunRecord(key, Outcome.CANCELLED, None, None, now, None, fail_reason=why))
             case GiveUp() if before is not None and before.attempt:
                 self._log.warning("job %s: failed for good after %d retries", name, before.attempt)
             case GiveUp() | Nothing() | Relaunch():
@@ -404,19 +404,19 @@ class Retries(RunObserver):
                 assert_never(action)
 
 
-def _get_end_reason(event: RetryEvent, action: Action) -> Settling | None:
+def _get_end_reason(event: RetryEvent, action: Action) -> SettleReason | None:
     """Return the reason to store when a sequence ends or is replaced."""
     if isinstance(action, Abandon):
-        return Settling.OWNER_MOVED
+        return SettleReason.OWNER_MOVED
     match event:
         case Admitted():
-            return Settling.SUPERSEDED
+            return SettleReason.SUPERSEDED
         case Succeeded():
-            return Settling.SUCCEEDED
-        case Failed() | Spent():
-            return Settling.EXHAUSTED
+            return SettleReason.SUCCEEDED
+        case Failed() | AlreadyClaimed():
+            return SettleReason.EXHAUSTED
         case Dropped() | Refused() | Due():
-            return Settling.CANCELLED
+            return SettleReason.CANCELLED
         case Resumed() | Settled():
             return None
         case _:

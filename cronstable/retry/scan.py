@@ -11,28 +11,28 @@ from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Verdict
-from cronstable.model.fingerprint import job_digest
+from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Rng
 from cronstable.retry.persistence import SavedRetries
-from cronstable.retry.record_log import Cluster, RetryLog, newest_of, retry_stream
-from cronstable.retry.rules.ownership import Written, take_over
-from cronstable.retry.rules.policy import Resumed, retry_policy
+from cronstable.retry.record_log import Cluster, RetryLog, find_newest_by_node, get_retry_stream
+from cronstable.retry.rules.ownership import WriteResult, take_over
+from cronstable.retry.rules.policy import Resumed, read_retry_policy
 from cronstable.retry.rules.records import (
-    OVERDUE,
-    Claim,
-    Facts,
+    TAKEOVER_GRACE,
     Handoff,
+    JobFacts,
     Leave,
     Pending,
-    Place,
+    PlannedAttempt,
     Rearm,
     Settle,
-    Settling,
-    at_boot,
-    in_scan,
-    spent,
+    SettleReason,
+    TakeOver,
+    decide_at_startup,
+    decide_in_scan,
+    was_launched,
 )
 
 SCAN_INTERVAL: Final[Seconds] = 55.0
@@ -92,10 +92,10 @@ class RetryScan:
     async def run(self) -> None:
         """Resume this node's saved retries, then scan for other nodes' until cancelled."""
         self._saved.boot_id = await self._context.boot_id()
-        await self._retry_log.state.opened()
+        await self._retry_log.state.wait_open()
         await self._restore_all()
         while True:
-            pause = await self._scan() if self._retry_log.resumes else SCAN_INTERVAL
+            pause = await self._scan() if self._retry_log.supports_takeover else SCAN_INTERVAL
             if pause == SCAN_INTERVAL:
                 pause *= 1 + JITTER * (2 * self._rng.random() - 1)
             await self._sleep(pause)
@@ -111,7 +111,7 @@ class RetryScan:
         """Resume each job's saved retry, and repeat the reads that the store did not answer."""
         while (streams := await self._retry_log.state.streams(PREFIX)) is None:
             await self._sleep(RETRY_DELAY)
-        names = {retry_stream(name): name for name in self._context.gate.jobs}
+        names = {get_retry_stream(name): name for name in self._context.gate.jobs}
         remaining = [names.get(text, text.removeprefix(PREFIX)) for text in streams]
         while remaining:
             unanswered: list[str] = []
@@ -128,33 +128,35 @@ class RetryScan:
     async def _restore(self, name: str) -> bool:
         """Resume the retry that this node saved before its restart. Return False if the store did not answer."""
         node = self._retry_log.node()
-        async with self._retry_log.turn(name):
+        async with self._retry_log.get_lock(name):
             job = self._context.gate.jobs.get(name)
-            tail = await self._retry_log.tail(name)
+            tail = await self._retry_log.read_tail(name)
             if tail is None or self._is_busy(name):
                 return tail is not None
             shared = job is None or self._retry_log.is_movable(job)
-            newest = tail.newest if shared else newest_of(tail.records, node)
+            newest = tail.newest if shared else find_newest_by_node(tail.records, node)
             if not isinstance(newest, Pending) or newest.host != node:
                 return True
             runs = await self._context.last(name) or ()
             facts = _collect_facts(job, runs)
-            match at_boot(newest, facts, host=node, boot_id=self._saved.boot_id, now=self._retry_log.wall()):
+            match decide_at_startup(
+                newest, facts, host=node, boot_id=self._saved.boot_id, now=self._retry_log.read_time()
+            ):
                 case Rearm(pending, delay) if job is not None:
                     self._saved.adopt(name, pending)
                     self._resume(job, pending.place, delay, runs)
                 case Settle(reason):
                     self._log.info("job %s: retry %d is not made (%s)", name, newest.place.attempt, reason)
-                    await self._retry_log.append(name, self._retry_log.settled(reason, newest.place))
+                    await self._retry_log.append(name, self._retry_log.make_closing_record(reason, newest.place))
                 case Rearm() | Leave():
                     pass
         return True
 
-    def _resume(self, job: Job, place: Place, delay: Seconds, runs: Sequence[RunRecord]) -> None:
+    def _resume(self, job: Job, place: PlannedAttempt, delay: Seconds, runs: Sequence[RunRecord]) -> None:
         trigger = Trigger.MANUAL if place.scheduled_at is None else Trigger.SCHEDULE
         first = RunKey(place.first_run_id, job.name, place.scheduled_at, 0, trigger)
         before = [r for r in runs if r.outcome is Outcome.FAILURE and r.key.scheduled_at == place.scheduled_at]
-        policy = retry_policy(job.options.raw)
+        policy = read_retry_policy(job.options.raw)
         self._context.retries.resume(job, Resumed(first, policy, place.attempt, delay), before[-1] if before else None)
 
     # -- other nodes' retries -----------------------------------------------------------------------------------------
@@ -168,18 +170,18 @@ class RetryScan:
         async def check(name: str) -> None:
             pauses.append(await self._check_job(name))
 
-        await _run_concurrently([name for name in self._context.gate.jobs if retry_stream(name) in streams], check)
+        await _run_concurrently([name for name in self._context.gate.jobs if get_retry_stream(name) in streams], check)
         return max(0.05, min(pauses))
 
     async def _check_job(self, name: str) -> Seconds:
         """Take over the job's pending attempt if possible. Return the delay until the job should be checked again."""
         job = self._context.gate.jobs.get(name)
-        if job is None or not self._retry_log.is_movable(job) or not retry_policy(job.options.raw).allows(1):
+        if job is None or not self._retry_log.is_movable(job) or not read_retry_policy(job.options.raw).allows(1):
             return SCAN_INTERVAL
         if self._is_busy(name) or self._context.gate.recheck(job).verdict is not Verdict.RUN:
             return SCAN_INTERVAL
-        async with self._retry_log.turn(name):
-            seen = await self._retry_log.newest(name)
+        async with self._retry_log.get_lock(name):
+            seen = await self._retry_log.read_newest(name)
             if not isinstance(seen, Pending | Handoff):
                 return SCAN_INTERVAL
             runs = await self._context.last(name)
@@ -188,41 +190,47 @@ class RetryScan:
     async def _decide(self, job: Job, seen: Pending | Handoff, runs: Sequence[RunRecord]) -> Seconds:
         retry_log, name = self._retry_log, job.name
         unconfirmed = self._saved.get_unconfirmed(name)
-        if unconfirmed is not None and spent((unconfirmed,), seen.place):
-            await retry_log.drive(name, take_over(seen, unconfirmed, unconfirmed), [])
+        if unconfirmed is not None and was_launched((unconfirmed,), seen.place):
+            await retry_log.execute(name, take_over(seen, unconfirmed, unconfirmed), [])
             return SCAN_INTERVAL
         unsure, grace = self._unsure.get(name), self._get_grace(job)
-        match in_scan(seen, _collect_facts(job, runs), unsure=unsure, grace=grace, now=retry_log.wall()):
+        match decide_in_scan(seen, _collect_facts(job, runs), unsure=unsure, grace=grace, now=retry_log.read_time()):
             case Leave(until):
-                return SCAN_INTERVAL if until is None else until - retry_log.wall()
+                return SCAN_INTERVAL if until is None else until - retry_log.read_time()
             case Settle(reason):
                 self._log.info("job %s: retry %d is not made (%s)", name, seen.place.attempt, reason)
-                closing = retry_log.settled(reason, seen.place)
-                await retry_log.drive(name, take_over(seen, closing, closing), [])
+                closing = retry_log.make_closing_record(reason, seen.place)
+                await retry_log.execute(name, take_over(seen, closing, closing), [])
                 return SCAN_INTERVAL
-            case Claim(place, owner):
+            case TakeOver(place, owner):
                 pending = Pending(
-                    place, retry_log.node(), retry_log.token(), retry_log.wall(), owner, self._saved.boot_id, seen.voids
+                    place,
+                    retry_log.node(),
+                    retry_log.make_token(),
+                    retry_log.read_time(),
+                    owner,
+                    self._saved.boot_id,
+                    seen.voids,
                 )
-                obsolete = retry_log.settled(Settling.SUPERSEDED_BY_RUN, place)
+                obsolete = retry_log.make_closing_record(SettleReason.SUPERSEDED_BY_RUN, place)
                 return self._finish_takeover(
-                    job, pending, await retry_log.drive(name, take_over(seen, pending, obsolete), []), runs
+                    job, pending, await retry_log.execute(name, take_over(seen, pending, obsolete), []), runs
                 )
             case other:
                 assert_never(other)
 
     def _finish_takeover(
-        self, job: Job, pending: Pending, written: Written | None, runs: Sequence[RunRecord]
+        self, job: Job, pending: Pending, written: WriteResult | None, runs: Sequence[RunRecord]
     ) -> Seconds:
         name, place = job.name, pending.place
         self._unsure.pop(name, None)
-        if written is Written.UNKNOWN:
+        if written is WriteResult.UNKNOWN:
             self._unsure[name] = pending
-        if written is not Written.YES or self._is_busy(name):
+        if written is not WriteResult.YES or self._is_busy(name):
             return RETRY_DELAY
         self._log.info("job %s: retry %d is taken over from %s", name, place.attempt, pending.claimed_from)
         self._saved.adopt(name, pending)
-        self._resume(job, place, max(0.0, place.not_before - self._retry_log.wall()), runs)
+        self._resume(job, place, max(0.0, place.not_before - self._retry_log.read_time()), runs)
         return SCAN_INTERVAL
 
     def _is_busy(self, name: str) -> bool:
@@ -232,19 +240,19 @@ class RetryScan:
         """Return how long to wait for an overdue attempt's owner. An owner that our term fences out gets no time."""
         claims = self._context.cluster.claims
         fenced = claims is not None and claims.term is not None
-        return 0.0 if fenced and job.options.cluster_policy is ClusterPolicy.LEADER else OVERDUE
+        return 0.0 if fenced and job.options.cluster_policy is ClusterPolicy.LEADER else TAKEOVER_GRACE
 
 
-def _collect_facts(job: Job | None, runs: Sequence[RunRecord]) -> Facts:
+def _collect_facts(job: Job | None, runs: Sequence[RunRecord]) -> JobFacts:
     if job is None:
-        return Facts(None, enabled=False, reboot=False, policy=retry_policy({}))
+        return JobFacts(None, enabled=False, reboot=False, policy=read_retry_policy({}))
     deadline = job.options.raw.get("startingDeadlineSeconds")
     started = [run for run in runs if run.started_at is not None]
-    return Facts(
-        job_digest(job),
+    return JobFacts(
+        hash_job(job),
         enabled=job.options.enabled,
         reboot=job.schedule.reboot,
-        policy=retry_policy(job.options.raw),
+        policy=read_retry_policy(job.options.raw),
         deadline=deadline if isinstance(deadline, int | float) else None,
         last_start=max((run.started_at for run in started if run.started_at is not None), default=None),
         last_scheduled=max((run.key.scheduled_at for run in started if run.key.scheduled_at is not None), default=None),

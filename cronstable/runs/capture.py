@@ -31,7 +31,7 @@ class LineBatch(Struct, frozen=True):
         texts = self.texts[skipped:] if skipped else self.texts
         return (Line(number, self.stream, text, self.at) for number, text in enumerate(texts, self.first + skipped))
 
-    def logged(self) -> str:
+    def format_text(self) -> str:
         """Format the lines for the log, each with its prefix."""
         return self.prefix + f"\n{self.prefix}".join(self.texts) + "\n"
 

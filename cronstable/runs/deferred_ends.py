@@ -12,7 +12,7 @@ class DeferredEnds:
         self._on_hold = False
         self._waiting: dict[str, list[Callable[[], None]]] = {}
 
-    def do(self, job: str, work: Callable[[], None]) -> None:
+    def submit(self, job: str, work: Callable[[], None]) -> None:
         """Call ``work`` now, or after the current hold."""
         if self._on_hold:
             self._waiting.setdefault(job, []).append(work)
@@ -27,9 +27,9 @@ class DeferredEnds:
         """End the hold and run all queued callbacks."""
         self._on_hold = False
         while self._waiting:
-            self.settle(next(iter(self._waiting)))
+            self.flush(next(iter(self._waiting)))
 
-    def settle(self, job: str) -> None:
+    def flush(self, job: str) -> None:
         """Run the queued callbacks of one job."""
         while waiting := self._waiting.get(job):
             # Take one at a time, so that the rest stay queued if one raises.

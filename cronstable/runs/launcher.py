@@ -18,17 +18,17 @@ from cronstable.model.daily_counts import Day
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.events import Decided, RunFinished, RunStarted
 from cronstable.model.job import Job
-from cronstable.model.last_run import LastRun, last_run
-from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger, merge_rows, which_row
+from cronstable.model.last_run import LastRun, update_last_run
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger, identify_row, merge_rows
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap
-from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest
+from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.system.event_bus import EventBus
 
-HISTORY = 20
+HISTORY_LENGTH = 20
 """The number of finished runs and skips that are kept in memory per job."""
 REPLACE_GRACE: Seconds = 5.0
 """How much longer than ``killTimeout`` a new run waits for the runs that it replaces."""
@@ -58,7 +58,7 @@ class Tracer(Protocol):
 class SlotManager(Protocol):
     """Prevents runs of one job from overlapping across nodes."""
 
-    def wants(self, job: Job) -> bool:
+    def is_needed(self, job: Job) -> bool:
         """Return True if runs of ``job`` need a slot."""
 
     async def enter(self, job: Job, key: RunKey) -> Decision | None:
@@ -180,26 +180,26 @@ class Launcher:
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
-    def live(self) -> Mapping[str, tuple[LiveRun, ...]]:
+    def get_live_runs(self) -> Mapping[str, tuple[LiveRun, ...]]:
         """Return the runs that have a process, by job."""
         if self._live_view is None:
             found = {n: tuple(run.run for run in runs if run.run is not None) for n, runs in self._active.items()}
             self._live_view = MappingProxyType({name: runs for name, runs in found.items() if runs})
         return self._live_view
 
-    def history(self) -> Mapping[str, tuple[RunRecord, ...]]:
+    def get_history(self) -> Mapping[str, tuple[RunRecord, ...]]:
         """Return the finished runs and skips by job, oldest first."""
         if self._history_view is None:
             self._history_view = MappingProxyType(self._history.copy())
         return self._history_view
 
-    def last_runs(self) -> Mapping[str, LastRun]:
+    def get_last_runs(self) -> Mapping[str, LastRun]:
         """Return the last run of each job that has run."""
         if self._last_view is None:
             self._last_view = MappingProxyType(self._last.copy())
         return self._last_view
 
-    def days(self) -> Mapping[str, Day]:
+    def get_daily_counts(self) -> Mapping[str, Day]:
         """Return each job's outcome counts on this node for the last 24 hours."""
         if self._days_view is None:
             self._days_view = MappingProxyType(self._days.copy())
@@ -210,24 +210,24 @@ class Launcher:
         """The names of the jobs that have a queued run."""
         return frozenset(name for name, runs in self._active.items() if any(run.queued for run in runs))
 
-    def running(self) -> Mapping[str, Job]:
+    def get_active_jobs(self) -> Mapping[str, Job]:
         """Return the job of each active run by run id, including queued runs."""
         return {run.key.run_id: run.job for runs in self._active.values() for run in runs}
 
-    def occupied(self, job: str) -> bool:
+    def is_active(self, job: str) -> bool:
         """Return True if a run of ``job`` is running, queued or about to be spawned."""
         return job in self._active
 
-    def waits(self, run_id: str) -> bool:
+    def is_waiting(self, run_id: str) -> bool:
         """Return True if this run must wait for another run of its job."""
         return any(run.key.run_id == run_id and bool(run.ahead) for runs in self._active.values() for run in runs)
 
     @property
-    def busy(self) -> int:
+    def active_count(self) -> int:
         """The number of active runs."""
         return sum(len(runs) for runs in self._active.values())
 
-    async def idle(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until no run is active."""
         while self._active:
             for runs in tuple(self._active.values()):
@@ -261,12 +261,12 @@ class Launcher:
             detail = ", ".join(f"{k}={v}" for k, v in decision.evidence.items())
             self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
             key = RunKey("", job.name, scheduled_at)
-            self.remember(RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value))
+            self.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value))
 
-    def remember(self, record: RunRecord) -> None:
+    def add_row(self, record: RunRecord) -> None:
         """Add a row to the history of its job."""
         job = record.key.job
-        self._history[job] = (*self._history.get(job, ())[1 - HISTORY :], record)
+        self._history[job] = (*self._history.get(job, ())[1 - HISTORY_LENGTH :], record)
         self._history_view = None
         now = self._clock.now()
         self._update_last_run(job, [record], now.wall)
@@ -275,17 +275,17 @@ class Launcher:
             self._days_view = None
         self._notify(job, lambda observer: observer.on_recorded(record))
 
-    def recall(self, job: str, rows: Sequence[RunRecord]) -> None:
+    def merge_history(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
         local = self._history.get(job, ())
         day = self._days.get(job) or Day(self._counted_since)
         if day.recalled is None:
-            counted = {which_row(record) for record in local}
-            own = [row for row in merge_rows(len(rows), rows) if self._is_own(row) and which_row(row) not in counted]
+            counted = {identify_row(record) for record in local}
+            own = [row for row in merge_rows(len(rows), rows) if self._is_own(row) and identify_row(row) not in counted]
             if own:
                 self._days[job] = day.recalling(own, self._clock.now())
                 self._days_view = None
-        self._history[job] = merge_rows(HISTORY, local, rows)
+        self._history[job] = merge_rows(HISTORY_LENGTH, local, rows)
         self._history_view = None
         self._update_last_run(job, rows)
 
@@ -294,7 +294,7 @@ class Launcher:
 
     def _update_last_run(self, job: str, rows: Sequence[RunRecord], now: float = math.inf) -> None:
         before = self._last.get(job)
-        last = last_run(before, rows, now)
+        last = update_last_run(before, rows, now)
         if last is not None and last is not before:
             self._last[job] = last
             self._last_view = None
@@ -331,7 +331,7 @@ class Launcher:
         of attempt 0 as ``first_run_id``. A claimed run passes its ``run_id`` and ``variables``. ``on_over`` is called
         at the end with the refusal, or with None if there was none.
         """
-        self.ends.settle(job.name)
+        self.ends.flush(job.name)
         runs = self._active.get(job.name, ())
         verdict = self._check_overlap(job, runs)
         if isinstance(verdict, Skip | Full):
@@ -379,11 +379,11 @@ class Launcher:
             if active.key.run_id == run_id:
                 active.cancellation.request(reason, grace=grace)
 
-    def force(self) -> None:
+    def end_all(self) -> None:
         """End all runs with a short grace period, after a second stop signal."""
         for runs in self._active.values():
             for active in runs:
-                active.cancellation.request("the daemon received a second stop signal", grace=HURRIED_KILL)
+                active.cancellation.request("the daemon received a second stop signal", grace=FORCED_KILL_GRACE)
 
     async def _run(self, active: ActiveRun, decision: Decision, recheck: Recheck) -> None:
         job, key = active.job, active.key
@@ -402,7 +402,7 @@ class Launcher:
                 await self._wait_in_queue(active)
             elif active.ahead and not await self._replace(active.ahead, job):
                 raise Denied(_skip_as_forbidden("the run to be replaced did not end in time"))
-            if (slots := self._slots()) is not None and slots.wants(job):
+            if (slots := self._slots()) is not None and slots.is_needed(job):
                 await self._enter_slot(slots, active)
             traced = {} if self._tracer is None else self._tracer.begin(job, key)
             variables = {**active.variables, **traced}
@@ -415,7 +415,7 @@ class Launcher:
             self._log.exception("job %s: the run failed with an internal error (run %s)", job.name, key.run_id)
             record = self._make_error_record(active, error)
         finally:
-            self.ends.do(job.name, partial(self._finish, active, record, refusal))
+            self.ends.submit(job.name, partial(self._finish, active, record, refusal))
 
     def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:
         """Build the record of a run whose outcome was lost to an internal error."""
@@ -470,7 +470,7 @@ class Launcher:
         """Stop tracking an adopted run. ``record`` is its result, or None if it is still running."""
         self._remove(active)
         if record is not None:
-            self.remember(record)
+            self.add_row(record)
             self._bus.emit(RunFinished(record))
         self._notify(active.job.name, lambda observer: observer.on_released(active.key.run_id))
 
@@ -494,7 +494,7 @@ class Launcher:
         if record is not None:
             final = self._add_usage(record)
             self._log_result(final)
-            self.remember(final)
+            self.add_row(final)
             self._bus.emit(RunFinished(final))
             self._notify(active.job.name, lambda observer: observer.on_finished(active.job, final))
         elif refusal is not None:

@@ -8,14 +8,14 @@ from typing import Protocol
 import anyio
 from msgspec import Struct
 
-from cronstable.model.clock import Clock, Seconds, until_next
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import LiveRun, RunRecord, Trigger
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
-from cronstable.runs.rules.lease_loss import Ending, OnLeaseLost, ending, on_lease_lost
+from cronstable.runs.rules.lease_loss import OnLeaseLost, TerminationTimes, plan_termination, read_on_lease_lost
 
 CHECK_INTERVAL: Seconds = 1.0
 """How often the lease deadline is checked while a guarded run is active."""
@@ -70,7 +70,7 @@ class LeaseGuard(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
-        mode = on_lease_lost(job)
+        mode = read_on_lease_lost(job)
         if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL or not self._cluster.elects:
             return
         self._refresh_deadline()
@@ -82,7 +82,7 @@ class LeaseGuard(RunObserver):
 
         The remaining time of that daemon's lease is unknown. The run is therefore ended soon unless this node leads.
         """
-        mode = on_lease_lost(job)
+        mode = read_on_lease_lost(job)
         if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL:
             return
         self._refresh_deadline()
@@ -127,7 +127,7 @@ class LeaseGuard(RunObserver):
     def _check_runs(self) -> Seconds:
         """End the runs whose time is up, and return the delay until the next check."""
         if not self._runs or not self._cluster.elects:
-            return until_next(IDLE_INTERVAL, self._clock.now())
+            return time_until_next_tick(IDLE_INTERVAL, self._clock.now())
         self._refresh_deadline()
         boot = self._clock.now().boot
         pause = CHECK_INTERVAL
@@ -138,7 +138,7 @@ class LeaseGuard(RunObserver):
             if left > 0:
                 pause = min(pause, left)
                 continue
-            gone_by = boot if guarded.deadline is None else self._plan_termination(guarded, guarded.deadline).gone_by
+            gone_by = boot if guarded.deadline is None else self._plan_termination(guarded, guarded.deadline).kill_at
             grace = 0.0 if guarded.mode is OnLeaseLost.KILL else max(0.0, gone_by - boot)
             # Without a lease there is no deadline, so the job gets its full killTimeout.
             full_grace = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
@@ -157,10 +157,12 @@ class LeaseGuard(RunObserver):
             guarded.deadline = self._deadline
         if guarded.deadline is None:
             return CHECK_INTERVAL
-        return self._plan_termination(guarded, guarded.deadline).ask_at - boot
+        return self._plan_termination(guarded, guarded.deadline).signal_at - boot
 
-    def _plan_termination(self, guarded: _GuardedRun, deadline: float) -> Ending:
-        return ending(guarded.mode, deadline=deadline, term=self._term, kill_timeout=guarded.job.options.kill_timeout)
+    def _plan_termination(self, guarded: _GuardedRun, deadline: float) -> TerminationTimes:
+        return plan_termination(
+            guarded.mode, deadline=deadline, term=self._term, kill_timeout=guarded.job.options.kill_timeout
+        )
 
     def _refresh_deadline(self) -> None:
         """Read the current lease deadline, which each renewal extends."""

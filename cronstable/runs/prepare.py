@@ -6,13 +6,13 @@ import os
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from cronstable.config.bounded_read import LONGEST_ENV_FILE, read_up_to
+from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
 from cronstable.config.envfile import parse_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
-from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
+from cronstable.process.user import ProcessUser, UserSwitchError, resolve_process_user
 
 T = TypeVar("T")
 
@@ -54,9 +54,9 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
 async def _resolve_user(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:
     try:
         return await _look_up(
-            threads, lambda: resolve_identity(user, group, effective_uid=os.geteuid()), "the account database"
+            threads, lambda: resolve_process_user(user, group, effective_uid=os.geteuid()), "the account database"
         )
-    except IdentityError as error:
+    except UserSwitchError as error:
         raise SpawnFailed(str(error)) from error
 
 
@@ -64,7 +64,7 @@ async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:
     """Read an env file. It is read for each run, so a change needs no reload."""
 
     def read() -> str:
-        return read_up_to(path, LONGEST_ENV_FILE).decode("utf-8-sig")
+        return read_up_to(path, MAX_ENV_FILE_BYTES).decode("utf-8-sig")
 
     try:
         return parse_env_file(await _look_up(threads, read, f"env_file {path!r}"))

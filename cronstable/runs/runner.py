@@ -19,15 +19,15 @@ from cronstable.plugin.contract.system import Threads
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, Stream
 from cronstable.runs.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.runs.prepare import prepare
-from cronstable.runs.rules.outcome import Produced, fail_reason, timeout_detail
+from cronstable.runs.rules.outcome import LineCounts, describe_timeout, find_fail_reason
 
 OUTPUT_GRACE: Seconds = 1.0
 """How long output from background children is still read after the command has exited."""
 START_TIMEOUT: Seconds = 30.0
 """How long the exec helper may take to start the command."""
-HURRIED_KILL: Seconds = 1.0
+FORCED_KILL_GRACE: Seconds = 1.0
 """The grace period between SIGTERM and SIGKILL in a forced shutdown."""
-DEATH_WATCH: Seconds = 5.0
+SIGKILL_TIMEOUT: Seconds = 5.0
 """How long a process group may survive SIGKILL before a warning is logged."""
 
 MAX_SLEEP: Seconds = 60.0
@@ -180,7 +180,7 @@ class _Run:
         try:
             if not process.direct:
                 with anyio.fail_after(START_TIMEOUT):
-                    await process.started()
+                    await process.wait_started()
         except SpawnFailed as error:
             return self._record_launch_failure(error)
         except TimeoutError:
@@ -314,12 +314,12 @@ class _Run:
             process.signal_group(_CONTINUE)
         await self._wait_for_grace(process)
         process.signal_group(signal.SIGKILL)
-        if not await self._wait_at_most(DEATH_WATCH, lambda: self._wait_for_group(process)):
+        if not await self._wait_at_most(SIGKILL_TIMEOUT, lambda: self._wait_for_group(process)):
             self._tools.log.warning(
                 "job %s: processes of group %d are still there %g s after SIGKILL: stuck in the kernel, or not ours",
                 self._job.name,
                 process.pid,
-                DEATH_WATCH,
+                SIGKILL_TIMEOUT,
             )
 
     async def _wait_for_grace(self, process: Process) -> None:
@@ -350,7 +350,7 @@ class _Run:
     async def _wait_for_group(self, process: Process) -> None:
         await process.wait()
         pause = 0.01
-        while process.group_alive():
+        while process.is_group_alive():
             await self._tools.clock.sleep(pause)
             pause = min(2 * pause, 0.2)
 
@@ -358,9 +358,9 @@ class _Run:
         """Release the process. If it is still running, kill its group first."""
         try:
             if self._ended is None:
-                with anyio.move_on_after(HURRIED_KILL + DEATH_WATCH, shield=True):
+                with anyio.move_on_after(FORCED_KILL_GRACE + SIGKILL_TIMEOUT, shield=True):
                     process.signal_group(signal.SIGTERM)
-                    await self._wait_at_most(min(HURRIED_KILL, self._job.options.kill_timeout), process.wait)
+                    await self._wait_at_most(min(FORCED_KILL_GRACE, self._job.options.kill_timeout), process.wait)
                     process.signal_group(signal.SIGKILL)
                     await self._wait_for_group(process)
         finally:
@@ -374,16 +374,16 @@ class _Run:
             return self._record(Outcome.CANCELLED, code, self._request.cancellation.reason)
         detail = None
         if end is _End.TIMEOUT and options.execution_timeout is not None:
-            code, detail = EXECUTION_TIMEOUT, timeout_detail(options.execution_timeout)
+            code, detail = EXECUTION_TIMEOUT, describe_timeout(options.execution_timeout)
         elif code is None:
             return self._record(Outcome.UNKNOWN, None, "another part of this process took the exit code")
-        produced = Produced(**{stream: capture.produced for stream, capture in self._captures.items()})
-        reason = fail_reason(options.fails_when, code, produced, detail)
+        produced = LineCounts(**{stream: capture.produced for stream, capture in self._captures.items()})
+        reason = find_fail_reason(options.fails_when, code, produced, detail)
         return self._record(Outcome.SUCCESS if reason is None else Outcome.FAILURE, code, reason)
 
     def _record_launch_failure(self, error: SpawnFailed) -> RunRecord:
         self._tools.log.error("job %s: launch failed: %s", self._job.name, error)
-        reason = fail_reason(self._job.options.fails_when, LAUNCH_FAILED, Produced(), f"launch failed: {error}")
+        reason = find_fail_reason(self._job.options.fails_when, LAUNCH_FAILED, LineCounts(), f"launch failed: {error}")
         return self._record(Outcome.FAILURE, LAUNCH_FAILED, reason)
 
     def _record(self, outcome: Outcome, exit_code: int | None, reason: str | None) -> RunRecord:

@@ -7,14 +7,14 @@ from collections.abc import Callable
 from typing import Final
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.fingerprint import job_digest
+from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import FileSystem, Threads
-from cronstable.scheduler.rules.reboot import BOOT_ID, Marker, Start, boot_id, decide_start
+from cronstable.scheduler.rules.reboot import BOOT_ID_PATH, Marker, RebootDecision, decide_start, parse_boot_id
 from cronstable.state.client import StateClient
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
-SHARED_MARKERS_KEPT: Final = 4 * KEEP[WriteKind.REBOOT_MARKER]
+SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
 """The number of markers kept per job in a shared store, where all hosts write to one stream."""
 READ_TIMEOUT: Final[Seconds] = 5.0
 
@@ -54,27 +54,27 @@ class BootMarkers:
         """Return the operating system's boot id, or None if it cannot be read."""
         if self._boot_id is None:
             try:
-                self._boot_id = boot_id(await self._threads.run(self._read, timeout=READ_TIMEOUT))
+                self._boot_id = parse_boot_id(await self._threads.run(self._read, timeout=READ_TIMEOUT))
             except (OSError, TimeoutError):
                 return None
         return self._boot_id
 
     def _read(self) -> str:
-        fd = self._fs.open(BOOT_ID, os.O_RDONLY)
+        fd = self._fs.open(BOOT_ID_PATH, os.O_RDONLY)
         try:
             return self._fs.read(fd, 256).decode("ascii", "replace")
         finally:
             self._fs.close(fd)
 
-    async def decide(self, job: Job) -> Start:
+    async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
         boot = await self.boot_id()
-        records = await self._state.read(stream("reboot", job.name), limit=self._keep)
+        records = await self._state.read(make_stream_name("reboot", job.name), limit=self._keep)
         return decide_start(
             records,
             host=self._node(),
             boot=boot,
-            digest=job_digest(job),
+            digest=hash_job(job),
             survives=self._survives(job.name),
             fail_closed=self._state.fail_closed,
         )
@@ -84,10 +84,10 @@ class BootMarkers:
         boot = await self.boot_id()
         if boot is None:
             return False
-        marker = Marker(self._node(), boot, job_digest(job), self._clock.now().wall, survived)
-        name = stream("reboot", job.name)
+        marker = Marker(self._node(), boot, hash_job(job), self._clock.now().wall, survived)
+        name = make_stream_name("reboot", job.name)
         return await self._state.append(WriteKind.REBOOT_MARKER, name, marker.encode(), keep=self._keep)
 
     @property
     def _keep(self) -> int:
-        return SHARED_MARKERS_KEPT if self._state.shared else KEEP[WriteKind.REBOOT_MARKER]
+        return SHARED_MARKERS_KEPT if self._state.shared else RECORDS_KEPT[WriteKind.REBOOT_MARKER]

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 import anyio
 
 from cronstable.election.manager import ClusterManager
-from cronstable.model.clock import Clock, EpochSeconds, Seconds, until_next
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Outcome, Trigger
@@ -27,16 +27,16 @@ from cronstable.scheduler.rules.missed import (
     Gap,
     MissedPolicy,
     OnMissed,
-    definition,
-    delay,
-    gap_of,
-    missed_policy,
-    owed,
+    compute_catch_up_delay,
+    find_gap,
+    identify_schedule,
+    plan_catch_up,
+    read_missed_policy,
 )
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 FAST_POLL_PERIOD: Final[Seconds] = 60.0
@@ -44,13 +44,13 @@ IDLE_INTERVAL: Final[Seconds] = 15.0
 """The poll interval when there is nothing to catch up. A job added by a reload gets its checkpoint this late."""
 MAX_CONCURRENT_JOBS: Final = 16
 """The most jobs that catch up at once. Each job runs its missed occurrences one after another."""
-CHECKPOINTS_KEPT: Final = KEEP[WriteKind.CHECKPOINT]
+CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]
 
 
 class LateClaimer(Protocol):
     """The part of ``ClaimsDriver`` that catching up uses."""
 
-    def owns(self, job: Job) -> bool: ...
+    def needs_claim(self, job: Job) -> bool: ...
     @property
     def window(self) -> Seconds: ...
     @property
@@ -122,18 +122,20 @@ class MissedRuns(RunObserver):
         return (
             self._state.configured
             and not job.schedule.reboot
-            and missed_policy(job.options.raw).mode is not OnMissed.SKIP
+            and read_missed_policy(job.options.raw).mode is not OnMissed.SKIP
         )
 
     def _save(self, job: Job, checkpoint: Checkpoint) -> None:
         self._checkpoints[job.name] = checkpoint
-        record = checkpoint.record(self._clock.now().wall)
+        record = checkpoint.encode(self._clock.now().wall)
         self._state.write(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT)
 
     def _get_stream(self, job: Job) -> str:
         """Return the name of the job's checkpoint stream. An EveryNode job has one stream per node."""
         own = self._is_per_node(job)
-        return stream("catchup", job.name, self._launcher.node) if own else stream("catchup", job.name)
+        return (
+            make_stream_name("catchup", job.name, self._launcher.node) if own else make_stream_name("catchup", job.name)
+        )
 
     def _is_per_node(self, job: Job) -> bool:
         return self._cluster.elects and job.options.cluster_policy is ClusterPolicy.EVERY_NODE
@@ -150,7 +152,9 @@ class MissedRuns(RunObserver):
                     self._busy.add(name)
                     tasks.start_soon(self._catch_up, name)
                 await self._clock.sleep(
-                    POLL_INTERVAL if self._should_poll_fast() else until_next(IDLE_INTERVAL, self._clock.now())
+                    POLL_INTERVAL
+                    if self._should_poll_fast()
+                    else time_until_next_tick(IDLE_INTERVAL, self._clock.now())
                 )
             tasks.cancel_scope.cancel()
 
@@ -197,25 +201,25 @@ class MissedRuns(RunObserver):
             if not self._is_unchanged(job):
                 # The schedule changed. Nothing counts as missed under the old one or the new one.
                 self._gaps.pop(job.name, None)
-                self._save(job, Checkpoint(definition(job), int(self._clock.now().wall)))
+                self._save(job, Checkpoint(identify_schedule(job), int(self._clock.now().wall)))
         self._given_up = {name: at for name, at in self._given_up.items() if name in self._gaps}
 
     def _find_gap(self, checkpoint: Checkpoint | None, job: Job) -> Gap | None:
         """Return the period that the job missed before this daemon loaded its first job set."""
         start = self._scheduler.since
-        return None if start is None else gap_of(checkpoint, job, start)
+        return None if start is None else find_gap(checkpoint, job, start)
 
     def _is_unchanged(self, job: Job) -> bool:
         known = self._checkpoints.get(job.name)
-        return known is None or known.definition == definition(job)
+        return known is None or known.definition == identify_schedule(job)
 
     async def _read_one(self, job: Job) -> bool:
         newest = await self._state.newest(self._get_stream(job))
         if newest is None:
             return False
         self._known.add(job.name)
-        found = Checkpoint.of(newest.record) if newest.record is not None else None
-        if found is None or found.definition != definition(job) or not job.options.enabled:
+        found = Checkpoint.decode(newest.record) if newest.record is not None else None
+        if found is None or found.definition != identify_schedule(job) or not job.options.enabled:
             # Without a matching checkpoint, nothing counts as missed. Start one now.
             self._begin(job)
             return True
@@ -231,7 +235,7 @@ class MissedRuns(RunObserver):
 
     def _begin(self, job: Job) -> None:
         now = int(self._clock.now().wall)
-        self._save(job, Checkpoint(definition(job), max(now, self._unread.pop(job.name, now))))
+        self._save(job, Checkpoint(identify_schedule(job), max(now, self._unread.pop(job.name, now))))
 
     def _accept(self, job: Job, found: Checkpoint, gap: Gap | None) -> None:
         """Accept the stored checkpoint, and advance it over the decisions made before it was read."""
@@ -261,13 +265,13 @@ class MissedRuns(RunObserver):
                 del self._gaps[name]
                 if job is not None and name in self._checkpoints:
                     now = int(self._clock.now().wall)
-                    self._save(job, Checkpoint(definition(job), max(self._checkpoints[name].through, now)))
+                    self._save(job, Checkpoint(identify_schedule(job), max(self._checkpoints[name].through, now)))
                 continue
             if len(self._busy) >= MAX_CONCURRENT_JOBS or name in self._busy:
                 continue
-            if boot < self._boot + delay(name, missed_policy(job.options.raw).jitter):
+            if boot < self._boot + compute_catch_up_delay(name, read_missed_policy(job.options.raw).jitter):
                 continue
-            if self._claimer.owns(job) and (self._leader_seen_at is None or not self._claimer.has_swept):
+            if self._claimer.needs_claim(job) and (self._leader_seen_at is None or not self._claimer.has_swept):
                 continue
             if self._may_start(job):
                 yield name
@@ -284,7 +288,7 @@ class MissedRuns(RunObserver):
                 return
             if await self._start_all(job):
                 through = max(self._checkpoints[name].through, self._gaps.pop(name).until)
-                self._save(job, Checkpoint(definition(job), through))
+                self._save(job, Checkpoint(identify_schedule(job), through))
             elif self._is_contested(job):
                 # Another owner may continue the catch-up. Read the checkpoint again before writing it.
                 self._checkpoints.pop(name, None)
@@ -302,14 +306,14 @@ class MissedRuns(RunObserver):
         newest = await self._state.newest(self._get_stream(job))
         if newest is None:
             return False
-        found = Checkpoint.of(newest.record) if newest.record is not None else None
+        found = Checkpoint.decode(newest.record) if newest.record is not None else None
         gap = self._find_gap(found, job)
         if gap is None:
             # The previous owner finished the catch-up.
             self._gaps.pop(job.name, None)
         else:
             self._gaps[job.name] = gap
-        if found is None or found.definition != definition(job):
+        if found is None or found.definition != identify_schedule(job):
             self._begin(job)
             return False
         self._accept(job, found, gap)
@@ -319,7 +323,7 @@ class MissedRuns(RunObserver):
 
     async def _start_all(self, job: Job) -> bool:
         """Run the missed occurrences one after another. Return False if the catch-up was interrupted."""
-        policy, claimed = missed_policy(job.options.raw), self._claimer.owns(job)
+        policy, claimed = read_missed_policy(job.options.raw), self._claimer.needs_claim(job)
         missed = await self._list_missed(job, policy, claimed)
         if missed:
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(missed), policy.mode)
@@ -346,9 +350,9 @@ class MissedRuns(RunObserver):
 
     async def _save_and_wait(self, job: Job) -> None:
         """Write the checkpoint and wait for the store. A crash would repeat every run that is not yet checkpointed."""
-        checkpoint = Checkpoint(definition(job), self._checkpoints[job.name].through, self._gaps[job.name])
+        checkpoint = Checkpoint(identify_schedule(job), self._checkpoints[job.name].through, self._gaps[job.name])
         self._checkpoints[job.name] = checkpoint
-        record = checkpoint.record(self._clock.now().wall)
+        record = checkpoint.encode(self._clock.now().wall)
         if not await self._state.append(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT):
             self._save(job, checkpoint)
 
@@ -359,7 +363,7 @@ class MissedRuns(RunObserver):
             older = Gap(gap.after, min(gap.until, int(self._leader_seen_at - self._claimer.window)))
         done = await self._list_done(job)
         paused_since = partial(self._scheduler.paused_since, job.name)
-        found = owed(job.schedule, older, policy, self._clock.now().wall, paused_since)
+        found = plan_catch_up(job.schedule, older, policy, self._clock.now().wall, paused_since)
         if found.more:
             self._log.warning("job %s: more than %d runs were missed; the newest are run", job.name, len(found.run))
         left = {at for at in given_up if gap.after < at <= gap.until and paused_since(at) is None}
@@ -368,7 +372,7 @@ class MissedRuns(RunObserver):
 
     async def _list_done(self, job: Job) -> frozenset[EpochSeconds]:
         """Return the occurrences that already ran. A daemon may have died between a start and its checkpoint."""
-        rows = await self._history.last(job.name) or ()
+        rows = await self._history.read_latest(job.name) or ()
         if self._is_per_node(job):
             rows = [row for row in rows if row.node in (self._launcher.node, None)]
         ran = (row.key.scheduled_at for row in rows if row.outcome is not Outcome.SKIPPED)

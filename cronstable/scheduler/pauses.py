@@ -10,10 +10,17 @@ import anyio
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.contract.commands import Pause
-from cronstable.scheduler.rules.pauses import Interval, changed, forget, paused_since, record, replay
+from cronstable.scheduler.rules.pauses import (
+    Interval,
+    apply_change,
+    drop_ended,
+    encode_change,
+    find_pause_start,
+    replay,
+)
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.client import StateClient
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
 POLL_INTERVAL: Final[Seconds] = 15.0
 """How often a shared store is checked for pauses set by other nodes."""
@@ -39,14 +46,14 @@ class Pauses:
         if pause is not None:
             since = now if pause.since is None else pause.since
             interval = Interval(since, pause.until, pause.note, pause.by, pause.channel)
-        self._intervals[job] = self._drop_expired(changed(self._intervals.get(job, ()), now, interval))
-        self._written[job] = change = {**record(now, interval), "job": job}
+        self._intervals[job] = self._drop_expired(apply_change(self._intervals.get(job, ()), now, interval))
+        self._written[job] = change = {**encode_change(now, interval), "job": job}
         self._scheduler.set_pause(job, pause)
-        self._state.write(WriteKind.PAUSE, stream("paused", job), change, keep=KEEP[WriteKind.PAUSE])
+        self._state.write(WriteKind.PAUSE, make_stream_name("paused", job), change, keep=RECORDS_KEPT[WriteKind.PAUSE])
 
     def paused_since(self, job: str, at: EpochSeconds) -> EpochSeconds | None:
         """Return the start of the pause that covers the time ``at``, or None if no pause does."""
-        return paused_since(self._intervals.get(job, ()), at)
+        return find_pause_start(self._intervals.get(job, ()), at)
 
     async def wait_restored(self) -> None:
         """Wait until the stored pauses have been read."""
@@ -56,12 +63,12 @@ class Pauses:
     async def run(self) -> None:
         """Read the stored pauses, and keep polling them if the store is shared."""
         while True:
-            generation = await self._state.opened()
+            generation = await self._state.wait_open()
             unread = await self._load()
             if unread is not None:
                 self._restored.set()
             if unread == 0 and not self._state.shared:
-                await self._state.opened(generation)
+                await self._state.wait_open(generation)
                 continue
             await self._clock.sleep(POLL_INTERVAL if self._restored.is_set() else 1.0)
 
@@ -71,7 +78,7 @@ class Pauses:
         if known is None:
             return None
         unread = 0
-        names = {stream("paused", name): name for name in self._scheduler.jobs}
+        names = {make_stream_name("paused", name): name for name in self._scheduler.jobs}
         for name in known:
             job = names.get(name)
             if job is None:
@@ -113,4 +120,4 @@ class Pauses:
     def _drop_expired(self, intervals: tuple[Interval, ...]) -> tuple[Interval, ...]:
         policy = self._state.policy
         retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
-        return forget(intervals, self._clock.now().wall - retention)
+        return drop_ended(intervals, self._clock.now().wall - retention)

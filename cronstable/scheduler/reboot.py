@@ -16,7 +16,7 @@ from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import Trigger
 from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.boot_markers import BootMarkers
-from cronstable.scheduler.rules.reboot import Start, after_marking
+from cronstable.scheduler.rules.reboot import RebootDecision, decide_after_marking
 from cronstable.scheduler.scheduler import Scheduler
 
 RECHECK_INTERVAL: Seconds = 1.0
@@ -101,7 +101,7 @@ class RebootJobs:
 
     async def _decide_local(self, name: str) -> None:
         job, markers = self._scheduler.jobs.get(name), self._markers
-        if job is None or markers is None or self._scheduler.paused(job) is not None:
+        if job is None or markers is None or self._scheduler.check_pause(job) is not None:
             return
         deferred = self._cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
         if not job.schedule.reboot or not job.options.enabled or deferred:
@@ -110,26 +110,26 @@ class RebootJobs:
             self._pending += [name] if deferred else []
             return
         start = await markers.decide(job)
-        if start is Start.RUN:
-            start = after_marking(await markers.mark(job), fail_closed=markers.fail_closed)
-        elif start is Start.SURVIVES:
+        if start is RebootDecision.RUN:
+            start = decide_after_marking(await markers.mark(job), fail_closed=markers.fail_closed)
+        elif start is RebootDecision.SURVIVES:
             await markers.mark(job, survived=True)
         if name in self._local:
             self._local.remove(name)
             self._apply(job, start)
 
-    def _apply(self, job: Job, start: Start) -> None:
+    def _apply(self, job: Job, start: RebootDecision) -> None:
         match start:
-            case Start.RUN:
+            case RebootDecision.RUN:
                 self._launch_local(job)
-            case Start.RUN_UNMARKED:
+            case RebootDecision.RUN_UNMARKED:
                 self._log.warning("job %s: cannot determine whether its @reboot run is due; it runs", job.name)
                 self._launch_local(job)
-            case Start.RAN:
+            case RebootDecision.RAN:
                 self._skip(job, Reason.REBOOT_ALREADY_RAN, "ran in this boot already", scope="boot")
-            case Start.SURVIVES:
+            case RebootDecision.SURVIVES:
                 self._skip(job, Reason.REBOOT_ALREADY_RAN, "lives on from the daemon before", scope="survivor")
-            case Start.UNKNOWN:
+            case RebootDecision.UNKNOWN:
                 self._skip(job, Reason.STORE_UNAVAILABLE, "may have run in this boot already; it does not run")
             case _:
                 assert_never(start)
@@ -157,7 +157,7 @@ class RebootJobs:
             self._launcher.record(job, None, Decision(Verdict.SKIP, Reason.REBOOT_ALREADY_RAN))
             self._log.info("job %s: @reboot already ran in this cluster", name)
             return True
-        if self._scheduler.paused(job) is not None or self._scheduler.decide(job).verdict is not Verdict.RUN:
+        if self._scheduler.check_pause(job) is not None or self._scheduler.decide(job).verdict is not Verdict.RUN:
             return False
         if ledger is not None and not await self._mark(job, ran):
             return False

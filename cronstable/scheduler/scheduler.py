@@ -13,7 +13,7 @@ import anyio.lowlevel
 
 from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide
-from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, until_next
+from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Trigger
@@ -21,11 +21,11 @@ from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 
-SPAWN_GATE = 16
+LAUNCH_BATCH_SIZE = 16
 """The number of launches after which the scheduler yields to the event loop."""
-ENDS_WAIT: Seconds = 0.5
+MAX_END_DELAY: Seconds = 0.5
 """The longest time for which a burst of starts defers the recording of finished runs."""
-LONGEST_SLEEP: Seconds = 60.0
+MAX_SLEEP: Seconds = 60.0
 CLOCK_STEP_THRESHOLD: Seconds = 1.0
 """A wall clock that moves this far against the boot clock is logged as stepped."""
 
@@ -33,8 +33,8 @@ CLOCK_STEP_THRESHOLD: Seconds = 1.0
 class Claimer(Protocol):
     """The part of ``ClaimsDriver`` that the scheduler uses."""
 
-    def owns(self, job: Job) -> bool: ...
-    def takes(self, job: Job, scheduled_at: EpochSeconds) -> bool: ...
+    def needs_claim(self, job: Job) -> bool: ...
+    def submit(self, job: Job, scheduled_at: EpochSeconds) -> bool: ...
 
 
 class Scheduler:
@@ -87,14 +87,14 @@ class Scheduler:
         loaded.set()
         self.wake()
 
-    async def loaded(self) -> None:
+    async def wait_for_load(self) -> None:
         """Wait until another job set is loaded."""
         await self._loaded.wait()
 
     def next_fires(self) -> Mapping[str, EpochSeconds | None]:
         """Return the next scheduled time of every job. The same object is returned until a time changes."""
         if self._dirty:
-            self._next_fires = MappingProxyType(dict(self._due.next_fires()))
+            self._next_fires = MappingProxyType(dict(self._due.get_next_occurrences()))
             self._dirty = False
         return self._next_fires
 
@@ -123,7 +123,7 @@ class Scheduler:
             self._log.exception("job %s: the gate failed, so it does not run", job.name)
             return Decision(Verdict.SKIP, Reason.GATE_ERROR, MappingProxyType({"error": type(error).__name__}))
 
-    def paused(self, job: Job) -> Decision | None:
+    def check_pause(self, job: Job) -> Decision | None:
         """Return a skip decision if the job is paused now, or else None."""
         pause = self.pauses.get(job.name)
         if pause is None or pause.until <= self._clock.now().wall:
@@ -137,7 +137,7 @@ class Scheduler:
             pauses[job] = pause
         self.pauses = MappingProxyType(pauses)
 
-    def paused_at(self, job: Job, at: EpochSeconds) -> bool:
+    def is_paused_at(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a current or past pause covers the time ``at``."""
         pause = self.pauses.get(job.name)
         now = pause is not None and (pause.since is None or pause.since <= at) and at < pause.until
@@ -148,19 +148,19 @@ class Scheduler:
 
         After a DEFER, the caller tries once more with ``final``, which turns a second DEFER into a skip.
         """
-        self._launcher.ends.settle(job.name)
-        decision = self.paused(job) or self.decide(job, scheduled_at)
+        self._launcher.ends.flush(job.name)
+        decision = self.check_pause(job) or self.decide(job, scheduled_at)
         if final:
             decision = _make_final(decision)
         claimer = self._claimer() if trigger is Trigger.SCHEDULE else None
-        claimed = claimer is not None and claimer.owns(job)
+        claimed = claimer is not None and claimer.needs_claim(job)
         if decision.verdict is Verdict.RUN and not claimed:
             decision = self.after_success(job) or decision
         if decision.verdict is not Verdict.RUN:
             # With claims this decision is provisional, because a leader may still catch up the occurrence.
             self._launcher.record(job, scheduled_at, decision, provisional=claimed)
             return decision
-        if claimer is not None and scheduled_at is not None and claimer.takes(job, scheduled_at):
+        if claimer is not None and scheduled_at is not None and claimer.submit(job, scheduled_at):
             return decision
         started = self._launcher.start(
             job,
@@ -176,7 +176,7 @@ class Scheduler:
         current = self.jobs.get(job.name)
         if current is None or not current.options.enabled:
             return Decision(Verdict.SKIP, Reason.DISABLED)
-        return self.paused(job) or self.decide(job)
+        return self.check_pause(job) or self.decide(job)
 
     # -- the loop -----------------------------------------------------------------------------------------------------
 
@@ -208,7 +208,7 @@ class Scheduler:
                 if decision.reason is Reason.STALE_VIEW:
                     deferred.append(occurrence)
                 # Yield after the last launch too, so that those runs spawn before the hold ends.
-                if i % SPAWN_GATE == 0 or i == len(due):
+                if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
                     self._prioritize_starts(self._clock.now().boot - began)
                     await anyio.lowlevel.checkpoint()
         finally:
@@ -216,7 +216,7 @@ class Scheduler:
 
     def _prioritize_starts(self, since: Seconds) -> None:
         """Defer the recording of finished runs, unless the burst has already lasted too long."""
-        if since < ENDS_WAIT:
+        if since < MAX_END_DELAY:
             self._launcher.ends.hold()
         else:
             self._launcher.ends.release()
@@ -230,20 +230,20 @@ class Scheduler:
                 self._launcher.record(occurrence.job, occurrence.scheduled_at, Decision(Verdict.SKIP, Reason.DISABLED))
             else:
                 self.launch(job, Trigger.SCHEDULE, occurrence.scheduled_at, final=True)
-            if i % SPAWN_GATE == 0:
+            if i % LAUNCH_BATCH_SIZE == 0:
                 await anyio.lowlevel.checkpoint()
 
     async def _wait(self) -> None:
         with anyio.CancelScope() as self._sleep:
             now = self._clock.now()
             due = self._due.next_at
-            longest = until_next(LONGEST_SLEEP, now)
+            longest = time_until_next_tick(MAX_SLEEP, now)
             await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
         evidence = MappingProxyType({"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last})
         decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, evidence)
-        if (claimer := self._claimer()) is not None and claimer.owns(missed.job):
+        if (claimer := self._claimer()) is not None and claimer.needs_claim(missed.job):
             # The sweep catches up the occurrences that are inside its window.
             self._launcher.record(missed.job, missed.last, decision, provisional=True)
             return

@@ -34,20 +34,20 @@ from cronstable.plugin.contract.state_store import (
 )
 from cronstable.plugin.contract.system import Rng
 from cronstable.state.rate_limit import Operations, Throttle
-from cronstable.state.rules.records import LONGEST, WriteKind, decode, encode
+from cronstable.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
 from cronstable.state.write_queue import Write, WriteQueue
 
-DEADLINE: Final[Seconds] = 10.0
+CALL_TIMEOUT: Final[Seconds] = 10.0
 """The timeout of one store call."""
-FLUSH: Final[Seconds] = 5.0
+FLUSH_TIMEOUT: Final[Seconds] = 5.0
 """How long queued writes may take when the daemon stops or a reload replaces the store."""
-CLOSE: Final[Seconds] = 3.0
+CLOSE_TIMEOUT: Final[Seconds] = 3.0
 WORKERS: Final = 8
-TRIES: Final = 3
+WRITE_TRIES: Final = 3
 """How often a write is tried before it is dropped, so that it cannot block its stream forever."""
-FIRST_RETRY: Final[Seconds] = 1.0
-LONGEST_RETRY: Final[Seconds] = 15.0
-SLACK: Final = 8
+FIRST_RETRY_DELAY: Final[Seconds] = 1.0
+MAX_RETRY_DELAY: Final[Seconds] = 15.0
+TRIM_SLACK: Final = 8
 """A stream is trimmed after it has grown by an eighth of its retention, but by at least this many records."""
 
 MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
@@ -172,7 +172,7 @@ class StateClient:
         write = self._enqueue(kind, stream, data, keep, urgent=True)
         if write is None:
             return False
-        with anyio.move_on_after(DEADLINE):
+        with anyio.move_on_after(CALL_TIMEOUT):
             await write.over.wait()
         return write.landed
 
@@ -184,7 +184,7 @@ class StateClient:
         except ValueError as error:
             self._drop(kind, f"{stream}: {error}")
             return None
-        if len(raw) > LONGEST:
+        if len(raw) > MAX_RECORD_BYTES:
             self._drop(kind, f"{stream}: a record of {len(raw)} bytes is too long")
             return None
         write = Write(kind, stream, raw, keep)
@@ -323,7 +323,7 @@ class StateClient:
         started_at = self._clock.now().boot
         self._operations.begin()
         try:
-            with anyio.fail_after(DEADLINE):
+            with anyio.fail_after(CALL_TIMEOUT):
                 await self._throttle.wait()
                 started_at = self._clock.now().boot
                 answer = await call(store)
@@ -336,7 +336,7 @@ class StateClient:
         except StoreUnavailable as error:
             self._mark_failed(store, str(error))
         except TimeoutError:
-            self._mark_failed(store, f"no answer to {op} within {DEADLINE:g} s")
+            self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
         except anyio.get_cancelled_exc_class():
             failed = False
             raise
@@ -373,14 +373,14 @@ class StateClient:
             self._warned.clear()
             self._changed.set()
 
-    async def settled(self, within: Seconds) -> bool:
+    async def wait_first_open(self, within: Seconds) -> bool:
         """Wait for at most ``within`` seconds for the first attempt to open the store. Return True if it is open."""
         with anyio.move_on_after(within):
             while self.policy is not None and self._store is None and self.error is None:
                 await self._tried.wait()
         return self._store is not None
 
-    async def opened(self, after: int = 0) -> int:
+    async def wait_open(self, after: int = 0) -> int:
         """Wait for an open store whose generation is above ``after``. Each new store gets the next generation."""
         while self._store is None or self.generation <= after:
             await self._opened.wait()
@@ -401,7 +401,7 @@ class StateClient:
                 await self.flush()
                 tasks.cancel_scope.cancel()
 
-    async def flush(self, within: Seconds = FLUSH) -> None:
+    async def flush(self, within: Seconds = FLUSH_TIMEOUT) -> None:
         """Wait for the queued writes. A failed store is reopened at once, as the operator may have just fixed it."""
         with anyio.move_on_after(within, shield=True):
             if self._store is None and len(self._queue):
@@ -409,7 +409,7 @@ class StateClient:
                 self._reopen_now.set()
                 await tried.wait()
             if self._store is not None:
-                await self._queue.empty()
+                await self._queue.wait_empty()
 
     async def finish(self) -> None:
         """Flush the queue at shutdown, and log how many writes are lost."""
@@ -419,7 +419,7 @@ class StateClient:
 
     async def _serve(self, policy: StateConfig) -> None:
         store: StateStore | None = None
-        pause = FIRST_RETRY
+        pause = FIRST_RETRY_DELAY
         try:
             async with anyio.create_task_group() as tasks:
                 for number in range(WORKERS):
@@ -430,11 +430,11 @@ class StateClient:
                     if store is not None and await self._open(store, fresh=fresh):
                         fresh = False
                         await self._failed.wait()
-                        pause = FIRST_RETRY if self._healthy else pause
+                        pause = FIRST_RETRY_DELAY if self._healthy else pause
                     self._reopen_now = anyio.Event()
                     with anyio.move_on_after(pause * (0.75 + self._rng.random() / 2)):
                         await self._reopen_now.wait()
-                    pause = min(2 * pause, LONGEST_RETRY)
+                    pause = min(2 * pause, MAX_RETRY_DELAY)
         finally:
             self._store = None
             if store is not None:
@@ -450,12 +450,12 @@ class StateClient:
 
     async def _open(self, store: StateStore, *, fresh: bool) -> bool:
         try:
-            with anyio.fail_after(DEADLINE):
+            with anyio.fail_after(CALL_TIMEOUT):
                 info = await store.open()
         except StoreUnavailable as error:
             return self._record_open_error(str(error))
         except TimeoutError:
-            return self._record_open_error(f"it did not open within {DEADLINE:g} s")
+            return self._record_open_error(f"it did not open within {CALL_TIMEOUT:g} s")
         except Exception as error:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: unexpected store error in open")
             return self._record_open_error(type(error).__name__)
@@ -487,7 +487,7 @@ class StateClient:
 
     async def _close(self, store: StateStore) -> None:
         try:
-            with anyio.move_on_after(CLOSE, shield=True):
+            with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
                 await store.aclose()
         except Exception:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: unexpected store error in aclose")
@@ -503,7 +503,7 @@ class StateClient:
             except _NoAnswer:
                 if store is not None:
                     write.tries += 1
-                if write.tries < TRIES:
+                if write.tries < WRITE_TRIES:
                     self._queue.put_back(write)
                 else:
                     self._queue.settle(write, landed=False)
@@ -520,7 +520,7 @@ class StateClient:
         if write.keep is None:
             return
         grown = self._grown.get(write.stream)
-        if grown is not None and grown + 1 < max(SLACK, write.keep // 8):
+        if grown is not None and grown + 1 < max(TRIM_SLACK, write.keep // 8):
             self._grown[write.stream] = grown + 1
             return
         self._grown[write.stream] = 0

@@ -8,11 +8,11 @@ from typing import Final
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Rng
 from cronstable.state.client import StateClient
-from cronstable.state.rules.retention import Manifest, Retention, manifest_of
+from cronstable.state.rules.retention import Manifest, Retention, decode_manifest
 
-FIRST: Final[Seconds] = 3600.0
+FIRST_DELAY: Final[Seconds] = 3600.0
 """The minimum delay of the first collection. Jitter of the same size keeps nodes from collecting together."""
-EVERY: Final[Seconds] = 86_400.0
+COLLECT_INTERVAL: Final[Seconds] = 86_400.0
 
 
 class GarbageCollector:
@@ -26,11 +26,11 @@ class GarbageCollector:
 
     async def run(self) -> None:
         """Collect once a day until cancelled."""
-        await self._clock.sleep(FIRST * (1 + self._rng.random()))
+        await self._clock.sleep(FIRST_DELAY * (1 + self._rng.random()))
         while True:
-            await self._state.opened()
+            await self._state.wait_open()
             await self.collect()
-            await self._clock.sleep(EVERY)
+            await self._clock.sleep(COLLECT_INTERVAL)
 
     async def collect(self) -> int:
         """Collect once, and return the number of deleted streams. Stop early if the store does not answer."""
@@ -39,13 +39,13 @@ class GarbageCollector:
         names = await self._state.streams() if manifests else None
         if grace is None or not manifests or names is None:
             return 0
-        retention = Retention.of(manifests, grace, self._clock.now().wall)
+        retention = Retention.from_manifests(manifests, grace, self._clock.now().wall)
         deleted = 0
-        for name in filter(retention.candidate, names):
+        for name in filter(retention.is_candidate, names):
             newest = await self._state.newest(name)
             if newest is None:
                 break
-            if retention.may_go(newest.record):
+            if retention.is_expired(newest.record):
                 deleted += await self._state.trim(name, 0)
         if deleted:
             self._log.info("state: deleted %d streams of removed jobs", deleted)
@@ -59,5 +59,5 @@ class GarbageCollector:
             if rows is None:
                 # An unreadable manifest may list any job, so nothing can be deleted.
                 return None
-            found += [manifest for row in rows if (manifest := manifest_of(row)) is not None]
+            found += [manifest for row in rows if (manifest := decode_manifest(row)) is not None]
         return found

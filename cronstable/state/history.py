@@ -13,10 +13,10 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
-from cronstable.runs.launcher import HISTORY, Launcher
+from cronstable.runs.launcher import HISTORY_LENGTH, Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
-from cronstable.state.rules.records import WriteKind, run_of, run_row, stream
+from cronstable.state.rules.records import WriteKind, decode_run, encode_run, make_stream_name
 
 MAX_SEARCHED_ROWS: Final = 1000
 """The most rows that are searched for a job's last run when its newest rows are all skips."""
@@ -58,26 +58,26 @@ class RunHistory(RunObserver):
         policy = self._state.policy
         if policy is not None:
             job = record.key.job
-            row = run_row(record, self._launcher.node)
-            self._state.write(WriteKind.RUN_RECORD, stream("runs", job), row, keep=policy.max_runs_per_job)
+            row = encode_run(record, self._launcher.node)
+            self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=policy.max_runs_per_job)
 
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
         stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
-        return merge_rows(limit, self._launcher.history().get(job, ()), stored or ())[::-1]
+        return merge_rows(limit, self._launcher.get_history().get(job, ()), stored or ())[::-1]
 
-    async def last(self, job: str) -> Sequence[RunRecord] | None:
+    async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
         """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
-        stored = await self._read(job, HISTORY)
-        return None if stored is None else merge_rows(HISTORY, self._launcher.history().get(job, ()), stored)
+        stored = await self._read(job, HISTORY_LENGTH)
+        return None if stored is None else merge_rows(HISTORY_LENGTH, self._launcher.get_history().get(job, ()), stored)
 
     async def _read(self, job: str, limit: int, *, gaps: bool = False) -> Sequence[RunRecord] | None:
-        rows = await self._state.read(stream("runs", job), limit=limit, gaps=gaps)
-        return None if rows is None else [run for row in rows if (run := run_of(job, row)) is not None]
+        rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
+        return None if rows is None else [run for row in rows if (run := decode_run(job, row)) is not None]
 
     # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
 
-    def after_success(self, job: Job) -> Decision | None:
+    def check_last_succeeded(self, job: Job) -> Decision | None:
         """Return a skip decision if ``onlyIfLastSucceeded`` blocks the job, or else None.
 
         A job that has never run is not blocked. If the store does not answer, the history in memory decides, except
@@ -87,7 +87,7 @@ class RunHistory(RunObserver):
             return None
         if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
-        last = self._launcher.last_runs().get(job.name)
+        last = self._launcher.get_last_runs().get(job.name)
         if last is None or last.run.outcome is Outcome.SUCCESS:
             return None
         evidence = MappingProxyType({"run": last.run.key.run_id, "outcome": last.run.outcome.value})
@@ -110,7 +110,7 @@ class RunHistory(RunObserver):
         """Read the stored history for each new store and each new job, until cancelled."""
         generation = 0
         while True:
-            opened = await self._state.opened()
+            opened = await self._state.wait_open()
             if opened != generation:
                 self._known.clear()
                 self._read_at.clear()
@@ -140,8 +140,13 @@ class RunHistory(RunObserver):
                     continue
                 gated = _needs_last_success(job)
                 # A gated job allows no gaps, because an older row must not stand in for its last run.
-                rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY, gaps=not gated)
-                if first and rows and len(rows) >= HISTORY and all(row.outcome is Outcome.SKIPPED for row in rows):
+                rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated)
+                if (
+                    first
+                    and rows
+                    and len(rows) >= HISTORY_LENGTH
+                    and all(row.outcome is Outcome.SKIPPED for row in rows)
+                ):
                     rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated)
                 if rows is None and self._state.is_open:
                     continue
@@ -151,7 +156,7 @@ class RunHistory(RunObserver):
                 self._read_at[name] = self._clock.now().boot
                 if rows:
                     found += first
-                    self._launcher.recall(name, rows)
+                    self._launcher.merge_history(name, rows)
                     self._on_restored(name, rows)
 
         async with anyio.create_task_group() as tasks:

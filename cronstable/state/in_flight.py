@@ -12,7 +12,7 @@ from anyio.abc import TaskGroup
 from msgspec import Struct, ValidationError, convert
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.fingerprint import job_digest
+from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
@@ -21,13 +21,13 @@ from cronstable.runs.launcher import ActiveRun, Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 """How often an adopted process, which is not our child, is polled."""
 KILL_POLL_INTERVAL: Final[Seconds] = 0.1
 READERS: Final = 8
-RECORDS_KEPT: Final = KEEP[WriteKind.INFLIGHT]
+KEPT_PER_JOB: Final = RECORDS_KEPT[WriteKind.INFLIGHT]
 LOST = "the daemon that started it died before it ended; how it ended is not known"
 TAKEN_OVER = "its node let its slot run out before it ended; how it ended is not known"
 
@@ -44,7 +44,7 @@ class OpenRun(Struct, frozen=True):
     started_at: float
 
 
-def unfinished(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
+def find_open_runs(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
     """Return the runs that a stream lists as open, at most one per daemon."""
     last: dict[str, Mapping[str, Json]] = {}
     for record in records:
@@ -113,7 +113,7 @@ class InFlight(RunObserver):
         self._log = log
         self._proc = ids.token(6)
         self._pid = pid
-        self._start = table.mark(pid) or ""
+        self._start = table.identify(pid) or ""
         self._runs: dict[str, set[str]] = {}
         self._digests: dict[str, tuple[Job, str]] = {}
         self._adopted: list[ActiveRun] = []
@@ -137,7 +137,7 @@ class InFlight(RunObserver):
                     "daemonPid": self._pid,
                     "daemonStart": self._start,
                     "pid": run.pid,
-                    "processStart": self._table.mark(run.pid) or "",
+                    "processStart": self._table.identify(run.pid) or "",
                     "runId": run.key.run_id,
                     "scheduledAt": run.key.scheduled_at,
                     "attempt": run.key.attempt,
@@ -150,7 +150,7 @@ class InFlight(RunObserver):
     def _get_digest(self, job: Job) -> str:
         known = self._digests.get(job.name)
         if known is None or known[0] is not job:
-            known = self._digests[job.name] = (job, job_digest(job))
+            known = self._digests[job.name] = (job, hash_job(job))
         return known[1]
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
@@ -169,7 +169,7 @@ class InFlight(RunObserver):
         self._write(job, {**closed, "proc": proc, "runId": run_id, "at": now})
 
     def _write(self, job: str, record: Mapping[str, Json]) -> None:
-        self._state.write(WriteKind.INFLIGHT, stream("inflight", job), record, keep=RECORDS_KEPT)
+        self._state.write(WriteKind.INFLIGHT, make_stream_name("inflight", job), record, keep=KEPT_PER_JOB)
 
     # -- runs of earlier daemons --------------------------------------------------------------------------------------
 
@@ -195,11 +195,11 @@ class InFlight(RunObserver):
         """Scan each newly opened store for open runs, until cancelled."""
         generation = 0
         while True:
-            generation = await self._state.opened(generation)
+            generation = await self._state.wait_open(generation)
             unread = await self._scan(None)
             while unread is None or unread:
                 await self._clock.sleep(POLL_INTERVAL)
-                now = await self._state.opened()
+                now = await self._state.wait_open()
                 unread = await self._scan(unread if now == generation else None)
                 generation = now
             self._restored.set()
@@ -214,7 +214,7 @@ class InFlight(RunObserver):
             if known is None:
                 return None
             streams = frozenset(known)
-            jobs = [job for job in self._jobs().values() if stream("inflight", job.name) in streams]
+            jobs = [job for job in self._jobs().values() if make_stream_name("inflight", job.name) in streams]
         else:
             jobs = [job for job in self._jobs().values() if job.name in only]
         jobs.sort(key=lambda job: job.options.concurrency_policy is ConcurrencyPolicy.ALLOW and not job.schedule.reboot)
@@ -222,12 +222,12 @@ class InFlight(RunObserver):
 
         async def read() -> None:
             for job in waiting:
-                records = await self._state.read(stream("inflight", job.name), limit=RECORDS_KEPT)
+                records = await self._state.read(make_stream_name("inflight", job.name), limit=KEPT_PER_JOB)
                 if records is None:
                     if self._state.is_open:
                         continue
                     return
-                for open_run in unfinished(job.name, records):
+                for open_run in find_open_runs(job.name, records):
                     await self._resolve(job, open_run)
                 unread.discard(job.name)
 
@@ -248,9 +248,9 @@ class InFlight(RunObserver):
     async def _close_as_lost(self, job: Job, open_run: OpenRun, reason: str, why: str) -> None:
         """Close the record of a run whose result is lost, and add a history row unless it has one."""
         self._close(job.name, open_run.proc, open_run.key.run_id, reason)
-        rows = await self._history.last(job.name)
+        rows = await self._history.read_latest(job.name)
         if rows is None or all(row.key.run_id != open_run.key.run_id for row in rows):
-            self._launcher.remember(self._make_lost_record(open_run, Outcome.UNKNOWN, why))
+            self._launcher.add_row(self._make_lost_record(open_run, Outcome.UNKNOWN, why))
             self._log.warning("job %s: run %s: %s", job.name, open_run.key.run_id, why)
 
     def on_slot_takeover(self, job: Job, holder: str) -> None:
@@ -261,8 +261,8 @@ class InFlight(RunObserver):
         self._tasks.start_soon(self._take_over, job, holder)
 
     async def _take_over(self, job: Job, holder: str) -> None:
-        records = await self._state.read(stream("inflight", job.name), limit=RECORDS_KEPT)
-        for open_run in unfinished(job.name, records or ()):
+        records = await self._state.read(make_stream_name("inflight", job.name), limit=KEPT_PER_JOB)
+        for open_run in find_open_runs(job.name, records or ()):
             is_local = open_run.host == self._hostname
             lives = is_local and (self._is_alive(open_run.daemon) or self._is_alive(open_run.process))
             if open_run.node == holder and open_run.proc != self._proc and not lives:
@@ -270,7 +270,7 @@ class InFlight(RunObserver):
 
     def _is_alive(self, process: tuple[int, str]) -> bool:
         pid, mark = process
-        return mark != "" and self._table.mark(pid) == mark
+        return mark != "" and self._table.identify(pid) == mark
 
     def _make_lost_record(self, open_run: OpenRun, outcome: Outcome, why: str = LOST) -> RunRecord:
         now = self._clock.now().wall
@@ -322,10 +322,10 @@ class InFlight(RunObserver):
 
         active.cancellation.on_new_grace(shorten)
         self._table.signal_group(pid, signal.SIGTERM)
-        while self._table.group_lives(pid) and self._clock.now().boot < end:
+        while self._table.is_group_alive(pid) and self._clock.now().boot < end:
             await self._clock.sleep(min(KILL_POLL_INTERVAL, max(0.001, end - self._clock.now().boot)))
         # The group was polled continuously and never seen empty, so its id has not been reused.
-        if self._table.group_lives(pid):
+        if self._table.is_group_alive(pid):
             self._table.signal_group(pid, signal.SIGKILL)
         while self._is_alive(open_run.process) and active in self._adopted:
             await self._clock.sleep(KILL_POLL_INTERVAL)

@@ -14,13 +14,13 @@ from typing import Final, TypeVar
 import anyio
 from msgspec import Struct
 
-from cronstable.election.rules.lease import bounded_ttl, dead_at
-from cronstable.election.rules.lease_state import Standing
+from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
+from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.system import Ids
-from cronstable.state.rules.slots import SHORTEST_TTL
+from cronstable.state.rules.slots import MIN_SLOT_TTL
 
 CALL_TIMEOUT: Final[Seconds] = 10.0
 """The timeout of one lease call."""
@@ -57,7 +57,7 @@ class StoreLeases:
         self._node = node
         self._token = ids.token(8)
         self._nonces: dict[str, tuple[str, ...]] = {}
-        self._standing: dict[str, Standing] = {}
+        self._standing: dict[str, ObservedRecord] = {}
 
     async def acquire(self, name: str, ttl: Seconds, over: Seen | None = None) -> Observation | None:
         """Try to acquire the lease. Return None if the store did not answer, although the call may have succeeded."""
@@ -67,26 +67,26 @@ class StoreLeases:
 
     async def renew(self, name: str, grant: Grant) -> Observation | None:
         """Renew the lease. Return None if the store did not answer."""
-        known = self.known(name, grant)
+        known = self.add_nonces(name, grant)
         nonce = self._make_nonce(name)
         return await self._call(name, lambda lease: lease.renew(known, nonce=nonce))
 
-    def known(self, name: str, grant: Grant) -> Grant:
+    def add_nonces(self, name: str, grant: Grant) -> Grant:
         """Return ``grant`` with the nonces of all writes that may have taken effect."""
         return replace(grant, tried=self._nonces.get(name, ()))
 
     async def release(self, name: str, grant: Grant) -> None:
         """Release the lease, ignoring failures."""
-        known = self.known(name, grant)
+        known = self.add_nonces(name, grant)
         await self._call(name, lambda lease: lease.release(known, ()))
 
     async def release_own(self, name: str) -> None:
         """Release the lease if an unanswered call acquired it, ignoring failures."""
         found = await self._call(name, lambda lease: lease.observe())
-        if isinstance(found, Seen) and found.record.nonce in self.wrote(name):
+        if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
             await self.release(name, _make_grant(found))
 
-    def wrote(self, name: str) -> AbstractSet[str]:
+    def get_nonces(self, name: str) -> AbstractSet[str]:
         """Return the nonces that identify this process's writes to the lease."""
         return frozenset(self._nonces.get(name, ()))
 
@@ -96,7 +96,7 @@ class StoreLeases:
         while True:
             sent = self._clock.now().boot
             found = await self.acquire(name, ttl, over)
-            if isinstance(found, Seen) and found.record.nonce in self.wrote(name):
+            if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
                 sent = self._clock.now().boot
                 found = await self.renew(name, _make_grant(found))
             match found:
@@ -119,8 +119,8 @@ class StoreLeases:
         now = self._clock.now()
         standing = self._standing.get(name)
         if standing is None or standing.record != found.record:
-            standing = self._standing[name] = Standing(found.record, now.boot)
-        return now.boot >= dead_at(standing, bounded_ttl(found.record, ttl, SHORTEST_TTL), now)
+            standing = self._standing[name] = ObservedRecord(found.record, now.boot)
+        return now.boot >= compute_dead_time(standing, clamp_ttl(found.record, ttl, MIN_SLOT_TTL), now)
 
     def _make_nonce(self, name: str) -> str:
         nonce = self._ids.token(8)

@@ -10,12 +10,12 @@ from cronstable.config import Config
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.metrics import JobMetrics, Metrics
 from cronstable.state.client import StateClient
-from cronstable.state.rules.counters import PARTS, by_part, jobs_of, record
-from cronstable.state.rules.records import KEEP, WriteKind, stream
-from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest, manifests_kept
+from cronstable.state.rules.counters import SHARD_COUNT, decode_counters, encode_counters, group_by_shard
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.state.rules.retention import MANIFEST_INTERVAL, Manifest, count_manifests_to_keep
 
-SNAPSHOT_EVERY: Final[Seconds] = 15.0
-NAMES: Final = 5000
+SNAPSHOT_INTERVAL: Final[Seconds] = 15.0
+NAMES_PER_RECORD: Final = 5000
 """The most job names in one manifest record. A larger job set takes several records."""
 
 
@@ -41,7 +41,7 @@ class Counters:
         """Restore the stored counters, then save changes regularly until cancelled."""
         known = 0
         while True:
-            generation = await self._state.opened()
+            generation = await self._state.wait_open()
             if known not in (0, generation):
                 # A reload replaced the store. Write all counters to the new one, and restore none from it.
                 self._written = MappingProxyType({})
@@ -49,11 +49,11 @@ class Counters:
             if not await self._restore():
                 await self._clock.sleep(1.0)
                 continue
-            await self._clock.sleep(SNAPSHOT_EVERY)
+            await self._clock.sleep(SNAPSHOT_INTERVAL)
             self.snapshot()
 
     async def _restore(self) -> bool:
-        for part in range(PARTS):
+        for part in range(SHARD_COUNT):
             if part in self._read:
                 continue
             newest = await self._state.newest(self._get_stream(part), gaps=True)
@@ -61,7 +61,7 @@ class Counters:
                 return False
             self._read.add(part)
             if newest.record is not None:
-                self._counts.restore(jobs_of(newest.record))
+                self._counts.restore(decode_counters(newest.record))
         return True
 
     async def finish(self) -> None:
@@ -70,21 +70,21 @@ class Counters:
 
     def snapshot(self) -> None:
         """Write the counters that changed. Nothing is written until the stored counters have been restored."""
-        if len(self._read) < PARTS:
+        if len(self._read) < SHARD_COUNT:
             return
         jobs = self._counts.view().jobs
         if jobs is self._written:
             return
         changed = [name for name, counts in jobs.items() if self._written.get(name) is not counts]
         changed += [name for name in self._written if name not in jobs]
-        names = by_part(jobs)
-        for part in by_part(changed):
-            data = record({name: jobs[name] for name in names.get(part, ())})
-            self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=KEEP[WriteKind.COUNTERS])
+        names = group_by_shard(jobs)
+        for part in group_by_shard(changed):
+            data = encode_counters({name: jobs[name] for name in names.get(part, ())})
+            self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=RECORDS_KEPT[WriteKind.COUNTERS])
         self._written = jobs
 
     def _get_stream(self, part: int) -> str:
-        return stream("counters", self._node(), str(part))
+        return make_stream_name("counters", self._node(), str(part))
 
 
 class Manifests:
@@ -101,17 +101,17 @@ class Manifests:
     async def run(self) -> None:
         """Write a manifest when the store opens, and then regularly until cancelled."""
         while True:
-            await self._state.opened()
+            await self._state.wait_open()
             self.write()
-            await self._clock.sleep(MANIFEST_EVERY)
+            await self._clock.sleep(MANIFEST_INTERVAL)
 
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
         config, node, now = self._config(), self._node(), self._clock.now().wall
         names = sorted(job.name for job in config.jobs)
-        pieces = [names[i : i + NAMES] for i in range(0, len(names), NAMES)] or [[]]
+        pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
-        keep = manifests_kept(policy.gc_grace if policy is not None else None) * len(pieces)
+        keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)
         for piece in pieces:
             manifest = Manifest(node, config.job_set_id, frozenset(piece), now)
-            self._state.write(WriteKind.MANIFEST, stream("manifests", node), manifest.row(), keep=keep)
+            self._state.write(WriteKind.MANIFEST, make_stream_name("manifests", node), manifest.encode(), keep=keep)

@@ -8,19 +8,19 @@ from typing import Final
 from anyio.abc import TaskGroup
 
 from cronstable.config import Config
-from cronstable.config.bounded_read import LONGEST_ENV_FILE, read_up_to
+from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
 from cronstable.config.envfile import parse_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
-from cronstable.model.redaction import is_secret_variable, redact, sources
+from cronstable.model.redaction import find_secret_sources, is_secret_variable, redact
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
-from cronstable.state.rules.records import WriteKind, stream
+from cronstable.state.rules.records import WriteKind, make_stream_name
 from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
-LONGEST: Final = 384 * 1024
+MAX_ARCHIVED_BYTES: Final = 384 * 1024
 """The most bytes archived per output stream of a run. The end is kept, because it shows how the run went."""
 READ_TIMEOUT: Final[Seconds] = 10.0
 MAX_SECRET_BYTES: Final = 1 << 20
@@ -91,22 +91,22 @@ class Archive(RunObserver):
             )
         data: dict[str, Json] = {"runId": record.key.run_id, "finishedAt": record.finished_at}
         for name, text in texts.items():
-            data[name] = end_of(text)
+            data[name] = keep_tail(text)
         keep = policy.max_runs_per_job if policy is not None else None
-        self._state.write(WriteKind.LOG, stream("logs", job.name), data, keep=keep)
+        self._state.write(WriteKind.LOG, make_stream_name("logs", job.name), data, keep=keep)
 
 
 def _should_redact(job: Job) -> bool:
     return bool(job.options.raw.get("redactArchivedSecrets", True))
 
 
-def end_of(text: str) -> str:
+def keep_tail(text: str) -> str:
     """Truncate ``text`` from the front to fit a record, and note how much was discarded."""
     # Records are ASCII JSON, in which another character takes up to twelve bytes.
     size = len(text) if text.isascii() else len(text) * 12
-    if size <= LONGEST:
+    if size <= MAX_ARCHIVED_BYTES:
         return text
-    kept = text[-(LONGEST * len(text) // size) :]
+    kept = text[-(MAX_ARCHIVED_BYTES * len(text) // size) :]
     return f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"
 
 
@@ -114,7 +114,7 @@ def _find_config_secrets(config: Config, job: Job, environ: Mapping[str, str]) -
     """Yield the secret values in the configuration's sections and in this job's keys."""
     cluster = config.cluster.section if config.cluster is not None else {}
     state = config.state.section if config.state is not None else {}
-    for source in sources([config.sections, cluster, state, job.options.raw]):
+    for source in find_secret_sources([config.sections, cluster, state, job.options.raw]):
         if isinstance(value := source.get("value"), str):
             yield value
         elif isinstance(path := source.get("fromFile"), str):
@@ -127,7 +127,7 @@ def _find_environment_secrets(job: Job, environ: Mapping[str, str]) -> Iterator[
     """Yield the values of secret-looking variables from the daemon, ``env_file`` and ``environment``."""
     variables = list(environ.items())
     if job.options.env_file is not None:
-        text = read_up_to(job.options.env_file, LONGEST_ENV_FILE).decode("utf-8-sig")
+        text = read_up_to(job.options.env_file, MAX_ENV_FILE_BYTES).decode("utf-8-sig")
         variables += parse_env_file(text).items()
     variables += job.options.environment
     yield from (value for name, value in variables if is_secret_variable(name, value))

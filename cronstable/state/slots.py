@@ -15,7 +15,7 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
-from cronstable.election.rules.lease_state import Standing
+from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
@@ -24,30 +24,30 @@ from cronstable.model.runs import LiveRun, RunKey
 from cronstable.plugin.contract.host import SlotView
 from cronstable.state.client import StateClient
 from cronstable.state.locks import StoreLeases
-from cronstable.state.rules.records import KEEP, WriteKind, stream
+from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.state.rules.slots import (
-    RENEWALS,
+    RENEWALS_PER_TTL,
+    Acquire,
+    Acquired,
+    AcquireResult,
     Adopt,
     Answer,
-    AskToEnd,
-    Entered,
-    Entry,
-    Kept,
     Lost,
     NoAnswer,
     Occupied,
-    Patience,
     Regained,
-    Rest,
+    RequestCancel,
+    Sleep,
     Slot,
-    SlotAsk,
-    Try,
-    asked_to_end,
-    cancel_record,
-    enter,
-    entering,
-    leave,
-    renewed,
+    SlotRequest,
+    Unchanged,
+    WhenOccupied,
+    acquire_slot,
+    add_run,
+    apply_renewal,
+    encode_cancel,
+    find_canceller,
+    remove_run,
 )
 from cronstable.system.background_tasks import BackgroundTasks
 
@@ -58,7 +58,7 @@ _POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLAC
 class Runs(Protocol):
     """The part of the launcher that slots use."""
 
-    def live(self) -> Mapping[str, tuple[LiveRun, ...]]: ...
+    def get_live_runs(self) -> Mapping[str, tuple[LiveRun, ...]]: ...
     def end(self, job: str, run_id: str, reason: str, *, grace: Seconds | None = None) -> None: ...
 
 
@@ -91,7 +91,7 @@ class Slots:
         self._log = log
         self._node = node
         self._slots: dict[str, Slot] = {}
-        self._standing: dict[str, Standing | None] = {}
+        self._standing: dict[str, ObservedRecord | None] = {}
         self._locks: dict[str, anyio.Lock] = {}
         self._job_by_run: dict[str, str] = {}
         self._adopted: set[str] = set()
@@ -118,7 +118,7 @@ class Slots:
 
     # -- entering -----------------------------------------------------------------------------------------------------
 
-    def wants(self, job: Job) -> bool:
+    def is_needed(self, job: Job) -> bool:
         """Return True if runs of ``job`` need a slot."""
         return is_shared(job) and self._state.policy is not None
 
@@ -130,7 +130,7 @@ class Slots:
         try:
             async with self._get_lock(job.name):
                 replaces = job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
-                entry = await self._acquire(job, Patience.END_IT if replaces else Patience.NONE)
+                entry = await self._acquire(job, WhenOccupied.CANCEL_HOLDER if replaces else WhenOccupied.GIVE_UP)
                 if isinstance(entry, Occupied):
                     return self._refuse(job, entry)
                 if isinstance(entry, NoAnswer):
@@ -148,37 +148,37 @@ class Slots:
         name = self._job_by_run.pop(run_id, None)
         if name is None:
             return
-        slot, grant = leave(self._slots[name])
+        slot, grant = remove_run(self._slots[name])
         self._slots[name] = slot
         if slot.refs == 0:
             self._background.start(partial(self._release, name, grant))
 
     def adopt(self, job: Job, run_id: str) -> None:
         """Reacquire the slot for an adopted run as soon as the dead daemon's lease has expired."""
-        if self.wants(job):
+        if self.is_needed(job):
             self._adopted.add(run_id)
             self._background.start(partial(self._reacquire, job, run_id))
 
     async def _reacquire(self, job: Job, run_id: str) -> None:
         async with self._get_lock(job.name):
-            entry = await self._acquire(job, Patience.WAIT)
-            if isinstance(entry, Entered):
+            entry = await self._acquire(job, WhenOccupied.WAIT)
+            if isinstance(entry, Acquired):
                 self._job_by_run[run_id] = job.name
                 if run_id not in self._adopted:
                     self.leave(run_id)
             elif isinstance(entry, Occupied) and run_id in self._adopted:
                 self._log_change(job.name, Lost(entry.holder))
 
-    async def _acquire(self, job: Job, wait_policy: Patience) -> Entry:
+    async def _acquire(self, job: Job, wait_policy: WhenOccupied) -> AcquireResult:
         name, before = job.name, self._slots.get(job.name, Slot())
         now = self._clock.now()
         if before.refs and before.grant is not None and not before.lost and now.boot < before.until:
-            self._slots[name] = enter(before, None)
-            return Entered(before.grant, before.until)
-        operation = entering(
-            wait_policy, self._ttl, self._standing.get(name), self._leases.wrote(_get_lease_name(name)), now
+            self._slots[name] = add_run(before, None)
+            return Acquired(before.grant, before.until)
+        operation = acquire_slot(
+            wait_policy, self._ttl, self._standing.get(name), self._leases.get_nonces(_get_lease_name(name)), now
         )
-        request: SlotAsk = next(operation)
+        request: SlotRequest = next(operation)
         while True:
             sent = self._clock.now().boot
             observation = await self._execute(name, request)
@@ -188,14 +188,14 @@ class Slots:
                 entry, self._standing[name] = end.value
                 return self._apply_result(job, before, entry)
 
-    def _apply_result(self, job: Job, before: Slot, entry: Entry) -> Entry:
+    def _apply_result(self, job: Job, before: Slot, entry: AcquireResult) -> AcquireResult:
         name = job.name
         match entry:
-            case Entered():
+            case Acquired():
                 self._seen.pop(name, None)
                 if entry.dead is not None:
                     self._on_takeover(job, entry.dead.name)
-                self._slots[name] = enter(before, entry)
+                self._slots[name] = add_run(before, entry)
                 self._tasks.start_soon(self._renew, name, entry.grant.fence)
             case Occupied(holder):
                 self._seen[name] = (holder, self._clock.now().boot)
@@ -205,17 +205,17 @@ class Slots:
                 assert_never(entry)
         return entry
 
-    async def _execute(self, name: str, request: SlotAsk) -> Observation | None:
+    async def _execute(self, name: str, request: SlotRequest) -> Observation | None:
         match request:
-            case Try(over):
+            case Acquire(over):
                 return await self._leases.acquire(_get_lease_name(name), self._ttl, over)
             case Adopt(grant):
                 return await self._leases.renew(_get_lease_name(name), grant)
-            case AskToEnd(fence):
-                record = cancel_record(fence, self._node(), self._clock.now().wall)
-                self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=KEEP[WriteKind.SLOT])
+            case RequestCancel(fence):
+                record = encode_cancel(fence, self._node(), self._clock.now().wall)
+                self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=RECORDS_KEPT[WriteKind.SLOT])
                 self._log.info("job %s: the node that runs it is asked to end its run", name)
-            case Rest(seconds):
+            case Sleep(seconds):
                 await self._clock.sleep(seconds)
             case _:
                 assert_never(request)
@@ -239,7 +239,7 @@ class Slots:
     async def _renew(self, name: str, fence: int) -> None:
         """Renew one term of a slot while local runs use it."""
         while True:
-            await self._clock.sleep(self._ttl / RENEWALS)
+            await self._clock.sleep(self._ttl / RENEWALS_PER_TTL)
             async with self._get_lock(name):
                 slot = self._slots.get(name, Slot())
                 grant = slot.grant
@@ -248,21 +248,23 @@ class Slots:
                 sent = self._clock.now().boot
                 observation = await self._leases.renew(_get_lease_name(name), grant)
                 # Runs may have started or ended during the renewal. They change only the reference count.
-                now = replace(self._slots.get(name, Slot()), grant=self._leases.known(_get_lease_name(name), grant))
-                self._slots[name], change = renewed(now, observation, self._ttl, sent, self._clock.now().boot)
+                now = replace(
+                    self._slots.get(name, Slot()), grant=self._leases.add_nonces(_get_lease_name(name), grant)
+                )
+                self._slots[name], change = apply_renewal(now, observation, self._ttl, sent, self._clock.now().boot)
                 if self._slots[name].refs == 0:
                     return
             self._log_change(name, change)
             await self._apply_cancel_request(name, fence)
 
-    def _log_change(self, name: str, change: Kept | Lost | Regained) -> None:
+    def _log_change(self, name: str, change: Unchanged | Lost | Regained) -> None:
         match change:
             case Lost(holder):
                 whose = f"{holder} has it" if holder is not None else "the holder is unknown"
                 self._log.warning("job %s: its slot is lost, %s: the run here goes on and may overlap", name, whose)
             case Regained():
                 self._log.info("job %s: its slot was reacquired", name)
-            case Kept():
+            case Unchanged():
                 pass
             case _:
                 assert_never(change)
@@ -270,12 +272,12 @@ class Slots:
     async def _apply_cancel_request(self, name: str, fence: int) -> None:
         """End the runs that another node wants to replace."""
         found = await self._state.newest(_get_lease_name(name))
-        by = asked_to_end(found.record if found is not None else None, fence)
+        by = find_canceller(found.record if found is not None else None, fence)
         if by is None or self._cancelled_fences.get(name) == fence:
             return
         self._cancelled_fences[name] = fence
         self._log.info("job %s: ended, %s wants to run it", name, by)
-        for run in self._runs.live().get(name, ()):
+        for run in self._runs.get_live_runs().get(name, ()):
             if self._job_by_run.get(run.key.run_id) == name:
                 self._runs.end(name, run.key.run_id, f"replaced by a run on {by}")
 
@@ -299,4 +301,4 @@ class Slots:
 
 def _get_lease_name(name: str) -> str:
     """Return the name of a slot's lease, which is also the name of its stream of cancel requests."""
-    return stream("slots", name)
+    return make_stream_name("slots", name)

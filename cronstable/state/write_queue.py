@@ -82,7 +82,7 @@ class WriteQueue:
         if not self._size:
             self._emptied.set()
 
-    async def empty(self) -> None:
+    async def wait_empty(self) -> None:
         """Wait until the queue is empty."""
         while self._size:
             if self._emptied.is_set():

@@ -11,9 +11,9 @@ from anyio.abc import TaskGroup
 
 from cronstable.model.clock import Seconds
 
-LIMIT = 2000
+QUEUE_LIMIT = 2000
 """The most deliveries that may wait, over all jobs. Further ones are dropped and counted."""
-ABREAST = 50
+MAX_CONCURRENT = 50
 """The most deliveries in progress at once. It is below the HTTP client's connection limit."""
 
 FINISH_TIMEOUT: Seconds = 5.0
@@ -30,7 +30,7 @@ class DeliveryQueue:
     """
 
     def __init__(
-        self, label: str, *, tasks: TaskGroup, log: logging.Logger, deadline: Seconds, limit: int = LIMIT
+        self, label: str, *, tasks: TaskGroup, log: logging.Logger, deadline: Seconds, limit: int = QUEUE_LIMIT
     ) -> None:
         self._label = label
         self._log = log
@@ -41,14 +41,14 @@ class DeliveryQueue:
         self._waiting = 0
         self._failing: set[str] = set()
         self._idle = anyio.Event()
-        self._concurrency = anyio.Semaphore(ABREAST)
+        self._concurrency = anyio.Semaphore(MAX_CONCURRENT)
         self.dropped = 0
 
     def submit(self, key: str, delivery: Delivery) -> None:
         """Queue a delivery for ``key`` without waiting."""
         if self._waiting >= self._limit:
             self.dropped += 1
-            if self.dropped == 1 or self.dropped % LIMIT == 0:
+            if self.dropped == 1 or self.dropped % QUEUE_LIMIT == 0:
                 self._log.warning("%s: %d dropped, %d wait already", self._label, self.dropped, self._waiting)
             return
         if self._waiting == 0:

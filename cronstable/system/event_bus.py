@@ -10,7 +10,7 @@ import anyio
 
 from cronstable.model.events import Event
 
-BACKLOG = 1_000
+SUBSCRIBER_QUEUE_LIMIT = 1_000
 
 
 class _Subscriber:
@@ -21,7 +21,7 @@ class _Subscriber:
         self.dropped = 0
 
     def offer(self, event: Event) -> None:
-        if len(self.queue) >= BACKLOG:
+        if len(self.queue) >= SUBSCRIBER_QUEUE_LIMIT:
             self.queue.popleft()
             self.dropped += 1
         if not self.queue:

@@ -161,7 +161,7 @@ class FakeHost:
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
         """Return the job's newest decisions from ``ring``."""
-        return tuple(islice(self.ring.for_job(job), max(0, limit)))
+        return tuple(islice(self.ring.iter_job(job), max(0, limit)))
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
         """Return the job's newest runs from ``history``."""

@@ -25,28 +25,28 @@ HAND_WRITTEN = MappingProxyType(
         ),
         "exec-lock-loss-reacquired": (
             FAILOVER,
-            "test_a_retry_is_abandoned_by_a_node_that_lost_the_job_while_it_waited_and_the_node_can_lead_again",
+            "test_a_deposed_leader_abandons_its_retry_and_can_lead_again",
         ),
         "exec-reboot-once": (ONE_DAEMON, "test_reboot_runs_once_and_not_again_on_reload"),
         "reload-configmap-symlink-swap": (
             "tests/unit/daemon/test_reload.py",
             "test_a_configmap_whose_data_link_is_swapped_is_noticed",
         ),
-        "reload-env-file-change": (ONE_DAEMON, "test_an_edited_env_file_counts_at_the_next_run"),
+        "reload-env-file-change": (ONE_DAEMON, "test_an_edited_env_file_applies_to_the_next_run"),
         "reload-reload-while-long-job-runs": (
             ONE_DAEMON,
-            "test_sighup_puts_an_edit_into_force_and_leaves_running_jobs_alone",
+            "test_sighup_applies_an_edit_and_leaves_running_jobs_alone",
         ),
         "reload-removed-job-running": (
             ONE_DAEMON,
             "test_a_job_deleted_while_it_runs_finishes_and_is_never_scheduled_again",
         ),
-        "reload-renamed-command-next-run": (ONE_DAEMON, "test_a_changed_command_counts_at_the_next_run"),
+        "reload-renamed-command-next-run": (ONE_DAEMON, "test_a_changed_command_applies_to_the_next_run"),
         "signal-no-orphans-after-daemon-exit": (
             ONE_DAEMON,
             "test_a_second_signal_ends_the_runs_and_leaves_no_orphan",
         ),
-        "signal-sighup-reloads": (ONE_DAEMON, "test_sighup_puts_an_edit_into_force_and_leaves_running_jobs_alone"),
+        "signal-sighup-reloads": (ONE_DAEMON, "test_sighup_applies_an_edit_and_leaves_running_jobs_alone"),
         "signal-sigint-same-as-sigterm": (
             ONE_DAEMON,
             "test_a_stop_signal_lets_the_run_end_starts_nothing_more_and_exits_with_0",
@@ -64,7 +64,7 @@ HAND_WRITTEN_VARIANTS = MappingProxyType(
     {
         "lock-loss-reacquired": (
             (FAILOVER, "test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes"),
-            (FAILOVER, "test_a_store_that_is_away_for_ten_seconds_closes_the_gate_and_its_return_makes_everything_up"),
+            (FAILOVER, "test_a_store_outage_stops_leader_jobs_and_they_are_caught_up_afterwards"),
         )
     }
 )

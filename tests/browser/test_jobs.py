@@ -137,7 +137,7 @@ def test_the_drawer_shows_history_schedule_and_decisions(
     expect(moved).to_contain_text(f"{gap:%Y}-03-28 03:00:00 CEST")
     expect(moved).to_contain_text("DST clocks go forward")
     page.get_by_role("tab", name="Why").click()
-    expect(panel).to_contain_text("somebody asked for it (manual)")
+    expect(panel).to_contain_text("it was started manually (manual)")
     page.go_back()
     expect(page.get_by_role("tab", name="Schedule")).to_have_attribute("aria-selected", "true")
     page.keyboard.press("Escape")

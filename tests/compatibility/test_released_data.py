@@ -145,11 +145,11 @@ def test_a_new_backup_has_the_released_bytes():
 @pytest.mark.parametrize(
     ("prefix", "round_trip"),
     [
-        ("runs/", lambda row: records.run_row(records.run_of("job", row), "another-node")),
+        ("runs/", lambda row: records.encode_run(records.decode_run("job", row), "another-node")),
         ("retries/", lambda row: retry_records.encode(retry_records.decode(row))),
-        ("catchup/", lambda row: missed.Checkpoint.of(row).record(row["at"])),
-        ("counters/", lambda row: counters.record(counters.jobs_of(row))),
-        ("manifests/", lambda row: retention.manifest_of(row).row()),
+        ("catchup/", lambda row: missed.Checkpoint.decode(row).encode(row["at"])),
+        ("counters/", lambda row: counters.encode_counters(counters.decode_counters(row))),
+        ("manifests/", lambda row: retention.decode_manifest(row).encode()),
         ("reboot/", lambda row: reboot.Marker(row["host"], row["bootId"], row["jobDigest"], row["at"]).encode()),
     ],
 )
@@ -160,11 +160,11 @@ def test_records_round_trip_unchanged(prefix, round_trip):
 
 
 def test_runs_and_skips_keep_their_values():
-    run = records.run_of("failing", read_stream("runs/failing")[0])
+    run = records.decode_run("failing", read_stream("runs/failing")[0])
     assert run.key == RunKey("efbcbd24ee544c79", "failing", None, 0, Trigger.MANUAL)
     assert (run.outcome, run.exit_code, run.node) == (Outcome.FAILURE, 3, "node-a")
     assert (run.started_at, run.finished_at) == (1798162380.8354359, 1798162380.8417428)
-    skip = records.run_of("paused", read_stream("runs/paused")[0])
+    skip = records.decode_run("paused", read_stream("runs/paused")[0])
     assert (skip.outcome, skip.skip_reason, skip.key.scheduled_at) == (Outcome.SKIPPED, "paused", FIRST_TICK)
 
 
@@ -181,7 +181,7 @@ def test_archived_output_keeps_its_text():
 
 def test_only_the_interrupted_run_is_open():
     streams = read_streams("inflight/")
-    (run,) = [run for name, rows in streams.items() for run in in_flight.unfinished(name.split("/")[1], rows)]
+    (run,) = [run for name, rows in streams.items() for run in in_flight.find_open_runs(name.split("/")[1], rows)]
     assert run.key == RunKey("d7071ee05724b9c8", "slow", None, 0, Trigger.MANUAL)
     assert (run.host, run.daemon[0], run.process[0], run.started_at) == ("node-a", 22831, 23025, 1798162391.6154747)
 
@@ -217,5 +217,5 @@ def test_a_daemon_resumes_the_released_state():
     assert "paused" not in {run.key.job for run in runs}
     assert [run.key.trigger for run in runs if run.key.job == "missed"].count(Trigger.CATCHUP) == 1
     assert [(row["runId"], row["outcome"]) for row in read_stream("runs/slow")] == [("d7071ee05724b9c8", "unknown")]
-    counts = counters.jobs_of(read_stream("counters/node-a/15")[-1])["failing"]
+    counts = counters.decode_counters(read_stream("counters/node-a/15")[-1])["failing"]
     assert (counts.failure, counts.success) == (1, 1)

@@ -18,7 +18,7 @@ from cronstable.cli.state import archive
 from cronstable.cli.state import commands as command
 from cronstable.cli.state.copy import find_missing
 from cronstable.state.rules.records import encode
-from cronstable.state.rules.retention import MANIFEST_EVERY, Manifest
+from cronstable.state.rules.retention import MANIFEST_INTERVAL, Manifest
 
 T = TypeVar("T")
 pytestmark = pytest.mark.integration
@@ -154,8 +154,8 @@ def test_gc_deletes_only_streams_of_removed_jobs(place: StoreDirectory) -> None:
 
     async def work(store: StateStore) -> None:
         for number in range(32, -1, -1):
-            manifest = Manifest("a", "id", frozenset({"kept"}), now - number * MANIFEST_EVERY)
-            await store.append("manifests/a", encode(manifest.row()))
+            manifest = Manifest("a", "id", frozenset({"kept"}), now - number * MANIFEST_INTERVAL)
+            await store.append("manifests/a", encode(manifest.encode()))
         for job, at in (("kept", 1.0), ("gone", 1.0), ("fresh", now)):
             await store.append(f"runs/{job}", encode({"finishedAt": at}))
 

@@ -119,7 +119,7 @@ def test_a_leader_frozen_for_less_than_its_ttl_catches_up_by_itself(
     assert_each_second_once(fleet, set() if fleet.leaders() == [old] else find_abandoned(store))
 
 
-def test_a_store_that_is_away_for_ten_seconds_closes_the_gate_and_its_return_makes_everything_up(
+def test_a_store_outage_stops_leader_jobs_and_they_are_caught_up_afterwards(
     fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     fleet.wait_for_leader(30)
@@ -207,7 +207,7 @@ def send_request(port: int, method: str, path: str) -> tuple[int, bytes]:
         connection.close()
 
 
-def test_a_retry_is_abandoned_by_a_node_that_lost_the_job_while_it_waited_and_the_node_can_lead_again(
+def test_a_deposed_leader_abandons_its_retry_and_can_lead_again(
     make_fleet: Callable[..., Fleet], waiting: Wait
 ) -> None:
     fleet = make_fleet(jobs=RETRYING)

@@ -177,7 +177,7 @@ def test_a_second_signal_ends_the_runs_and_leaves_no_orphan(daemon: Daemon, wait
     assert find_pids(sleeping) == []
 
 
-def test_sighup_puts_an_edit_into_force_and_leaves_running_jobs_alone(daemon: Daemon, waiting: Wait) -> None:
+def test_sighup_applies_an_edit_and_leaves_running_jobs_alone(daemon: Daemon, waiting: Wait) -> None:
     sleeping = unique_sleep()
     long = job("long", sleeping, extra="    concurrencyPolicy: Forbid\n")
     daemon.start("jobs:\n" + long)
@@ -210,7 +210,7 @@ def test_a_job_deleted_while_it_runs_finishes_and_is_never_scheduled_again(
     assert out.read_text() == "x\ndone\n"
 
 
-def test_a_changed_command_counts_at_the_next_run(daemon: Daemon, waiting: Wait) -> None:
+def test_a_changed_command_applies_to_the_next_run(daemon: Daemon, waiting: Wait) -> None:
     daemon.start("jobs:\n" + job("tick", "echo old", "* * * * * * *", "    captureStdout: true\n"))
     waiting(lambda: "[tick stdout] old" in daemon.read_log(), 15, "the old command")
     daemon.write("jobs:\n" + job("tick", "echo new", "* * * * * * *", "    captureStdout: true\n"))
@@ -219,7 +219,7 @@ def test_a_changed_command_counts_at_the_next_run(daemon: Daemon, waiting: Wait)
     assert "[tick stdout] old" not in daemon.read_log().split("[tick stdout] new", 1)[1]
 
 
-def test_an_edited_env_file_counts_at_the_next_run(daemon: Daemon, waiting: Wait, tmp_path: Path) -> None:
+def test_an_edited_env_file_applies_to_the_next_run(daemon: Daemon, waiting: Wait, tmp_path: Path) -> None:
     env = tmp_path / "x.env"
     env.write_text("A=file\nB=file\n# c\n\nC=a=b\n")
     extra = f"    captureStdout: true\n    env_file: {env}\n    environment:\n      - key: A\n        value: job\n"

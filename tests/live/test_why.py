@@ -82,5 +82,5 @@ def test_why_explains_a_run_on_the_leader_and_a_skip_on_the_follower(
     follower.wait(10)
     dead = run_why("tick", "-c", str(follower.config))
     assert (dead.returncode, dead.stdout) == (1, "")
-    assert dead.stderr.startswith(f"Error: http://127.0.0.1:{follower.port} cannot be asked: ")
+    assert dead.stderr.startswith(f"Error: http://127.0.0.1:{follower.port} cannot be reached: ")
     assert dead.stderr.count("\n") == 1

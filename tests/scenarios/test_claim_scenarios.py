@@ -28,30 +28,30 @@ from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.log import give_back, is_open, may_spawn, step
 from cronstable.claims.rules.types import (
     Alarm,
-    Answer,
     Append,
-    Began,
+    AppendAnswered,
     Claim,
     ClaimState,
     Command,
     Dropped,
-    Ended,
     Event,
-    Found,
-    Loaded,
+    JobsLoaded,
     Logged,
-    Look,
-    Looked,
     Phase,
     Read,
+    ReadSpan,
     Ready,
+    RecordReceived,
     Refused,
     Skip,
+    SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
-    Wants,
+    SweepResult,
+    TermBegan,
+    TermEnded,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
@@ -99,22 +99,22 @@ class ScenarioRunner:
         return self.nodes[node]
 
     def on_load(self, at: float, node: str, words: list[str]) -> None:
-        self.feed(at, node, Loaded(dict(word.split("=") for word in words)))
+        self.feed(at, node, JobsLoaded(dict(word.split("=") for word in words)))
 
     def on_begin(self, at: float, node: str, words: list[str]) -> None:
         # Like the real stores, use a fence above all earlier ones and no lower than the winner's clock.
         self.fence = max(self.fence + 1, int(at + self.offsets.get(node, 0.0)))
-        self.feed(at, node, Began(tuple(words), self.fence))
+        self.feed(at, node, TermBegan(tuple(words), self.fence))
 
     def on_clone(self, at: float, node: str, words: list[str]) -> None:
         self.nodes[node] = self.nodes[words[0]]
 
     def on_end(self, at: float, node: str, words: list[str]) -> None:
-        self.feed(at, node, Ended())
+        self.feed(at, node, TermEnded())
 
     def on_open(self, at: float, node: str, words: list[str]) -> None:
         for _ in range(400):
-            self.send_ready(at, node, Wants(), words)
+            self.send_ready(at, node, SweepResult(), words)
             term = self.get_state(node).term
             if is_open(self.get_state(node)) or term is None or term.phase is Phase.OVER or words:
                 return
@@ -140,12 +140,12 @@ class ScenarioRunner:
                 starts.append(Start(job, int(rest.partition("+")[0]), int(rest.partition("+")[2] or 0)))
             else:
                 options.append(word)
-        self.send_ready(at, node, Wants(tuple(starts), tuple(skips), waiting, rerun, begun, settled), options)
+        self.send_ready(at, node, SweepResult(tuple(starts), tuple(skips), waiting, rerun, begun, settled), options)
 
     def on_again(self, at: float, node: str, words: list[str]) -> None:
-        self.send_ready(at, node, Wants(), words)
+        self.send_ready(at, node, SweepResult(), words)
 
-    def send_ready(self, at: float, node: str, wants: Wants, fault: list[str]) -> None:
+    def send_ready(self, at: float, node: str, wants: SweepResult, fault: list[str]) -> None:
         nonce = f"nonce{next(self.nonces)}"
         for command in self.feed(at, node, Ready(nonce, wants)):
             self.execute(at, node, command, fault[0] if fault else "")
@@ -217,11 +217,11 @@ class ScenarioRunner:
 
     def execute(self, at: float, node: str, command: Command, fault: str) -> None:
         match command:
-            case Look():
+            case ReadSpan():
                 last = 0 if self.hidden else max(self.log, default=0)
-                self.feed(at, node, Looked(Span(min(self.log, default=0), last, at)))
+                self.feed(at, node, SpanReceived(Span(min(self.log, default=0), last, at)))
             case Read(number):
-                for after in self.feed(at, node, Found(number, self.log.get(number))):
+                for after in self.feed(at, node, RecordReceived(number, self.log.get(number))):
                     self.execute(at, node, after, "")
             case Append(number, data):
                 answer = self.append_with_fault(at, node, number, data, fault)
@@ -242,20 +242,20 @@ class ScenarioRunner:
             case StandDown():
                 self.output.append("releases the lease")
 
-    def append_with_fault(self, at: float, node: str, number: int, data: bytes, fault: str) -> Answer:
+    def append_with_fault(self, at: float, node: str, number: int, data: bytes, fault: str) -> AppendAnswered:
         match fault:
             case "lost":
                 self.commit(node, number, data)
-                return Answer(Unknown())
+                return AppendAnswered(Unknown())
             case "dropped":
-                return Answer(Unknown())
+                return AppendAnswered(Unknown())
             case "late":
                 self.late.append((node, number, data))
-                return Answer(Unknown())
+                return AppendAnswered(Unknown())
             case "full":
-                return Answer(Full(at))
+                return AppendAnswered(Full(at))
             case _:
-                return Answer(self.commit(node, number, data, at))
+                return AppendAnswered(self.commit(node, number, data, at))
 
 
 def format_start(start: Start) -> str:
@@ -265,12 +265,12 @@ def format_start(start: Start) -> str:
 def format_record(data: bytes) -> str:
     record = claim_records.decode(data)
     head = record.head
-    words = [f"open fence={head.fence} floor={head.floor}" if head.opens else f"floor={head.floor}"]
+    words = [f"open fence={head.fence} floor={head.floor}" if head.is_opening else f"floor={head.floor}"]
     words += [f"claim {format_start(start)}" for start in record.starts]
     words += [f"skip {skip.job}@{skip.at}:{skip.reason}" for skip in record.skips]
     words += [f"started {run_id[:4]}" for run_id in record.begun]
     words += [f"gives back {run_id[:4]}" for run_id in record.returned]
-    if head.opens and (head.known.since or head.known.changed):
+    if head.is_opening and (head.known.since or head.known.changed):
         words.append(f"known since {head.known.since} {dict(head.known.changed) or ''}".rstrip())
     return ", ".join(words)
 

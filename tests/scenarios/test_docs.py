@@ -14,16 +14,16 @@ import pytest
 
 from cronstable import api
 from cronstable.api import JobEvent, LeaderChange, template_variables
-from cronstable.builtin.shell import environment
+from cronstable.builtin.shell import build_environment
 from cronstable.builtin.web.server.app import Api
-from cronstable.builtin.web.server.auth import Guard
+from cronstable.builtin.web.server.auth import AccessControl
 from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
 from cronstable.cli.main import COMMANDS
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import NICKNAMES
 from cronstable.model.decision import Reason
-from cronstable.model.occurrence import occurrence_env
+from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
@@ -122,7 +122,9 @@ def test_every_name_of_the_api_appears_in_the_plugin_guide() -> None:
 def test_every_endpoint_is_documented_and_no_other() -> None:
     clock = VirtualClock()
     host = FakeHost(clock)
-    app = Api(host, WebSettings(listen=()), Guard((), frozenset(), clock, host.log), TlsContexts()).application()
+    app = Api(
+        host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts()
+    ).create_application()
     served = set()
     for route in app.router.routes():
         if route.method in ("GET", "POST") and route.resource is not None:
@@ -150,7 +152,7 @@ def test_every_schedule_nickname_is_documented() -> None:
 
 def test_every_run_variable_is_documented() -> None:
     text = read_page("jobs/environment.md")
-    variables = occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
+    variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
 
@@ -159,7 +161,7 @@ def test_every_report_variable_and_hook_is_documented() -> None:
     variables = template_variables(LeaderChange("node", True, "node", 0.0))
     documented = set(re.findall(r"`([A-Za-z_]+)`", read_page("reports.md")))
     assert set(variables) - documented == set()
-    assert set(environment(variables)) - documented == set()
+    assert set(build_environment(variables)) - documented == set()
     assert set(get_args(JobEvent)) - documented == set()
 
 

@@ -14,12 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.election.rules.lease import available, is_leader, is_quorate, leader_name, step
+from cronstable.election.rules.lease import get_leader_name, is_available, is_leader, is_quorate, step
 from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
-    Cut,
     Event,
     Failed,
     Finished,
@@ -37,7 +36,8 @@ from cronstable.election.rules.lease_state import (
     Stop,
     Tick,
     Wait,
-    initial,
+    WatchCancelled,
+    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
@@ -71,7 +71,7 @@ class ScenarioRunner:
             case "fail":
                 return Failed(" ".join(words))
             case "cut":
-                return Cut()
+                return WatchCancelled()
             case "tick":
                 return Tick()
             case "stop":
@@ -109,8 +109,8 @@ class ScenarioRunner:
         state = self.state
         words = ["LEADER" if is_leader(state, boot) else "holds the term" if state.grant is not None else "not leader"]
         words.append("quorate" if is_quorate(state, boot) else "cut off")
-        words.append("available" if available(state, boot) else "unavailable")
-        words.append(f"leader {leader_name(state, boot)}")
+        words.append("available" if is_available(state, boot) else "unavailable")
+        words.append(f"leader {get_leader_name(state, boot)}")
         return ", ".join(words)
 
 
@@ -152,7 +152,7 @@ def replay(text: str) -> str:
         if line.startswith("node "):
             settings = dict(word.split("=") for word in line.split()[2:])
             timing = LeaseTiming.for_ttl(float(settings["ttl"]))
-            runner = ScenarioRunner(initial(Holder(line.split()[1], "first-token"), timing))
+            runner = ScenarioRunner(make_initial_state(Holder(line.split()[1], "first-token"), timing))
             continue
         assert runner is not None, "a scenario begins with: node NAME ttl=SECONDS"
         output += runner.run_line(line)

@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from cronstable.config import ClusterConfig
-from cronstable.election.manager import POLL, ClusterManager
+from cronstable.election.manager import POLL_INTERVAL, ClusterManager
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.monitoring.reports import Reports
 from cronstable.plugin.contract.election import Election, ElectionContext
@@ -192,7 +192,7 @@ def test_a_polled_change_is_reported_if_it_lasts_one_poll() -> None:
     async def body(node: Node) -> None:
         for leader in (True, False) * 10:
             node.election.become(leader=leader, quorate=True)
-            await node.clock.sleep(POLL * 1.5)
+            await node.clock.sleep(POLL_INTERVAL * 1.5)
 
     node = play_scenario({"node-a": PolledElection}, body)["node-a"]
     for received in node.received.values():

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from cronstable.api import Host, Service, Started
 from cronstable.builtin.web.server.app import Api
-from cronstable.builtin.web.server.auth import Guard
+from cronstable.builtin.web.server.auth import AccessControl
 from cronstable.builtin.web.server.listeners import Listeners
 from cronstable.builtin.web.server.tls_contexts import TlsContexts
 from cronstable.builtin.web.settings import WebSettings
@@ -37,10 +37,10 @@ class WebService:
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Serve until cancelled. When a token file changes, the host restarts the service."""
         settings = self._settings
-        guard = Guard(settings.tokens, settings.anonymous, host.clock, host.log)
+        guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
         tls_contexts = TlsContexts()
         api = Api(host, settings, guard, tls_contexts)
-        runner = web.AppRunner(api.application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
+        runner = web.AppRunner(api.create_application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
         await runner.setup()
         listeners = Listeners(settings, cast("web.Server", runner.server), host, tls_contexts)
         try:

@@ -11,7 +11,7 @@ from cronstable.claims.rules.unfinished_runs import NotesByToken, UnfinishedRuns
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 
-LOOK_EVERY: Final[Seconds] = 5.0
+NOTE_POLL_INTERVAL: Final[Seconds] = 5.0
 ACTIVE_NOTE_INTERVAL: Final[Seconds] = 1.0
 
 
@@ -34,7 +34,7 @@ class Handover:
         self._refreshed_at: float | None = None
         self._has_note = False
 
-    def entry(
+    def encode_note(
         self, nonce: str, runs: Mapping[str, str], cancel: tuple[str, ...] = (), begun: tuple[str, ...] = ()
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
@@ -61,7 +61,7 @@ class Handover:
         self._cancel_requested_at.clear()
 
     @property
-    def known(self) -> bool:
+    def has_read_notes(self) -> bool:
         """Whether the notes were read in this term. Until then it is unknown which jobs they block."""
         return self._read_at is not None
 
@@ -73,7 +73,7 @@ class Handover:
         """
         return self._read_at is not None and self._read_at >= self._term_began_at + self._ttl
 
-    def is_look_due(self, boot: float, every: Seconds = LOOK_EVERY) -> bool:
+    def is_read_due(self, boot: float, every: Seconds = NOTE_POLL_INTERVAL) -> bool:
         """Return True if the notes should be read now. ``every`` is the interval while no live process has a note."""
         if self._read_at is None:
             return True
@@ -83,7 +83,7 @@ class Handover:
             return True
         return boot >= self._read_at + (ACTIVE_NOTE_INTERVAL if self._is_handover_active(boot) else every)
 
-    def looked(self, stored: Iterable[bytes], asked: float, boot: float) -> tuple[str, ...] | None:
+    def record_notes(self, stored: Iterable[bytes], asked: float, boot: float) -> tuple[str, ...] | None:
         """Record the notes from a read sent at ``asked``.
 
         Return the run ids that this leader's note must ask to end, or None if that note is up to date.
@@ -98,20 +98,20 @@ class Handover:
         self._cancel = to_cancel
         return to_cancel
 
-    def blocks(self, job: Job, boot: float) -> bool:
+    def is_blocked(self, job: Job, boot: float) -> bool:
         """Return True if a run on another node forces the current occurrence of ``job`` to be skipped."""
         if job.name not in self._find_remote_runs(boot):
             return False
         if job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
-            return not self.waits(job, boot)
+            return not self.is_awaiting_cancel(job, boot)
         return job.options.concurrency_policy is ConcurrencyPolicy.FORBID
 
     @property
-    def started(self) -> frozenset[str]:
+    def started_runs(self) -> frozenset[str]:
         """The run ids that other processes report as started."""
         return unfinished_runs.collect_started(self._notes)
 
-    def waits(self, job: Job, boot: float) -> bool:
+    def is_awaiting_cancel(self, job: Job, boot: float) -> bool:
         """Return True while a Replace job waits for its run on another node to end. The first call requests the end."""
         if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self._find_remote_runs(
             boot
@@ -121,30 +121,32 @@ class Handover:
         since = self._cancel_requested_at.setdefault(job.name, boot)
         return boot < since + job.options.kill_timeout + self._ttl
 
-    def is_news(self, stored: Iterable[bytes], boot: float) -> bool:
+    def has_changed(self, stored: Iterable[bytes], boot: float) -> bool:
         """Return True if the stored notes differ from those last read."""
         return observe(self._notes, stored, self._own_tokens, boot) != self._notes
 
     # -- as former leader
 
     @property
-    def refresh_every(self) -> Seconds:
+    def refresh_interval(self) -> Seconds:
         """Seconds between refreshes of this process's note."""
         return min(ACTIVE_NOTE_INTERVAL, self._ttl / 3)
 
-    def tends(self, running: Mapping[str, Job], begun: tuple[str, ...], boot: float) -> bool:
+    def begin_refresh_if_due(self, running: Mapping[str, Job], begun: tuple[str, ...], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
 
         ``begun`` holds the run ids that it started but could not log.
         """
-        if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_every:
+        if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_interval:
             return False
         if not self._has_note and not begun and not runs_to_announce(running):
             return False
         self._refreshed_at = boot
         return True
 
-    def to_end(self, stored: Iterable[bytes], running: Mapping[str, Job], boot: float) -> list[tuple[Job, str]]:
+    def find_cancelled_runs(
+        self, stored: Iterable[bytes], running: Mapping[str, Job], boot: float
+    ) -> list[tuple[Job, str]]:
         """Record the stored notes and return the local runs that a successor asks to end."""
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
         cancelled = unfinished_runs.collect_cancelled(self._notes)

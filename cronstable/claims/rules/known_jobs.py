@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cronstable.claims.rules.types import ClaimState, JobSet, Known
+from cronstable.claims.rules.types import ClaimState, JobSet, KnownSince
 from cronstable.model.clock import EpochSeconds, Instant
 
 REMEMBERED_SETS: Final = 8
@@ -29,7 +29,7 @@ def load_job_set(state: ClaimState, definitions: Mapping[str, str], now: Instant
     return replace(state, sets=(new, *older)[:REMEMBERED_SETS])
 
 
-def merge_known_times(state: ClaimState, floor: EpochSeconds = 0) -> Known:
+def merge_known_times(state: ClaimState, floor: EpochSeconds = 0) -> KnownSince:
     """Return the time since which each current job is known, merging the log's job set with the loaded one.
 
     If this process has also loaded the log's set, only changed jobs are reset. Otherwise all count from their load.
@@ -50,6 +50,6 @@ def merge_known_times(state: ClaimState, floor: EpochSeconds = 0) -> Known:
             since = known.since
             differing = (job for job, digest in current.definitions.items() if old.definitions.get(job) != digest)
             changed |= {job: current.since[job] for job in differing}
-        known = Known(current.digest, since)
+        known = KnownSince(current.digest, since)
     changed = {job: at for job, at in sorted(changed.items()) if at > max(floor, known.since)}
     return replace(known, changed=MappingProxyType(changed))

@@ -18,36 +18,36 @@ from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
     Alarm,
-    Answer,
     Append,
-    Began,
+    AppendAnswered,
     Claim,
     ClaimState,
     Command,
     Dropped,
-    Ended,
     Event,
-    Found,
     Head,
+    JobsLoaded,
     Ledger,
-    Loaded,
     Logged,
-    Look,
-    Looked,
     PendingAppend,
     Phase,
     Read,
+    ReadSpan,
     Ready,
     Record,
+    RecordReceived,
     Refused,
     Skip,
+    SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
+    SweepResult,
     Term,
+    TermBegan,
+    TermEnded,
     WaitingInLauncher,
-    Wants,
 )
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Reason
@@ -86,7 +86,7 @@ def may_spawn(state: ClaimState, claim: Claim) -> bool:
     return is_open(state) and any(own.run_id == claim.run_id and own.fence == claim.fence for own in state.pending)
 
 
-def unspawned(state: ClaimState) -> tuple[Claim, ...]:
+def list_unspawned(state: ClaimState) -> tuple[Claim, ...]:
     """Return the won claims that are neither spawned nor waiting in the launcher. They delay the next chunk."""
     return tuple(claim for claim in state.pending if not claim.queued)
 
@@ -97,12 +97,12 @@ def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
     The run ids of an unanswered append are included. If that append was never written, the next leader ignores them.
     """
     flight = state.flight
-    unknown = tuple(flight.record.run_id(index) for index in range(len(flight.record.starts))) if flight else ()
-    ids = _given_up(state) + unknown
+    unknown = tuple(flight.record.derive_run_id(index) for index in range(len(flight.record.starts))) if flight else ()
+    ids = _collect_unspawned(state) + unknown
     return replace(state, term=None, flight=None, pending=(), returning=()), ids
 
 
-def _given_up(state: ClaimState) -> tuple[str, ...]:
+def _collect_unspawned(state: ClaimState) -> tuple[str, ...]:
     """Return the run ids of all unspawned claims, including those inherited from the previous holder."""
     inherited = state.term.returned if state.term is not None else frozenset()
     if is_open(state):
@@ -114,21 +114,21 @@ def _given_up(state: ClaimState) -> tuple[str, ...]:
 def step(state: ClaimState, event: Event, now: Instant) -> Result:
     """Apply one event. Only ``Ready`` produces a store request, and at most one."""
     match event:
-        case Loaded(definitions):
+        case JobsLoaded(definitions):
             return load_job_set(state, definitions, now), ()
-        case Began(returned, fence):
-            highest = max(state.fence, least_fence(fence, now) - 1)
+        case TermBegan(returned, fence):
+            highest = max(state.fence, compute_min_fence(fence, now) - 1)
             return replace(state, term=Term(returned=frozenset(returned)), flight=None, fence=highest), ()
-        case Ended():
+        case TermEnded():
             # The claims of an unanswered append end with the term. Claims that were won stay pending.
             return replace(state, term=None, flight=None), ()
         case Ready():
             return _handle_ready(state, event, now)
-        case Looked():
-            return _looked(state, event.span), ()
-        case Found(number, data):
+        case SpanReceived():
+            return _handle_span(state, event.span), ()
+        case RecordReceived(number, data):
             return _handle_read(state, number, data, now)
-        case Answer():
+        case AppendAnswered():
             return _handle_answer(state, event, now)
         case Spawned(run_id, lives):
             return _record_spawn(_remove_pending(state, run_id), run_id, lives, now), ()
@@ -169,8 +169,8 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
     match term.phase:
         case Phase.OVER:
             return state, ()
-        case Phase.LOOK:
-            return state, (Look(),)
+        case Phase.READ_SPAN:
+            return state, (ReadSpan(),)
         case Phase.READ:
             return state, (Read(term.cursor if term.peek is None else term.peek),)
         case Phase.OPENING:
@@ -181,9 +181,9 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
             assert_never(term.phase)
 
 
-def _looked(state: ClaimState, span: Span) -> ClaimState:
+def _handle_span(state: ClaimState, span: Span) -> ClaimState:
     term = state.term
-    if term is None or term.phase is not Phase.LOOK:
+    if term is None or term.phase is not Phase.READ_SPAN:
         return state
     state = replace(_advance_store_clock(state, span.at), ledger=Ledger(), fence=max(state.fence, state.ledger.fence))
     last = max(term.last, span.last)
@@ -205,7 +205,7 @@ def _handle_read(state: ClaimState, number: int, data: bytes | None, now: Instan
     if data is None and number <= term.last and not _is_surely_missing(term, number, now):
         # A network file system can hide a new file for a while, so a record that must exist is read again.
         doubt = term.doubt if term.doubt is not None and term.doubt[0] == number else (number, now.boot)
-        return replace(state, term=replace(term, phase=Phase.LOOK, peek=None, doubt=doubt)), ()
+        return replace(state, term=replace(term, phase=Phase.READ_SPAN, peek=None, doubt=doubt)), ()
     record, alarms = _parse_record(number, data, expected=number <= term.last)
     # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
     has_gap = term.has_gap or (data is None and number <= term.last)
@@ -262,13 +262,13 @@ def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
     elif _is_behind_floor(state.ledger, now):
         return _stand_down(state, term, now)
     fence = max(state.ledger.fence, state.fence) + 1
-    head = _head(state, Term(nonce=nonce, fence=fence, cursor=term.cursor), nonce, floor, now)
+    head = _make_head(state, Term(nonce=nonce, fence=fence, cursor=term.cursor), nonce, floor, now)
     # The returned run ids were stored in the lease, which this node has overwritten. Log them for the next leader.
     inherited = sorted(term.returned.intersection(state.ledger.unstarted) - state.ledger.returned)
     return _send(state, term.cursor, Record(head, returned=tuple(inherited[:IDS_PER_APPEND])))
 
 
-def least_fence(lease: int, now: Instant) -> int:
+def compute_min_fence(lease: int, now: Instant) -> int:
     """Return the lowest fence that a new term may use, given its lease's fence. A reopened term passes and gets 0.
 
     A recent timestamp is used unchanged: other nodes have seen it and will exceed it even if lease and log are deleted.
@@ -278,7 +278,7 @@ def least_fence(lease: int, now: Instant) -> int:
     return lease if lease == 0 or lease >= wall - CLOCK_FENCE_MAX_AGE else wall
 
 
-def next_floor(
+def compute_next_floor(
     ledger: Ledger, wall: float, store_at: float | None, window: Seconds, waiting: EpochSeconds | None
 ) -> EpochSeconds:
     """Return the next floor: two windows behind the slower clock, below ``waiting`` and never lower than before."""
@@ -300,7 +300,7 @@ def _stand_down(state: ClaimState, term: Term, now: Instant) -> Result:
     return replace(state, term=replace(term, phase=Phase.OVER)), (Alarm("clock-behind", text), StandDown(text))
 
 
-def _head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, now: Instant) -> Head:
+def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, now: Instant) -> Head:
     return Head(
         nonce=nonce,
         term=term.nonce,
@@ -326,27 +326,27 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     """Spawn the claims already won. If there are none, append as many outstanding decisions as fit in one record."""
     if event.flush:
         return _flush(state, term, event, now)
-    if waiting := unspawned(state):
+    if waiting := list_unspawned(state):
         return state, (Spawn(waiting),)
     if _is_behind_floor(state.ledger, now):
         return _stand_down(state, term, now)
     if not (state.ledger.unstarted or event.wants.starts or event.wants.skips or _must_flush(state, event.wants, now)):
         # The usual case: there is nothing to log.
         return state, ()
-    starts, skips = _leftovers(state, term, event.wants)
+    starts, skips = _resolve_unstarted(state, term, event.wants)
     started_elsewhere = _find_started_elsewhere(state, event.wants)
     wanted, refused = _split_claimable(state.ledger, event.wants.starts, now)
     starts = (*starts, *wanted)[:CLAIMS_PER_APPEND]
-    skips = (*skips, *(skip for skip in event.wants.skips if not state.ledger.claimed(skip.job, skip.at)))[
+    skips = (*skips, *(skip for skip in event.wants.skips if not state.ledger.is_claimed(skip.job, skip.at)))[
         :IDS_PER_APPEND
     ]
     commands: tuple[Command, ...] = (Refused(refused, Reason.CLAIM_TAKEN),) if refused else ()
     if not starts and not skips and not started_elsewhere and not _must_flush(state, event.wants, now):
         return state, commands
-    floor = next_floor(
+    floor = compute_next_floor(
         state.ledger, now.wall, state.store_at, state.window, _find_oldest_waiting(state, event.wants, starts)
     )
-    head = _head(state, term, event.nonce, floor, now)
+    head = _make_head(state, term, event.nonce, floor, now)
     record = Record(head, starts, skips, (*state.begun, *started_elsewhere)[:IDS_PER_APPEND])
     if state.full and (state.begun or any(at <= floor for at in state.ledger.firsts)):
         # A record without claims is small and lets old records be trimmed. Otherwise a full log would stay full.
@@ -361,7 +361,7 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     The release lists the returned run ids too, but that copy is lost if the successor dies before it opens its term.
     """
     unstarted = state.ledger.unstarted
-    given_up = _given_up(state)
+    given_up = _collect_unspawned(state)
     state = replace(state, pending=(), returning=given_up)
     returned = tuple(run for run in given_up if run in unstarted and run not in state.ledger.returned)[:IDS_PER_APPEND]
     skips = tuple(Skip(*unstarted[run], reason) for run, reason in state.dropped.items() if run in unstarted)[
@@ -371,11 +371,11 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     begun = (*state.begun, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
     if not begun and not returned and not skips:
         return state, ()
-    head = _head(state, term, event.nonce, state.ledger.floor, now)
+    head = _make_head(state, term, event.nonce, state.ledger.floor, now)
     return _send(state, state.ledger.last + 1, Record(head, (), skips, begun, returned))
 
 
-def _must_flush(state: ClaimState, wants: Wants, now: Instant) -> bool:
+def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
     """Return True if started run ids need their own append now.
 
     Jobs with ``onUnfinishedClaim: rerun`` are urgent: a successor repeats any start that is missing from the log.
@@ -393,7 +393,7 @@ def _collect_own_runs(state: ClaimState) -> set[str]:
     return {claim.run_id for claim in state.pending} | {*state.spawning, *state.begun}
 
 
-def _find_started_elsewhere(state: ClaimState, wants: Wants) -> tuple[str, ...]:
+def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str, ...]:
     """Return the run ids that other processes report as started but could not log. This leader logs them instead."""
     excluded = _collect_own_runs(state) | state.dropped.keys() | _collect_returned(state)
     return tuple(sorted(run for run in wants.begun if run in state.ledger.unstarted and run not in excluded))
@@ -417,16 +417,16 @@ def _split_claimable(
         if start.at > now.wall:
             continue
         if start.attempt == 0:
-            if not ledger.claimed(start.job, start.at):
+            if not ledger.is_claimed(start.job, start.at):
                 wanted.append(start)
-        elif ledger.attempt(start.job, start.at) < start.attempt:
+        elif ledger.get_last_attempt(start.job, start.at) < start.attempt:
             wanted.append(start)
         else:
             taken.append(start)
     return tuple(wanted), tuple(taken)
 
 
-def _leftovers(state: ClaimState, term: Term, wants: Wants) -> tuple[tuple[Start, ...], tuple[Skip, ...]]:
+def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tuple[tuple[Start, ...], tuple[Skip, ...]]:
     """Turn each dropped, returned or abandoned claim into a new start or a skip with a reason."""
     own_runs = _collect_own_runs(state)
     returned = _collect_returned(state)
@@ -435,7 +435,7 @@ def _leftovers(state: ClaimState, term: Term, wants: Wants) -> tuple[tuple[Start
     for run_id, (job, at) in state.ledger.unstarted.items():
         if run_id in own_runs or (run_id in wants.begun and run_id not in returned):
             continue
-        attempt = state.ledger.attempt(job, at)
+        attempt = state.ledger.get_last_attempt(job, at)
         if run_id in state.dropped:
             skips.append(Skip(job, at, state.dropped[run_id]))
         elif run_id in returned:
@@ -449,10 +449,10 @@ def _leftovers(state: ClaimState, term: Term, wants: Wants) -> tuple[tuple[Start
     return tuple(sorted(starts, key=lambda s: s.at)), tuple(skips)
 
 
-def _find_oldest_waiting(state: ClaimState, wants: Wants, starts: tuple[Start, ...]) -> EpochSeconds | None:
+def _find_oldest_waiting(state: ClaimState, wants: SweepResult, starts: tuple[Start, ...]) -> EpochSeconds | None:
     """Return the oldest scheduled time that is still undecided or unstarted. The floor must stay below it."""
     waiting = [start.at for start in (*starts, *wants.starts) if start.attempt == 0]
-    waiting += [at for job, at in state.ledger.unstarted.values() if state.ledger.attempt(job, at) == 0]
+    waiting += [at for job, at in state.ledger.unstarted.values() if state.ledger.get_last_attempt(job, at) == 0]
     waiting += [claim.start.at for claim in state.pending]
     if wants.waiting is not None:
         waiting.append(wants.waiting)
@@ -462,7 +462,7 @@ def _find_oldest_waiting(state: ClaimState, wants: Wants, starts: tuple[Start, .
 # -- answers ----------------------------------------------------------------------------------------------------------
 
 
-def _handle_answer(state: ClaimState, event: Answer, now: Instant) -> Result:
+def _handle_answer(state: ClaimState, event: AppendAnswered, now: Instant) -> Result:
     flight, term = state.flight, state.term
     if flight is None or term is None:
         return state, ()
@@ -470,10 +470,10 @@ def _handle_answer(state: ClaimState, event: Answer, now: Instant) -> Result:
         case Won(at):
             return _handle_won(_advance_store_clock(state, at), term, flight, now)
         case Taken(data):
-            if is_mine(data, flight):
+            if is_own_record(data, flight):
                 return _handle_won(state, term, flight, now)
             # Another process wrote this number. Read the log and open the term again before starting anything.
-            after = replace(term, phase=Phase.LOOK, last=max(term.last, flight.number), peek=None)
+            after = replace(term, phase=Phase.READ_SPAN, last=max(term.last, flight.number), peek=None)
             return replace(state, flight=None, term=after), ()
         case Fenced():
             refused = Refused(flight.record.starts, Reason.FENCED)
@@ -491,7 +491,7 @@ def _handle_answer(state: ClaimState, event: Answer, now: Instant) -> Result:
             assert_never(event.appended)
 
 
-def is_mine(data: bytes, flight: PendingAppend) -> bool:
+def is_own_record(data: bytes, flight: PendingAppend) -> bool:
     """Return True if the stored bytes are the pending append. Its random nonce makes the bytes unique."""
     return data == flight.data
 
@@ -500,7 +500,7 @@ def _handle_won(state: ClaimState, term: Term, flight: PendingAppend, now: Insta
     record = flight.record
     ledger = claim_records.apply(state.ledger, flight.number, record)
     state = replace(state, ledger=ledger, flight=None)
-    if record.head.opens:
+    if record.head.is_opening:
         opened = replace(
             term,
             phase=Phase.OPEN,
@@ -509,9 +509,11 @@ def _handle_won(state: ClaimState, term: Term, flight: PendingAppend, now: Insta
             opened_at=now.wall,
             raise_floor=False,
         )
-        state = _own(replace(state, term=opened), opened.fence)
-        return state, (Spawn(waiting),) if (waiting := unspawned(state)) else ()
-    claims = tuple(Claim(record.run_id(index), start, record.head.fence) for index, start in enumerate(record.starts))
+        state = _carry_over_claims(replace(state, term=opened), opened.fence)
+        return state, (Spawn(waiting),) if (waiting := list_unspawned(state)) else ()
+    claims = tuple(
+        Claim(record.derive_run_id(index), start, record.head.fence) for index, start in enumerate(record.starts)
+    )
     begun = tuple(run for run in state.begun if run not in record.begun)
     state = replace(
         state,
@@ -526,7 +528,7 @@ def _handle_won(state: ClaimState, term: Term, flight: PendingAppend, now: Insta
     return state, tuple(commands)
 
 
-def _own(state: ClaimState, fence: int) -> ClaimState:
+def _carry_over_claims(state: ClaimState, fence: int) -> ClaimState:
     """Carry claims from earlier terms into this term, unless the log shows them as decided or returned.
 
     They get this term's fence, because a term in between may have started runs with a fence higher than their old one.

@@ -16,8 +16,8 @@ from msgspec import Struct, structs
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import sweep
 from cronstable.claims.rules.known_jobs import merge_known_times
-from cronstable.claims.rules.session import SWEEP_EVERY, Session
-from cronstable.claims.rules.sweep import Local, Rules, is_claimable
+from cronstable.claims.rules.session import SWEEP_INTERVAL, Session
+from cronstable.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
@@ -27,15 +27,15 @@ from cronstable.claims.rules.types import (
     Skip,
     Spawned,
     Start,
+    SweepResult,
     WaitingInLauncher,
-    Wants,
 )
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
 from cronstable.model.runs import Trigger
 
-SPAWNING: Final = 16
+LAUNCH_BATCH_SIZE: Final = 16
 """Maximum number of claims that are launched at the same time."""
 LAUNCH_TIMEOUT: Final[Seconds] = 1.0
 """Seconds that a slow launch may delay the next batch of claims."""
@@ -45,7 +45,7 @@ PERMANENT_REFUSALS: Final = frozenset(
 )
 """Reasons for refusing a spawn that skip the claim. Any other reason only defers it."""
 
-Key: TypeAlias = tuple[str, EpochSeconds, int]
+ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
 """Job name, scheduled time and attempt number."""
 
 
@@ -72,12 +72,12 @@ class PendingClaims:
     ``older`` is a live collection of occurrences from before the catch-up window. They are claimed as attempt 1.
     """
 
-    def __init__(self, older: Collection[Key] = ()) -> None:
+    def __init__(self, older: Collection[ClaimKey] = ()) -> None:
         self._older = older
         # Dicts serve as ordered sets, so that results do not depend on string hashing.
         self._due: dict[tuple[str, EpochSeconds], None] = {}
         self._unclaimed: dict[tuple[str, EpochSeconds], None] = {}
-        self._retries: dict[Key, str] = {}
+        self._retries: dict[ClaimKey, str] = {}
         self._launching: dict[str, None] = {}
 
     @property
@@ -87,20 +87,20 @@ class PendingClaims:
 
     # -- input from the scheduler and from retry sequences ------------------------------------------------------------
 
-    def takes(self, job: Job, at: EpochSeconds, *, quorate: bool) -> bool:
+    def register_due(self, job: Job, at: EpochSeconds, *, quorate: bool) -> bool:
         """Register an occurrence that the gate allows. Return True if it must be claimed before it starts."""
-        if starts_alone(job, quorate=quorate):
+        if should_start_unclaimed(job, quorate=quorate):
             self._unclaimed[(job.name, at)] = None
             return False
         self._due[(job.name, at)] = None
         return True
 
-    def retry(self, session: Session, key: Key, first_run_id: str, now: Instant) -> None:
+    def queue_retry(self, session: Session, key: ClaimKey, first_run_id: str, now: Instant) -> None:
         """Queue a due retry for the next append, or for launch if it is already claimed."""
         self._retries[key] = first_run_id
         session.swept_at = float("-inf")
         for claim in session.state.pending:
-            if key_of(claim.start) == key and claim.run_id not in self._launching:
+            if make_claim_key(claim.start) == key and claim.run_id not in self._launching:
                 session.feed(WaitingInLauncher(claim.run_id, waits=False), now)
 
     def forget_retries(self, session: Session | None, job: str, now: Instant) -> None:
@@ -112,23 +112,23 @@ class PendingClaims:
             if claim.start.job == job and is_retry(claim.start) and claim.run_id not in self._launching:
                 session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
 
-    def refused_retries(self, session: Session | None) -> list[str]:
+    def withdraw_retries(self, session: Session | None) -> list[str]:
         """Remove the retries that are not launching when a term ends. Return the jobs that must ask the gate again."""
         refused = [key for key in self._retries if not self.is_launching(session, key)]
         for key in refused:
             del self._retries[key]
         return [job for job, _, _ in refused]
 
-    def withdrawn(self, start: Start) -> bool:
+    def withdraw_retry(self, start: Start) -> bool:
         """Remove the queued retry for ``start``. Return True if there was one."""
-        return self._retries.pop(key_of(start), None) is not None
+        return self._retries.pop(make_claim_key(start), None) is not None
 
-    def is_launching(self, session: Session | None, key: Key) -> bool:
+    def is_launching(self, session: Session | None, key: ClaimKey) -> bool:
         """Return True if the claim was passed to the launcher and is not spawned yet."""
         pending = session.state.pending if session is not None else ()
-        return any(key_of(claim.start) == key and claim.run_id in self._launching for claim in pending)
+        return any(make_claim_key(claim.start) == key and claim.run_id in self._launching for claim in pending)
 
-    def logged(self, skips: Iterable[Skip]) -> list[Skip]:
+    def record_skips(self, skips: Iterable[Skip]) -> list[Skip]:
         """Stop tracking occurrences that were logged as skipped. Return the skips to show in the decision history."""
         reported = []
         for skip in skips:
@@ -144,25 +144,25 @@ class PendingClaims:
 
     # -- claiming -----------------------------------------------------------------------------------------------------
 
-    def wants(self, session: Session, facts: LocalFacts, now: Instant) -> Wants:
+    def plan_append(self, session: Session, facts: LocalFacts, now: Instant) -> SweepResult:
         """Return the starts and skips for the next append, sweeping again if the last result is stale or used up.
 
         Each lost occurrence is returned only once.
         """
         term = session.state.term
         if term is None or term.phase is not Phase.OPEN or session.state.flight is not None:
-            return Wants()
-        if claim_log.unspawned(session.state):
-            return Wants()
+            return SweepResult()
+        if claim_log.list_unspawned(session.state):
+            return SweepResult()
         left, next_at = session.left, session.horizon.next_at
-        stale = now.boot >= session.swept_at + SWEEP_EVERY or (next_at is not None and next_at <= now.wall)
+        stale = now.boot >= session.swept_at + SWEEP_INTERVAL or (next_at is not None and next_at <= now.wall)
         if stale or not (left.starts or left.skips):
             left = self._sweep(session, facts, now, term.opened_at)
             session.swept_at = now.boot
             for lost in left.lost:
                 self._due.pop(lost, None)
-        left = structs.replace(left, begun=session.handover.started, settled=session.handover.is_settled)
-        rest = session.left = Wants(
+        left = structs.replace(left, begun=session.handover.started_runs, settled=session.handover.is_settled)
+        rest = session.left = SweepResult(
             left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun
         )
         waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
@@ -171,37 +171,37 @@ class PendingClaims:
             left, starts=left.starts[:CLAIMS_PER_APPEND], skips=left.skips[:IDS_PER_APPEND], waiting=oldest
         )
 
-    def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> Wants:
+    def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         jobs = session.jobs
 
         def is_blocked(name: str) -> bool:
             forbids = jobs[name].options.concurrency_policy is ConcurrencyPolicy.FORBID
-            return (forbids and facts.occupied(name)) or session.handover.blocks(jobs[name], now.boot)
+            return (forbids and facts.occupied(name)) or session.handover.is_blocked(jobs[name], now.boot)
 
-        local = Local(
+        local = LocalChecks(
             paused=lambda name, at: facts.paused(jobs[name], at),
             blocked=is_blocked,
-            waits=lambda name: session.handover.waits(jobs[name], now.boot),
+            waits=lambda name: session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=lambda name, at: (name, at) in self._unclaimed,
         )
-        rules = Rules(session.mode, session.limit, session.rerun)
+        rules = CatchUpRules(session.mode, session.limit, session.rerun)
         known = merge_known_times(session.state)
         wants = sweep.sweep(session.horizon, session.state.ledger, known, rules, local, now.wall, opened_at)
         if not self._retries and not self._older:
             return wants
-        claimed = {key_of(claim.start) for claim in session.state.pending}
+        claimed = {make_claim_key(claim.start) for claim in session.state.pending}
         retries = tuple(Start(*key) for key in self._retries if key not in claimed)
         overdue = (key for key in self._older if key not in claimed and key[0] in jobs and not is_blocked(key[0]))
         return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
 
     # -- launching ----------------------------------------------------------------------------------------------------
 
-    def batches(self, claims: tuple[Claim, ...]) -> Iterable[list[Claim]]:
+    def split_into_batches(self, claims: tuple[Claim, ...]) -> Iterable[list[Claim]]:
         """Yield the claims in order and in batches, leaving out those that are already launching."""
-        for first in range(0, len(claims), SPAWNING):
-            yield [claim for claim in claims[first : first + SPAWNING] if claim.run_id not in self._launching]
+        for first in range(0, len(claims), LAUNCH_BATCH_SIZE):
+            yield [claim for claim in claims[first : first + LAUNCH_BATCH_SIZE] if claim.run_id not in self._launching]
 
-    def launch(self, session: Session, claim: Claim, job: Job | None, now: Instant) -> Launch | None:
+    def prepare_launch(self, session: Session, claim: Claim, job: Job | None, now: Instant) -> Launch | None:
         """Return the launcher's arguments for a won claim, or drop or postpone the claim and return None.
 
         ``job`` is None if the job was removed from the configuration.
@@ -214,7 +214,7 @@ class PendingClaims:
         if start.attempt == 0 and (start.job, start.at) in self._unclaimed:
             session.feed(Dropped(run_id, Reason.STARTED_UNCLAIMED), now)
             return None
-        key = key_of(start)
+        key = make_claim_key(start)
         first_run_id = self._retries.get(key)
         if is_retry(start) and first_run_id is None:
             # The retry sequence was deferred and will request this attempt again. Other claims need not wait for it.
@@ -225,7 +225,9 @@ class PendingClaims:
         decision = Decision(Verdict.RUN, Reason.CATCH_UP if start.late else Reason.LEADER, evidence)
         return Launch(job, decision, _choose_trigger(start), 0 if key in self._older else start.attempt, first_run_id)
 
-    def launched(self, session: Session, claim: Claim, refusal: Decision | None, waits: bool, now: Instant) -> bool:
+    def record_launch(
+        self, session: Session, claim: Claim, refusal: Decision | None, waits: bool, now: Instant
+    ) -> bool:
         """Record the launcher's answer. Return True if it refused a retry, which the caller must then report.
 
         ``waits`` means that the launcher queued the run behind an earlier one.
@@ -235,25 +237,25 @@ class PendingClaims:
                 session.feed(WaitingInLauncher(claim.run_id), now)
             return False
         self._launching.pop(claim.run_id, None)
-        if self.withdrawn(claim.start):
+        if self.withdraw_retry(claim.start):
             session.feed(WaitingInLauncher(claim.run_id), now)
             return True
         session.feed(Dropped(claim.run_id, refusal.reason), now)
         return False
 
-    def awaited(self, session: Session, batch: Iterable[Claim]) -> list[Claim]:
+    def list_launching(self, session: Session, batch: Iterable[Claim]) -> list[Claim]:
         """Return the claims of ``batch`` that are still launching and delay the next batch."""
         queued = {claim.run_id for claim in session.state.pending if claim.queued}
         return [claim for claim in batch if claim.run_id in self._launching and claim.run_id not in queued]
 
-    def hold_up_no_longer(self, session: Session, batch: Iterable[Claim], now: Instant) -> None:
+    def stop_waiting(self, session: Session, batch: Iterable[Claim], now: Instant) -> None:
         """Let the next batch start after ``LAUNCH_TIMEOUT``. Unfinished launches continue."""
-        for claim in self.awaited(session, batch):
+        for claim in self.list_launching(session, batch):
             session.feed(WaitingInLauncher(claim.run_id), now)
 
     def has_unlaunched(self, session: Session) -> bool:
         """Return True if a won claim still has to be passed to the launcher."""
-        return any(claim.run_id not in self._launching for claim in claim_log.unspawned(session.state))
+        return any(claim.run_id not in self._launching for claim in claim_log.list_unspawned(session.state))
 
     def permit(self, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant) -> Decision:
         """Make the final check before a spawn. After RUN the claim counts as started, even if the spawn fails.
@@ -264,12 +266,12 @@ class PendingClaims:
             if not may_work or not claim_log.may_spawn(session.state, claim):
                 return Decision(Verdict.DEFER, Reason.FENCED)
             session.feed(Spawned(claim.run_id, lives=False), now)
-            self._retries.pop(key_of(claim.start), None)
+            self._retries.pop(make_claim_key(claim.start), None)
             self._launching.pop(claim.run_id, None)
             return gate
         return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
 
-    def lives(self, session: Session, job: str, run_id: str, now: Instant) -> bool:
+    def record_spawn(self, session: Session, job: str, run_id: str, now: Instant) -> bool:
         """Record that a run's process exists. Return True if the log needs an update now to prevent a rerun."""
         if run_id not in session.state.spawning:
             return False
@@ -277,15 +279,15 @@ class PendingClaims:
         # The starts of `rerun` jobs may have been waiting for this last spawn of the chunk.
         return job in session.rerun or (bool(session.rerun) and not session.state.spawning)
 
-    def over(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
+    def finish_launch(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
         """Record that the launcher has finished with a claim. Return True if the driver now has work to do.
 
         A deferred claim stays pending and is launched again.
         """
         self._launching.pop(claim.run_id, None)
-        self._retries.pop(key_of(claim.start), None)
+        self._retries.pop(make_claim_key(claim.start), None)
         # A failed spawn counts as a start, so that it is not repeated.
-        must_log = self.lives(session, claim.start.job, claim.run_id, now)
+        must_log = self.record_spawn(session, claim.start.job, claim.run_id, now)
         if all(pending.run_id != claim.run_id for pending in session.state.pending):
             return must_log
         if refusal is not None and refusal.verdict is Verdict.DEFER:
@@ -298,13 +300,13 @@ class PendingClaims:
 
     # -- without the store --------------------------------------------------------------------------------------------
 
-    def left_alone(self, session: Session, jobs: Mapping[str, Job], now: Instant) -> list[tuple[Job, EpochSeconds]]:
+    def take_unclaimed(self, session: Session, jobs: Mapping[str, Job], now: Instant) -> list[tuple[Job, EpochSeconds]]:
         """Take the PreferLeader occurrences to start unclaimed because the store stopped answering, oldest first.
 
         Pending claims older than two windows are left out, because another leader has decided them by now.
         """
         # An occurrence that is in the log has already been claimed or skipped.
-        due = {key: None for key in self._due if session.state.ledger.mark(*key) is None}
+        due = {key: None for key in self._due if session.state.ledger.get_mark(*key) is None}
         since = now.wall - 2 * session.horizon.window
         for claim in session.state.pending:
             if claim.start.attempt == 0 and claim.start.at > since and claim.run_id not in self._launching:
@@ -317,7 +319,7 @@ class PendingClaims:
                 occurrences.append((job, at))
         return occurrences
 
-    def start_alone(self, session: Session, job: Job, at: EpochSeconds, now: Instant) -> None:
+    def record_unclaimed_start(self, session: Session, job: Job, at: EpochSeconds, now: Instant) -> None:
         """Record that an occurrence starts without a claim, and drop any claim already won for it."""
         for claim in session.state.pending:
             if (claim.start.job, claim.start.at) == (job.name, at) and claim.run_id not in self._launching:
@@ -325,12 +327,12 @@ class PendingClaims:
         self._unclaimed[(job.name, at)] = None
 
 
-def starts_alone(job: Job, *, quorate: bool) -> bool:
+def should_start_unclaimed(job: Job, *, quorate: bool) -> bool:
     """Return True if ``job`` starts without a claim, as a PreferLeader job does while the store is unreachable."""
     return not quorate and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
 
 
-def key_of(start: Start) -> Key:
+def make_claim_key(start: Start) -> ClaimKey:
     """Return the job name, scheduled time and attempt number of ``start``."""
     return start.job, start.at, start.attempt
 

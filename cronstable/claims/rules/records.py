@@ -10,7 +10,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct, ValidationError, convert, field, to_builtins
 from msgspec.structs import replace
 
-from cronstable.claims.rules.types import Head, Known, Ledger, Mark, MarkState, Record, Skip, Start
+from cronstable.claims.rules.types import Head, KnownSince, Ledger, Mark, MarkState, Record, Skip, Start
 from cronstable.model.clock import EpochSeconds
 
 VERSION: Final = 1
@@ -73,7 +73,7 @@ def decode(data: bytes) -> Record:
     except (ValueError, ValidationError, RecursionError) as error:
         raise DamagedRecordError(f"not a claim record: {error}") from None
     digest, since, changed = stored.known
-    known = Known(digest, since, MappingProxyType(changed))
+    known = KnownSince(digest, since, MappingProxyType(changed))
     head = Head(stored.nonce, stored.term, stored.fence, *stored.writer, stored.at, stored.floor, stored.low, known)
     starts, skips = tuple(Start(*row) for row in stored.starts), tuple(Skip(*row) for row in stored.skips)
     record = Record(head, starts, skips, stored.begun, stored.returned)
@@ -89,7 +89,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
     updates: dict[EpochSeconds, dict[str, Mark]] = {}
 
     def put(job: str, at: EpochSeconds, mark: Mark) -> None:
-        before = updates.get(at, {}).get(job) or ledger.mark(job, at)
+        before = updates.get(at, {}).get(job) or ledger.get_mark(job, at)
         if before is not None:
             unstarted.pop(before.run_id, None)
         if mark.state is MarkState.CLAIMED:
@@ -102,10 +102,10 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
             mark = updates.get(at, {}).get(job) or ledger.marks[at][job]
             put(job, at, replace(mark, state=MarkState.STARTED))
     for skip in record.skips:
-        attempt = max(0, ledger.attempt(skip.job, skip.at))
+        attempt = max(0, ledger.get_last_attempt(skip.job, skip.at))
         put(skip.job, skip.at, Mark(MarkState.SKIPPED, number, head.at, attempt, reason=skip.reason))
     for index, start in enumerate(record.starts):
-        run_id = record.run_id(index)
+        run_id = record.derive_run_id(index)
         put(start.job, start.at, Mark(MarkState.CLAIMED, number, head.at, start.attempt, run_id, head.token))
     floor = max(ledger.floor, head.floor)
     marks, firsts = _merge(ledger, updates, number, floor)

@@ -7,19 +7,29 @@ from typing import Final
 
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules.handover import Handover
-from cronstable.claims.rules.sweep import Horizon, Mode, is_claimable, make_claimable, should_rerun
-from cronstable.claims.rules.types import IDS_PER_APPEND, Began, ClaimState, Command, Ended, Event, Loaded, Phase, Wants
+from cronstable.claims.rules.sweep import CatchUpMode, DueOccurrences, is_claimable, make_claimable, should_rerun
+from cronstable.claims.rules.types import (
+    IDS_PER_APPEND,
+    ClaimState,
+    Command,
+    Event,
+    JobsLoaded,
+    Phase,
+    SweepResult,
+    TermBegan,
+    TermEnded,
+)
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
-from cronstable.scheduler.rules.missed import definition
+from cronstable.scheduler.rules.missed import identify_schedule
 
-SWEEP_EVERY: Final[Seconds] = 1.0
-PAUSE: Final[Seconds] = 0.2
+SWEEP_INTERVAL: Final[Seconds] = 1.0
+STORE_RETRY_DELAY: Final[Seconds] = 0.2
 """Seconds between tries when the store does not answer or a claim record is missing."""
 SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
 """Seconds between tries (+/- 20%) when the store stays silent or the log full. It limits load on a shared store."""
-STAND_DOWN: Final[Seconds] = 60.0
+STAND_DOWN_SECONDS: Final[Seconds] = 60.0
 REOPEN_AFTER: Final[Seconds] = 5.0
 TRIM_BATCH_RECORDS: Final = 100
 ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
@@ -33,15 +43,22 @@ class Session:
     """
 
     def __init__(
-        self, node: str, token: str, handover: Handover, *, window: Seconds, mode: Mode = Mode.ALL, limit: int = 100
+        self,
+        node: str,
+        token: str,
+        handover: Handover,
+        *,
+        window: Seconds,
+        mode: CatchUpMode = CatchUpMode.ALL,
+        limit: int = 100,
     ) -> None:
         self.handover = handover
         self.mode = mode
         self.limit = limit
-        self.horizon = Horizon(window)
+        self.horizon = DueOccurrences(window)
         self.state = ClaimState(node, token, window)
         self.term: HeldTerm | None = None
-        self.left = Wants()  # the part of the last sweep that is not appended yet
+        self.left = SweepResult()  # the part of the last sweep that is not appended yet
         self.swept_at = float("-inf")  # boot time
         self.closing = False
         self.jobs: dict[str, Job] = {}
@@ -61,31 +78,31 @@ class Session:
         """Replace the job set and force a new sweep."""
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
         self.rerun = frozenset(name for name, job in self.jobs.items() if should_rerun(job))
-        self.left, self.swept_at = Wants(), float("-inf")
+        self.left, self.swept_at = SweepResult(), float("-inf")
         self.horizon.load((make_claimable(job, order) for order, job in enumerate(self.jobs.values())), now.wall)
-        self.feed(Loaded({name: definition(job) for name, job in self.jobs.items()}), now)
+        self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}), now)
 
-    def follow(self, term: HeldTerm | None, now: Instant) -> bool:
+    def follow_term(self, term: HeldTerm | None, now: Instant) -> bool:
         """Switch to the term that is held now. Return True if there is none or if the previous term has ended."""
         if term is not None and self.term is not None and term.fence == self.term.fence:
             return False
         had_term = self.term is not None
         if had_term:
             self.horizon.forget_waiting()
-            self.feed(Ended(), now)
+            self.feed(TermEnded(), now)
             self._ended_at = now.boot
         if term is not None:
             self.handover.begin(now.boot)
-            self.feed(Began(term.returned, term.fence), now)
+            self.feed(TermBegan(term.returned, term.fence), now)
         self.term = term
-        self.left = Wants()
+        self.left = SweepResult()
         return had_term or term is None
 
     def may_work(self, leads: bool) -> bool:
         """Return True if runs may be claimed and started now. ``leads`` is whether the lease is still valid."""
         return leads and self.term is not None and not self.closing
 
-    def not_yet_logged(self, boot: float) -> tuple[str, ...]:
+    def list_unlogged_starts(self, boot: float) -> tuple[str, ...]:
         """Return the started run ids that belong in the handover note because this process can no longer log them."""
         announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
         return (*self.state.begun, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
@@ -100,7 +117,7 @@ class Session:
         """Whether this term's open record is in the log."""
         return claim_log.is_open(self.state)
 
-    def revive(self, now: Instant) -> None:
+    def reopen_if_due(self, now: Instant) -> None:
         """Reopen the term after a delay if the store refused an append but this node still holds the lease."""
         term = self.state.term
         if term is None or term.phase is not Phase.OVER:
@@ -109,32 +126,32 @@ class Session:
             self._over_since = now.boot
         elif now.boot >= self._over_since + REOPEN_AFTER:
             self._over_since = None
-            self.feed(Began(), now)
+            self.feed(TermBegan(), now)
 
-    def pause(self, now: Instant, *, may_work: bool, longest: Seconds = SWEEP_EVERY) -> Seconds:
+    def compute_sleep(self, now: Instant, *, may_work: bool, longest: Seconds = SWEEP_INTERVAL) -> Seconds:
         """Return the seconds that the driver may sleep unless it is woken. ``longest`` applies when nothing is due."""
         if self.term is None:
             return longest
         if not self.is_open or not may_work:
-            return PAUSE
+            return STORE_RETRY_DELAY
         if self.rerun and self.state.begun and self.state.spawning:
             longest = min(longest, claim_log.RERUN_FLUSH_AFTER)
         next_at = self.horizon.next_at
         return longest if next_at is None else max(0.001, min(longest, next_at - now.wall))
 
-    def breath(self, jitter: float, *, answered: bool) -> Seconds:
+    def compute_retry_delay(self, jitter: float, *, answered: bool) -> Seconds:
         """Count a failed try and return the seconds until the next. ``jitter`` is a random number from 0 to 1.
 
         The delay is longer once the store has been silent, or the log full, twice in a row.
         """
         self._failures = 0 if answered else self._failures + 1
-        return PAUSE if self._failures < 2 else SILENT_STORE_INTERVAL * (0.8 + 0.4 * jitter)
+        return STORE_RETRY_DELAY if self._failures < 2 else SILENT_STORE_INTERVAL * (0.8 + 0.4 * jitter)
 
-    def heard(self) -> None:
+    def reset_retry_delay(self) -> None:
         """Reset the retry delay after the store has answered."""
         self._failures = 0
 
-    def trim_to(self, appended: Appended) -> int | None:
+    def plan_trim(self, appended: Appended) -> int | None:
         """Record the result of an append. Return the record number below which to trim now, or None."""
         is_full = isinstance(appended, Full)
         if not is_full:
@@ -143,6 +160,6 @@ class Session:
         low = self.state.ledger.low
         return low if low >= self._trimmed_below + (1 if self._was_full else TRIM_BATCH_RECORDS) else None
 
-    def trimmed(self, low: int) -> None:
+    def record_trim(self, low: int) -> None:
         """Record that a trim below record ``low`` was requested."""
         self._trimmed_below, self._was_full = low, False

@@ -12,12 +12,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.claims.rules.types import Known, Ledger, Skip, Start, Wants
+from cronstable.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
-from cronstable.scheduler.rules.missed import starting_deadline
+from cronstable.scheduler.rules.missed import read_starting_deadline
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3
@@ -31,7 +31,7 @@ CLOCK_STEP_TOLERANCE: Final = 1.0
 """Seconds that the wall clock must step back before the window is computed again."""
 
 
-class Mode(StrEnum):
+class CatchUpMode(StrEnum):
     """The policy for late occurrences (``cluster.catchUp.mode``)."""
 
     ALL = "all"
@@ -39,12 +39,12 @@ class Mode(StrEnum):
     NONE = "none"
 
 
-def auto_window(worst_handover: Seconds) -> Seconds:
+def compute_auto_window(worst_handover: Seconds) -> Seconds:
     """Return the length of ``window: auto``, given the longest time that a change of leader can take."""
     return max(SHORTEST_WINDOW, HANDOVERS_PER_WINDOW * worst_handover)
 
 
-class Claimable(Struct, frozen=True):
+class ClaimableJob(Struct, frozen=True):
     """The settings of a job that the sweep needs."""
 
     name: str
@@ -66,9 +66,9 @@ def is_exclusive(job: Job) -> bool:
     return job.options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
 
 
-def make_claimable(job: Job, order: int) -> Claimable:
+def make_claimable(job: Job, order: int) -> ClaimableJob:
     """Extract the settings that the sweep needs from ``job``."""
-    return Claimable(job.name, order, job.schedule, is_exclusive(job), starting_deadline(job.options.raw))
+    return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), read_starting_deadline(job.options.raw))
 
 
 def should_rerun(job: Job) -> bool:
@@ -76,7 +76,7 @@ def should_rerun(job: Job) -> bool:
     return job.options.raw.get("onUnfinishedClaim") == "rerun"
 
 
-class Horizon:
+class DueOccurrences:
     """The due occurrences of all jobs that are still undecided, as far as this process knows.
 
     An occurrence expires after ``window`` seconds, unless a sweep has picked it up. Then it stays until it is decided.
@@ -84,7 +84,7 @@ class Horizon:
 
     def __init__(self, window: Seconds) -> None:
         self.window = window
-        self._jobs: dict[str, Claimable] = {}
+        self._jobs: dict[str, ClaimableJob] = {}
         self._due: dict[str, list[EpochSeconds]] = {}
         self._heap: list[tuple[EpochSeconds, int, str]] = []
         self._kept: set[tuple[str, EpochSeconds]] = set()
@@ -101,7 +101,7 @@ class Horizon:
         """Whether there are no due occurrences and no expired ones to report."""
         return not (self._expired or any(self._due.values()))
 
-    def load(self, jobs: Iterable[Claimable], wall: float) -> None:
+    def load(self, jobs: Iterable[ClaimableJob], wall: float) -> None:
         """Replace the job set. Occurrences of removed jobs are forgotten."""
         self._jobs = {job.name: job for job in jobs}
         self._kept = {(job, at) for job, at in self._kept if job in self._jobs}
@@ -121,7 +121,7 @@ class Horizon:
             self._due[job.name] = [*kept, *job.schedule.fires(since, until, until - since)]
             self._schedule(job, until)
 
-    def _schedule(self, job: Claimable, after: EpochSeconds) -> None:
+    def _schedule(self, job: ClaimableJob, after: EpochSeconds) -> None:
         at = job.schedule.next_after(after)
         if at is not None:
             heapq.heappush(self._heap, (at, job.order, job.name))
@@ -148,19 +148,21 @@ class Horizon:
                 self._expired += [(name, at) for at in gone[:MAX_LOST_PER_JOB]]
                 self._due[name] = [at for at in due if at > since or (name, at) in self._kept]
 
-    def take_expired(self, ledger: Ledger, known: Known) -> tuple[tuple[str, EpochSeconds], ...]:
+    def take_expired(self, ledger: Ledger, known: KnownSince) -> tuple[tuple[str, EpochSeconds], ...]:
         """Take the next batch of occurrences that left the window undecided."""
         expired, self._expired = self._expired[:MAX_LOST_PER_SWEEP], self._expired[MAX_LOST_PER_SWEEP:]
-        return tuple((name, at) for name, at in expired if at > known.get_since(name) and not ledger.claimed(name, at))
+        return tuple(
+            (name, at) for name, at in expired if at > known.get_since(name) and not ledger.is_claimed(name, at)
+        )
 
     def find_undecided(
-        self, ledger: Ledger, known: Known, wall: float
-    ) -> Iterable[tuple[Claimable, list[EpochSeconds]]]:
+        self, ledger: Ledger, known: KnownSince, wall: float
+    ) -> Iterable[tuple[ClaimableJob, list[EpochSeconds]]]:
         """Yield each job with its unclaimed due times, leaving out those from before the job was known."""
         for name, due in self._due.items():
             if not due:
                 continue
-            unclaimed = [at for at in due if not ledger.claimed(name, at)]
+            unclaimed = [at for at in due if not ledger.is_claimed(name, at)]
             self._due[name] = unclaimed
             since = known.get_since(name)
             ready = [at for at in unclaimed if since < at <= wall]
@@ -172,7 +174,7 @@ class Horizon:
         self._kept = set(occurrences)
 
 
-class Local(Struct, frozen=True):
+class LocalChecks(Struct, frozen=True):
     """Callbacks that give the sweep this process's knowledge of a job or occurrence."""
 
     paused: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # the scheduled time is in a pause
@@ -181,17 +183,23 @@ class Local(Struct, frozen=True):
     started: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already started here without a claim
 
 
-class Rules(Struct, frozen=True):
+class CatchUpRules(Struct, frozen=True):
     """The ``cluster.catchUp`` settings. ``limit`` is the maximum number of late starts per sweep, over all jobs."""
 
-    mode: Mode = Mode.ALL
+    mode: CatchUpMode = CatchUpMode.ALL
     limit: int = 100
     rerun: frozenset[str] = frozenset()
 
 
 def sweep(
-    horizon: Horizon, ledger: Ledger, known: Known, rules: Rules, local: Local, wall: float, opened_at: float
-) -> Wants:
+    horizon: DueOccurrences,
+    ledger: Ledger,
+    known: KnownSince,
+    rules: CatchUpRules,
+    local: LocalChecks,
+    wall: float,
+    opened_at: float,
+) -> SweepResult:
     """Return the starts and skips to append. On-time starts come first, then late ones, oldest first.
 
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
@@ -199,7 +207,7 @@ def sweep(
     horizon.advance(wall)
     if horizon.is_empty:
         horizon.keep(())
-        return Wants(rerun=rules.rerun)
+        return SweepResult(rerun=rules.rerun)
     starts: list[Start] = []
     skips: list[Skip] = []
     order: dict[str, int] = {}
@@ -215,7 +223,9 @@ def sweep(
     count = sum(not start.late for start in starts) + rules.limit
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
-    return Wants(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, lost=horizon.take_expired(ledger, known))
+    return SweepResult(
+        tuple(starts[:count]), tuple(skips), waiting, rules.rerun, lost=horizon.take_expired(ledger, known)
+    )
 
 
 def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
@@ -224,7 +234,7 @@ def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
 
 
 def _decide_job(
-    job: Claimable, due: list[EpochSeconds], rules: Rules, local: Local, wall: float, opened_at: float
+    job: ClaimableJob, due: list[EpochSeconds], rules: CatchUpRules, local: LocalChecks, wall: float, opened_at: float
 ) -> tuple[list[Start], list[Skip]]:
     skips: list[Skip] = []
     candidates: list[EpochSeconds] = []
@@ -234,7 +244,7 @@ def _decide_job(
             candidates.append(at)
         else:
             skips.append(Skip(job.name, at, reason))
-    if job.coalesce or rules.mode is Mode.LAST:
+    if job.coalesce or rules.mode is CatchUpMode.LAST:
         skips += [Skip(job.name, at, Reason.COALESCED) for at in candidates[:-1]]
         candidates = candidates[-1:]
     if candidates and local.blocked(job.name):
@@ -244,7 +254,7 @@ def _decide_job(
 
 
 def _find_skip_reason(
-    job: Claimable, at: EpochSeconds, rules: Rules, local: Local, wall: float, opened_at: float
+    job: ClaimableJob, at: EpochSeconds, rules: CatchUpRules, local: LocalChecks, wall: float, opened_at: float
 ) -> Reason | None:
     if local.started(job.name, at):
         return Reason.STARTED_UNCLAIMED
@@ -252,6 +262,6 @@ def _find_skip_reason(
         return Reason.PAUSED
     if job.deadline is not None and wall - at > job.deadline:
         return Reason.STARTING_DEADLINE
-    if rules.mode is Mode.NONE and is_late(at, wall, opened_at):
+    if rules.mode is CatchUpMode.NONE and is_late(at, wall, opened_at):
         return Reason.CATCH_UP_OFF
     return None

@@ -22,7 +22,7 @@ IDS_PER_APPEND: Final = 150
 # -- records ----------------------------------------------------------------------------------------------------------
 
 
-class Known(Struct, frozen=True):
+class KnownSince(Struct, frozen=True):
     """The wall time at which each job's schedule became known to the log. Earlier occurrences are not caught up."""
 
     digest: str = ""  # hash of the job set, empty before the first one
@@ -62,10 +62,10 @@ class Head(Struct, frozen=True):
     at: int  # the writer's wall clock
     floor: EpochSeconds  # all occurrences up to this time count as claimed
     low: int  # number of the oldest record that readers need
-    known: Known
+    known: KnownSince
 
     @property
-    def opens(self) -> bool:
+    def is_opening(self) -> bool:
         """Whether this record opens its term."""
         return self.nonce == self.term
 
@@ -79,7 +79,7 @@ class Record(Struct, frozen=True):
     begun: tuple[str, ...] = ()  # run ids spawned since the previous record
     returned: tuple[str, ...] = ()  # run ids given back unstarted; the next leader starts the same attempt
 
-    def run_id(self, index: int) -> str:
+    def derive_run_id(self, index: int) -> str:
         """Return the run id of ``starts[index]``, derived from the record's nonce."""
         return hashlib.sha256(f"{self.head.nonce}:{index}".encode()).hexdigest()[:16]
 
@@ -118,24 +118,24 @@ class Ledger(Struct, frozen=True):
     floor: EpochSeconds = 0
     fence: int = 0
     term: str = ""
-    known: Known = Known()
+    known: KnownSince = KnownSince()
     marks: Mapping[EpochSeconds, Mapping[str, Mark]] = field(default_factory=lambda: MappingProxyType({}))
     firsts: Mapping[EpochSeconds, int] = field(default_factory=lambda: MappingProxyType({}))
     unstarted: Mapping[str, tuple[str, EpochSeconds]] = field(default_factory=lambda: MappingProxyType({}))
     returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
     low: int = 0  # from the last readable record; lower numbers may be trimmed
 
-    def mark(self, job: str, at: EpochSeconds) -> Mark | None:
+    def get_mark(self, job: str, at: EpochSeconds) -> Mark | None:
         """Return the latest decision about an occurrence, or None if the log does not list it."""
         return self.marks.get(at, {}).get(job)
 
-    def claimed(self, job: str, at: EpochSeconds) -> bool:
+    def is_claimed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the log lists the occurrence or the floor covers it."""
         return at <= self.floor or job in self.marks.get(at, ())
 
-    def attempt(self, job: str, at: EpochSeconds) -> int:
+    def get_last_attempt(self, job: str, at: EpochSeconds) -> int:
         """Return the highest claimed attempt number of an occurrence, or -1 if the log does not list it."""
-        mark = self.mark(job, at)
+        mark = self.get_mark(job, at)
         return -1 if mark is None else mark.attempt
 
 
@@ -145,7 +145,7 @@ class Ledger(Struct, frozen=True):
 class Phase(StrEnum):
     """The stage of a term. Runs start only in OPEN."""
 
-    LOOK = "looking for the log"
+    READ_SPAN = "looking for the log"
     READ = "reading the log"
     OPENING = "writing the open record"
     OPEN = "open"
@@ -173,7 +173,7 @@ class PendingAppend(Struct, frozen=True):
 class Term(Struct, frozen=True):
     """This process's progress in reading and opening the claim log after it won the lease."""
 
-    phase: Phase = Phase.LOOK
+    phase: Phase = Phase.READ_SPAN
     returned: frozenset[str] = frozenset()  # run ids that the previous holder gave back in its release
     nonce: str = ""
     fence: int = 0
@@ -223,24 +223,24 @@ class ClaimState(Struct, frozen=True):
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-class Loaded(Struct, frozen=True):
+class JobsLoaded(Struct, frozen=True):
     """Event: a job set was loaded. ``definitions`` maps each claimable job to a hash of (schedule, zone, enabled)."""
 
     definitions: Mapping[str, str]
 
 
-class Began(Struct, frozen=True):
+class TermBegan(Struct, frozen=True):
     """Event: this process won the lease."""
 
     returned: tuple[str, ...] = ()  # run ids that the previous holder gave back
     fence: int = 0  # the lease's fence, or 0 when the current term is reopened
 
 
-class Ended(Struct, frozen=True):
+class TermEnded(Struct, frozen=True):
     """Event: this process no longer holds the lease."""
 
 
-class Wants(Struct, frozen=True):
+class SweepResult(Struct, frozen=True):
     """The result of a sweep: the starts and skips to append, most urgent first."""
 
     starts: tuple[Start, ...] = ()
@@ -256,24 +256,24 @@ class Ready(Struct, frozen=True):
     """Event: the driver is idle and can send a request."""
 
     nonce: str  # new and unguessable
-    wants: Wants = Wants()
+    wants: SweepResult = SweepResult()
     flush: bool = False  # the process is stopping: log the outcome of its claims, and claim and spawn nothing more
 
 
-class Looked(Struct, frozen=True):
+class SpanReceived(Struct, frozen=True):
     """Event: the store reported the first and last record numbers."""
 
     span: Span
 
 
-class Found(Struct, frozen=True):
+class RecordReceived(Struct, frozen=True):
     """Event: a record was read. ``data`` is None if the store has no record with that number."""
 
     number: int
     data: bytes | None
 
 
-class Answer(Struct, frozen=True):
+class AppendAnswered(Struct, frozen=True):
     """Event: the pending append finished with this result."""
 
     appended: Appended
@@ -303,13 +303,24 @@ class Dropped(Struct, frozen=True):
     reason: str
 
 
-Event: TypeAlias = Loaded | Began | Ended | Ready | Looked | Found | Answer | Spawned | WaitingInLauncher | Dropped
+Event: TypeAlias = (
+    JobsLoaded
+    | TermBegan
+    | TermEnded
+    | Ready
+    | SpanReceived
+    | RecordReceived
+    | AppendAnswered
+    | Spawned
+    | WaitingInLauncher
+    | Dropped
+)
 
 
 # -- commands ---------------------------------------------------------------------------------------------------------
 
 
-class Look(Struct, frozen=True):
+class ReadSpan(Struct, frozen=True):
     """Command: ask the store for the first and last record numbers."""
 
 
@@ -358,5 +369,5 @@ class StandDown(Struct, frozen=True):
     text: str
 
 
-Request: TypeAlias = Look | Read | Append
+Request: TypeAlias = ReadSpan | Read | Append
 Command: TypeAlias = Request | Spawn | Refused | Logged | Alarm | StandDown

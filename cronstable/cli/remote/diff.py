@@ -12,7 +12,7 @@ from msgspec import Struct
 from cronstable.cli.remote.client import Node, to_rows
 from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
-from cronstable.model.definition import definitions, seal, sealing_key, usual
+from cronstable.model.definition import definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
 
@@ -108,7 +108,7 @@ def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[
     """Yield the values that differ, in the key order of ``new`` and then of ``old``."""
     previous, current = dict(_flatten(old)), dict(_flatten(new))
     for path in dict.fromkeys([*current, *previous]):
-        before, after = previous.get(path, usual(path)), current.get(path, usual(path))
+        before, after = previous.get(path, get_default(path)), current.get(path, get_default(path))
         if before != after:
             yield Change(path, before, after)
 

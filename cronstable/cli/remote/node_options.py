@@ -114,7 +114,7 @@ JOB: Final = JobName()
 
 
 def _load_job_names(path: str | None) -> list[str]:
-    from cronstable.cli.loading import loader, plugins_with_warnings
+    from cronstable.cli.loading import create_loader, load_plugins_and_warn
 
-    result = loader(path or DEFAULT_CONFIG, plugins_with_warnings(lambda _: None))()
+    result = create_loader(path or DEFAULT_CONFIG, load_plugins_and_warn(lambda _: None))()
     return [] if result.config is None else [job.name for job in result.config.jobs]

@@ -16,7 +16,7 @@ from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_d
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import show_json
 from cronstable.model.job import Json
-from cronstable.model.reasons import VERDICTS, because
+from cronstable.model.reasons import VERDICT_TEXTS, because
 
 FULL_LIMIT: Final = 10_000
 """The ``limit`` of a request for all decisions or runs. A node remembers this many decisions."""
@@ -305,7 +305,7 @@ def _format_group(job: str, group: Sequence[Row], history: list[Row], answer: De
 
 def _format_decision(row: Row, runs: list[Row], answer: Decisions) -> Iterator[str]:
     verdict, reason = str(row["verdict"]), str(row["reason"])
-    yield f"  {VERDICTS.get(verdict, verdict)} on {row['node']}: {because(reason)} ({reason})"
+    yield f"  {VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}: {because(reason)} ({reason})"
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = bool(answer.filter_local([row]))
         yield f"    run {row['run_id']}: " + (

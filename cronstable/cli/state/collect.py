@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.state_store import StateStore
 from cronstable.state.rules.records import decode
-from cronstable.state.rules.retention import Manifest, Retention, manifest_of
+from cronstable.state.rules.retention import Manifest, Retention, decode_manifest
 
 
 async def read_retention(store: StateStore, grace: Seconds, now: float) -> Retention:
@@ -16,10 +16,10 @@ async def read_retention(store: StateStore, grace: Seconds, now: float) -> Reten
     for name in await store.streams("manifests/"):
         for record in await store.read(name):
             row = decode(record.data)
-            manifest = manifest_of(row) if row is not None else None
+            manifest = decode_manifest(row) if row is not None else None
             if manifest is not None:
                 manifests.append(manifest)
-    return Retention.of(manifests, grace, now)
+    return Retention.from_manifests(manifests, grace, now)
 
 
 async def collect(store: StateStore, retention: Retention, *, dry_run: bool = False) -> AsyncIterator[str]:
@@ -29,10 +29,10 @@ async def collect(store: StateStore, retention: Retention, *, dry_run: bool = Fa
     after ``StoreUnavailable``.
     """
     for name in await store.streams():
-        if not retention.candidate(name):
+        if not retention.is_candidate(name):
             continue
         newest = await store.read(name, limit=1)
-        if newest and retention.may_go(decode(newest[-1].data)):
+        if newest and retention.is_expired(decode(newest[-1].data)):
             if not dry_run:
                 await store.trim(name, 0)
             yield name

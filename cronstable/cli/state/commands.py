@@ -15,7 +15,7 @@ import anyio
 import click
 from msgspec import Struct
 
-from cronstable.cli.loading import loader, plugins_with_warnings, print_findings, warn
+from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
@@ -261,8 +261,8 @@ class StoreSpec(Struct, frozen=True):
 
 def load_store_spec(path: str) -> StoreSpec:
     """Load a configuration and return its store settings. Fail the command unless it has a durable store."""
-    plugins = plugins_with_warnings(warn)
-    result = loader(path, plugins)()
+    plugins = load_plugins_and_warn(warn)
+    result = create_loader(path, plugins)()
     if result.config is None:
         print_findings(result, "text")
         raise click.ClickException(f"{path} cannot be used")

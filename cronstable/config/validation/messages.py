@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from cronstable.model.finding import KeyPath, Problem
-from cronstable.model.redaction import is_secret_place, tells_secret
+from cronstable.model.redaction import contains_secret, is_secret_path
 
 if TYPE_CHECKING:
     from jsonschema.exceptions import ValidationError
@@ -113,8 +113,8 @@ def _describe_value(error: _Failure) -> str:
         return ", not a list"
     if (
         error.schema.get("writeOnly")
-        or is_secret_place(error.path)
-        or (isinstance(error.instance, str) and ("@" in error.instance or tells_secret(error.instance)))
+        or is_secret_path(error.path)
+        or (isinstance(error.instance, str) and ("@" in error.instance or contains_secret(error.instance)))
     ):
         return ""
     if error.instance == "":

@@ -4,7 +4,7 @@ jsonschema decides what is valid, so validation always agrees with ``cronstable 
 or half a minute for 10,000 jobs. Two shortcuts avoid that cost, and property tests compare both with jsonschema:
 
 - Once a job is valid, other jobs of the same shape (see ``conversion``) are not checked.
-- ``surely_valid`` answers "valid" or "not sure" for schemas with simple keywords. jsonschema is imported only after
+- ``is_surely_valid`` answers "valid" or "not sure" for schemas with simple keywords. jsonschema is imported only after
   "not sure". For a valid configuration this saves 3 MiB and a tenth of the startup time.
 """
 
@@ -22,7 +22,7 @@ from cronstable.config.validation.conversion import Converter, JobShape, Rule, c
 from cronstable.config.validation.messages import explain_error
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
-from cronstable.plugin.quick_check import surely_valid
+from cronstable.plugin.quick_check import is_surely_valid
 
 if TYPE_CHECKING:
     from jsonschema import Draft202012Validator
@@ -84,7 +84,7 @@ class Validator:
                 section = {k: section.get(k, v) for k, v in overrides[key].items()}
             rest[key] = section
         checked.interpolate_sections = converter.needs_interpolation or "include" in root
-        if not surely_valid(rest, self.schema):
+        if not is_surely_valid(rest, self.schema):
             for error in _load_jsonschema(self.schema).iter_errors(rest):
                 checked.problems += explain_error(error)
                 checked.invalid_paths.add(tuple(error.absolute_path))
@@ -106,7 +106,7 @@ class Validator:
                     checked.jobs_to_interpolate.append(i)
                 if shape in valid_shapes:
                     continue
-                errors = [] if surely_valid(job, self._job_schema) else list(self.validate_job(job))
+                errors = [] if is_surely_valid(job, self._job_schema) else list(self.validate_job(job))
                 if not errors:
                     valid_shapes.add(shape)
                     continue

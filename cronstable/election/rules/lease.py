@@ -17,7 +17,6 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
-    Cut,
     Event,
     Failed,
     Finished,
@@ -30,6 +29,7 @@ from cronstable.election.rules.lease_state import (
     Lost,
     Note,
     Observe,
+    ObservedRecord,
     Phase,
     Quorum,
     Ready,
@@ -37,10 +37,10 @@ from cronstable.election.rules.lease_state import (
     Renew,
     Request,
     Resign,
-    Standing,
     Stop,
     Tick,
     Wait,
+    WatchCancelled,
 )
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
@@ -77,12 +77,12 @@ def is_leader(state: LeaseState, boot: float) -> bool:
     )
 
 
-def available(state: LeaseState, boot: float) -> bool:
+def is_available(state: LeaseState, boot: float) -> bool:
     """Return True if PreferLeader jobs may run here, which they do unless another node is known to lead."""
     return not is_quorate(state, boot) or state.grant is not None or state.holder is None
 
 
-def leader_name(state: LeaseState, boot: float) -> str | None:
+def get_leader_name(state: LeaseState, boot: float) -> str | None:
     """Return the leader's display name, or None if no leader is known or this node has no quorum."""
     if not is_quorate(state, boot):
         return None
@@ -99,12 +99,12 @@ def find_next_expiry(state: LeaseState, boot: float) -> float | None:
     return min(upcoming, default=None)
 
 
-def stored_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:
+def get_stored_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:
     """Return the seconds for which ``record`` must stay unchanged before a takeover."""
-    return bounded_ttl(record, timing.ttl, timing.floor)
+    return clamp_ttl(record, timing.ttl, timing.floor)
 
 
-def bounded_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
+def clamp_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
     """Return the record's ttl, at least ``floor`` and at most an hour or ``own``. Use ``own`` for an invalid ttl."""
     ttl = record.ttl
     if math.isnan(ttl) or ttl <= 0:
@@ -112,15 +112,15 @@ def bounded_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
     return min(max(ttl, floor), max(LONGEST_STORED_TTL, own))
 
 
-def takeover_at(state: LeaseState, now: Instant) -> float | None:
+def compute_takeover_time(state: LeaseState, now: Instant) -> float | None:
     """Return the boot time from which the observed record may be taken over, or None if it never may."""
     standing = state.standing
     if standing is None or state.expires_itself:
         return None
-    return dead_at(standing, stored_ttl(standing.record, state.timing), now)
+    return compute_dead_time(standing, get_stored_ttl(standing.record, state.timing), now)
 
 
-def dead_at(standing: Standing, ttl: Seconds, now: Instant) -> float:
+def compute_dead_time(standing: ObservedRecord, ttl: Seconds, now: Instant) -> float:
     """Return the boot time from which the holder of an unchanged record counts as dead."""
     unchanged_until = standing.since + ttl
     if standing.record.expires_at is None:
@@ -145,7 +145,7 @@ def step(state: LeaseState, event: Event, now: Instant) -> Result:
             after, commands = _handle_answer(state, observation, now)
         case Failed(detail):
             after, commands = _handle_failure(state, detail, now)
-        case Cut():
+        case WatchCancelled():
             after, commands = structs.replace(state, in_flight=None, next_at=now.boot), ()
         case Tick():
             after, commands = state, ()
@@ -212,7 +212,7 @@ def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | Wa
 
 def _find_acquire_time(state: LeaseState, now: Instant) -> float | None:
     """Return the earliest boot time to try acquiring the lease, based on the last observation."""
-    at = state.vacant_since if state.vacant is not None else takeover_at(state, now)
+    at = state.vacant_since if state.vacant is not None else compute_takeover_time(state, now)
     return None if at is None else max(at, state.abstain_until)
 
 
@@ -329,7 +329,7 @@ def _handle_own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, 
 def _watch_record(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
     standing = state.standing
     if standing is None or not _is_same_record(standing.record, record):
-        standing = Standing(record, now.boot)
+        standing = ObservedRecord(record, now.boot)
     raced = isinstance(flight.request, Acquire)
     # Restart a watch at once if it blocked for a while. Pause after an immediate answer, to avoid a busy loop.
     waited = state.timing.watch > 0 and now.boot - flight.sent >= state.timing.poll
@@ -375,7 +375,7 @@ def _find_vacancy_time(state: LeaseState, answer: Vacant, raced: bool, now: Inst
     released = answer.fence is not None and (standing is None or answer.fence >= standing.record.fence)
     if not released and not state.expires_itself:
         if standing is not None:
-            acquire_at = now.boot + stored_ttl(standing.record, state.timing)
+            acquire_at = now.boot + get_stored_ttl(standing.record, state.timing)
         if state.doubt is not None:
             acquire_at = max(acquire_at, state.doubt + state.timing.ttl)
     return acquire_at
@@ -384,7 +384,7 @@ def _find_vacancy_time(state: LeaseState, answer: Vacant, raced: bool, now: Inst
 def _handle_unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
     after, _ = _handle_failure(state, detail, now)
     note = Note("unreadable", Level.ERROR, f"the lease cannot be read, and is left alone: {detail}")
-    standing = None if state.standing is None else Standing(state.standing.record, now.boot)
+    standing = None if state.standing is None else ObservedRecord(state.standing.record, now.boot)
     return structs.replace(after, standing=standing, vacant=None, doubt=now.boot), (note,)
 
 

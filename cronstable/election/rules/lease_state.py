@@ -74,7 +74,7 @@ class Failed(Struct, frozen=True):
     detail: str
 
 
-class Cut(Struct, frozen=True):
+class WatchCancelled(Struct, frozen=True):
     """Event: the driver cancelled a watch because another request is due. This is not a store failure."""
 
 
@@ -92,7 +92,7 @@ class Resign(Struct, frozen=True):
     seconds: Seconds
 
 
-Event: TypeAlias = Ready | Answered | Failed | Cut | Tick | Stop | Resign
+Event: TypeAlias = Ready | Answered | Failed | WatchCancelled | Tick | Stop | Resign
 
 
 # -- commands ---------------------------------------------------------------------------------------------------------
@@ -203,7 +203,7 @@ class Phase(StrEnum):
     STOPPED = "stopped"
 
 
-class Standing(Struct, frozen=True):
+class ObservedRecord(Struct, frozen=True):
     """Another holder's lease record, unchanged since boot time ``since``, when the first read that showed it ended."""
 
     record: LeaseRecord
@@ -230,7 +230,7 @@ class LeaseState(Struct, frozen=True):
     holder: Holder | None = None  # None if the lease is vacant or was never read
     expiry: float | None = None
     fence: int | None = None
-    standing: Standing | None = None
+    standing: ObservedRecord | None = None
     vacant_since: float | None = None  # when the vacant lease may be acquired
     vacant: Vacant | None = None
     doubt: float | None = None  # when the lease was last unreadable; cleared by a readable record
@@ -249,6 +249,6 @@ class LeaseState(Struct, frozen=True):
     stop_by: float = math.inf  # deadline for all requests after `Stop`
 
 
-def initial(me: Holder, timing: LeaseTiming, *, expires_itself: bool = False) -> LeaseState:
+def make_initial_state(me: Holder, timing: LeaseTiming, *, expires_itself: bool = False) -> LeaseState:
     """Return the state before any request. ``expires_itself`` means that the store removes expired records itself."""
     return LeaseState(me=me, timing=timing, expires_itself=expires_itself)

@@ -22,7 +22,7 @@ class ReturnedClaims(Struct, frozen=True):
     returned: tuple[str, ...] = ()  # run ids inherited by the term with that fence
     unsettled: tuple[str, ...] = ()  # nonces of unanswered acquisitions, which inherit too if they took effect
 
-    def note(self, request: Request, event: Event) -> ReturnedClaims:
+    def record_outcome(self, request: Request, event: Event) -> ReturnedClaims:
         """Return the state after a lease request ended with ``event``."""
         if not isinstance(event, Answered):
             if isinstance(request, Acquire) and request.over is None:
@@ -40,7 +40,7 @@ class ReturnedClaims(Struct, frozen=True):
             case _:
                 return ReturnedClaims((), self.fence, self.returned) if self.seen or self.unsettled else self
 
-    def term(self, grant: Grant | None) -> HeldTerm | None:
+    def make_term(self, grant: Grant | None) -> HeldTerm | None:
         """Return the term of ``grant`` with the run ids that it inherited."""
         if grant is None:
             return None

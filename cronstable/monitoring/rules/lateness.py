@@ -28,7 +28,7 @@ class Check(StrEnum):
 Limits = Mapping[Check, Seconds]
 
 
-def limits_of(keys: Mapping[str, Json]) -> Limits:
+def read_limits(keys: Mapping[str, Json]) -> Limits:
     """Read the ``sla`` limits from ``JobOptions.raw``."""
     sla = keys.get("sla")
     if not isinstance(sla, dict):
@@ -37,7 +37,7 @@ def limits_of(keys: Mapping[str, Json]) -> Limits:
     return {check: float(value) for check, value in given if isinstance(value, int | float)}
 
 
-class Facts(Struct, frozen=True):
+class SlaFacts(Struct, frozen=True):
     """The input of the ``sla`` checks for one job at wall time ``now``.
 
     ``due``: the oldest scheduled time without a run. ``oldest_start``: the start of the oldest active run.
@@ -64,7 +64,7 @@ class Breach(Struct, frozen=True):
     past: bool = False
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """A description of the breach for logs and reports."""
         seen, limit = f"{self.observed:.0f} s", f"{self.check.key}={self.threshold:g}"
         match self.check:
@@ -82,7 +82,7 @@ class Breach(Struct, frozen=True):
                 return f"the last success took only {self.observed:g} s ({limit})"
 
 
-def breaches(limits: Limits, facts: Facts) -> tuple[Breach, ...]:
+def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
     """Return the current breaches in the order of ``Check``."""
     spans = {
         Check.LATE_START: None if facts.due is None else facts.now - facts.due,

@@ -14,15 +14,15 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.retry.rules.records import Handoff, Pending, RetryRecord, Settled, is_still_owned, spent
+from cronstable.retry.rules.records import Handoff, Pending, RetryRecord, Settled, is_still_owned, was_launched
 
 LOCK_TTL: Final[Seconds] = 30.0
 """The lifetime of the lease ``retry-claim/<job>``."""
-ASK_WITHIN: Final[Seconds] = 10.0
+REQUEST_TIMEOUT: Final[Seconds] = 10.0
 """The timeout of one store request."""
 
 
-class Locked(Enum):
+class LockResult(Enum):
     """The result of trying to acquire the lock."""
 
     YES = "yes"
@@ -30,7 +30,7 @@ class Locked(Enum):
     UNKNOWN = "unknown"
 
 
-class Written(Enum):
+class WriteResult(Enum):
     """The result of appending a record."""
 
     YES = "yes"
@@ -41,10 +41,10 @@ class Written(Enum):
 
 
 class Lock(Struct, frozen=True):
-    """A request to acquire the lock, answered with ``Locked``."""
+    """A request to acquire the lock, answered with ``LockResult``."""
 
 
-class Look(Struct, frozen=True):
+class ReadTail(Struct, frozen=True):
     """A request to read the latest records, answered with ``Tail``, or None if the store did not answer."""
 
 
@@ -60,7 +60,7 @@ class Tail(Struct, frozen=True):
 
 
 class Write(Struct, frozen=True):
-    """A request to append a record, answered with ``Written``. If ``locked``, the lock must outlast the request."""
+    """A request to append a record, answered with ``WriteResult``. If ``locked``, the lock must outlast the request."""
 
     record: RetryRecord
     locked: bool = True
@@ -70,11 +70,11 @@ class Unlock(Struct, frozen=True):
     """A request to release the lock. Its answer is ignored."""
 
 
-Ask: TypeAlias = Lock | Look | Write | Unlock
-Answered: TypeAlias = Locked | Tail | Written | None
+StoreRequest: TypeAlias = Lock | ReadTail | Write | Unlock
+StoreAnswer: TypeAlias = LockResult | Tail | WriteResult | None
 
 
-class Taken(Enum):
+class LaunchVerdict(Enum):
     """The verdict on launching a due attempt."""
 
     GO = "go"
@@ -83,81 +83,81 @@ class Taken(Enum):
     """Another process owns or has launched the attempt. Drop it without a report or a record."""
 
 
-def take_alone(launched: Settled, *, fail_closed: bool) -> Generator[Ask, Answered, Taken]:
+def take_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
     """Record an attempt as launched, without the lock. Use this when no other node can take it over."""
     written = yield Write(launched, locked=False)
-    return Taken.GO if written is Written.YES or not fail_closed else Taken.LATER
+    return LaunchVerdict.GO if written is WriteResult.YES or not fail_closed else LaunchVerdict.LATER
 
 
 def take(
     pending: Pending, launched: Settled, *, tries: Sequence[Settled], landed: bool, fail_closed: bool
-) -> Generator[Ask, Answered, Taken]:
+) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
     """Record an attempt as launched in a shared store, if this process still owns it.
 
     ``tries``: this process's earlier unconfirmed ``launched`` records. ``landed``: the store confirmed ``pending``.
     Otherwise that record may be missing. If the store does not answer, the attempt runs unless ``fail_closed``.
     """
-    fallback = Taken.LATER if fail_closed else Taken.GO
+    fallback = LaunchVerdict.LATER if fail_closed else LaunchVerdict.GO
     locked = yield Lock()
-    if locked is Locked.BUSY or (locked is not Locked.YES and fail_closed):
-        return Taken.LATER
-    tail = yield Look()
+    if locked is LockResult.BUSY or (locked is not LockResult.YES and fail_closed):
+        return LaunchVerdict.LATER
+    tail = yield ReadTail()
     if not isinstance(tail, Tail):
         taken = fallback
     elif not _may_launch(tail, pending, tries, landed=landed):
-        taken = Taken.GONE
+        taken = LaunchVerdict.GONE
     else:
-        match (yield Write(launched, locked=locked is Locked.YES)):
-            case Written.YES:
-                taken = Taken.GO
-            case Written.NOT_SENT:
-                taken = Taken.LATER
+        match (yield Write(launched, locked=locked is LockResult.YES)):
+            case WriteResult.YES:
+                taken = LaunchVerdict.GO
+            case WriteResult.NOT_SENT:
+                taken = LaunchVerdict.LATER
             case _:
                 taken = fallback
-    if locked is Locked.YES:
+    if locked is LockResult.YES:
         yield Unlock()
     return taken
 
 
 def _may_launch(tail: Tail, pending: Pending, tries: Sequence[Settled], *, landed: bool) -> bool:
-    if spent(tail.records, pending.place, tries):
+    if was_launched(tail.records, pending.place, tries):
         return False
     return is_still_owned(tail.records, pending, tries) or (not landed and pending not in tail.records)
 
 
 def take_over(
     seen: RetryRecord, record: Pending | Settled, obsolete: Settled
-) -> Generator[Ask, Answered, Written | None]:
+) -> Generator[StoreRequest, StoreAnswer, WriteResult | None]:
     """Append ``record`` if ``seen`` is still the newest record. Return None if the takeover was not attempted.
 
     If the attempt turns out to have been launched, append ``obsolete`` instead and return None.
     """
-    if (yield Lock()) is not Locked.YES:
+    if (yield Lock()) is not LockResult.YES:
         return None
-    written: Answered = None
-    tail = yield Look()
+    written: StoreAnswer = None
+    tail = yield ReadTail()
     if isinstance(tail, Tail) and tail.newest == seen:
-        if isinstance(record, Pending) and spent(tail.records, record.place):
+        if isinstance(record, Pending) and was_launched(tail.records, record.place):
             yield Write(obsolete)
         else:
             written = yield Write(record)
     yield Unlock()
-    return written if isinstance(written, Written) else None
+    return written if isinstance(written, WriteResult) else None
 
 
 def hand_over(
     pending: Pending, record: Handoff | Settled, tries: Sequence[Settled]
-) -> Generator[Ask, Answered, Written | None]:
+) -> Generator[StoreRequest, StoreAnswer, WriteResult | None]:
     """Hand over or settle an attempt by appending ``record``.
 
     Return None if this process no longer owns the attempt or cannot get the lock. Without the lock the attempt stays
     pending, and the job's owner takes it over once it is overdue.
     """
-    if (yield Lock()) is not Locked.YES:
+    if (yield Lock()) is not LockResult.YES:
         return None
-    written: Answered = None
-    tail = yield Look()
+    written: StoreAnswer = None
+    tail = yield ReadTail()
     if isinstance(tail, Tail) and is_still_owned(tail.records, pending, tries):
         written = yield Write(record)
     yield Unlock()
-    return written if isinstance(written, Written) else None
+    return written if isinstance(written, WriteResult) else None

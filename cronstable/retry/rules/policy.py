@@ -20,7 +20,7 @@ from cronstable.model.job import Json
 from cronstable.model.quorum import hrw_owner
 from cronstable.model.runs import RunKey, Trigger
 
-SHORTEST_DEFERRAL: Seconds = 1.0
+MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
 
 
@@ -40,7 +40,7 @@ class RetryPolicy(Struct, frozen=True):
         """Return True if ``attempt`` is within the retry limit. The first retry is attempt 1."""
         return self.maximum < 0 or attempt <= self.maximum
 
-    def delay(self, attempt: int, run_id: str = "") -> Seconds:
+    def compute_delay(self, attempt: int, run_id: str = "") -> Seconds:
         """Return the delay before ``attempt`` (1 is the first retry). The first run's ``run_id`` seeds the jitter."""
         try:
             grown = self.initial * self.multiplier ** (attempt - 1)
@@ -58,7 +58,7 @@ class RetryPolicy(Struct, frozen=True):
 NO_RETRIES: Final = RetryPolicy()
 
 
-def retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
+def read_retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
     """Read the retry policy from ``JobOptions.raw``. The default is no retries."""
     hook = keys.get("onFailure")
     retry = hook.get("retry") if isinstance(hook, dict) else None
@@ -79,7 +79,7 @@ def retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
 
 
 class Wait(Struct, frozen=True):
-    """A waiting attempt, ``due`` at that boot time. ``delay`` is the policy's delay for this attempt."""
+    """A waiting attempt, ``due`` at that boot time. ``compute_delay`` is the policy's delay for this attempt."""
 
     attempt: int
     due: float
@@ -150,7 +150,10 @@ class Refused(Struct, frozen=True):
 
 
 class Resumed(Struct, frozen=True):
-    """Event: a stored sequence continues, with ``attempt`` due in ``delay`` seconds. Ignored if one is active."""
+    """Event: a stored sequence continues, with ``attempt`` due in ``compute_delay`` seconds.
+
+    Ignored if one is active.
+    """
 
     first: RunKey
     policy: RetryPolicy
@@ -158,7 +161,7 @@ class Resumed(Struct, frozen=True):
     delay: Seconds
 
 
-class Spent(Struct, frozen=True):
+class AlreadyClaimed(Struct, frozen=True):
     """Event: an approved attempt cannot start, because an earlier leader already claimed its number."""
 
 
@@ -166,7 +169,7 @@ class Settled(Struct, frozen=True):
     """Event: the sequence ends, because its job was removed, disabled, changed or cancelled, or the daemon stops."""
 
 
-RetryEvent: TypeAlias = Admitted | Failed | Succeeded | Dropped | Due | Refused | Resumed | Spent | Settled
+RetryEvent: TypeAlias = Admitted | Failed | Succeeded | Dropped | Due | Refused | Resumed | AlreadyClaimed | Settled
 
 
 class Nothing(Struct, frozen=True):
@@ -222,7 +225,7 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return _refuse(sequence, key, answer, now)
         case Resumed():
             return (_resume(event, now) if sequence is None else sequence), Nothing()
-        case Spent():
+        case AlreadyClaimed():
             if sequence is not None and sequence.waiting is None and not sequence.members:
                 return _arm_next(sequence, now)
             return sequence, Nothing()
@@ -251,13 +254,13 @@ def _arm_next(sequence: RetrySequence, now: float) -> tuple[RetrySequence | None
     attempt = sequence.attempt + 1
     if not sequence.policy.allows(attempt):
         return None, GiveUp()
-    delay = sequence.policy.delay(attempt, sequence.first.run_id)
+    delay = sequence.policy.compute_delay(attempt, sequence.first.run_id)
     wait = Wait(attempt, now + delay, delay)
     return replace(sequence, waiting=wait, deferrals=0), Arm(wait)
 
 
 def _resume(event: Resumed, now: float) -> RetrySequence:
-    wait = Wait(event.attempt, now + event.delay, event.policy.delay(event.attempt, event.first.run_id))
+    wait = Wait(event.attempt, now + event.delay, event.policy.compute_delay(event.attempt, event.first.run_id))
     return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
 
 
@@ -289,17 +292,17 @@ def _refuse(
     left = sequence if key is None else replace(sequence, members=sequence.members - {key.run_id})
     if answer is Answer.MOVED:
         return None, Abandon(left.attempt)
-    return _defer(left, Wait(left.attempt, now, left.policy.delay(left.attempt, left.first.run_id)), now)
+    return _defer(left, Wait(left.attempt, now, left.policy.compute_delay(left.attempt, left.first.run_id)), now)
 
 
 def _defer(sequence: RetrySequence, wait: Wait, now: float) -> tuple[RetrySequence, Action]:
-    later = replace(wait, due=now + max(wait.delay, SHORTEST_DEFERRAL))
+    later = replace(wait, due=now + max(wait.delay, MIN_DEFERRAL))
     return replace(sequence, waiting=later, deferrals=sequence.deferrals + 1), Defer(
         later, again=sequence.deferrals > 0
     )
 
 
-def moved(job: str, view: ClusterView | None) -> bool:
+def has_job_moved(job: str, view: ClusterView | None) -> bool:
     """Return True only if it is certain that another node owns ``job``."""
     if view is None or view.conflict or not view.quorate or not view.settled:
         return False

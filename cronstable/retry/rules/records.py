@@ -18,13 +18,13 @@ from msgspec.structs import replace
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
-from cronstable.retry.rules.policy import SHORTEST_DEFERRAL, RetryPolicy
+from cronstable.retry.rules.policy import MIN_DEFERRAL, RetryPolicy
 
-OVERDUE: Final[Seconds] = 30.0
+TAKEOVER_GRACE: Final[Seconds] = 30.0
 """Seconds by which another node's attempt must be overdue for a takeover, if that node could still start it."""
 
 
-class Settling(StrEnum):
+class SettleReason(StrEnum):
     """The reason why an attempt is no longer pending. The values are part of the stored format."""
 
     LAUNCHED = "launched"
@@ -41,7 +41,7 @@ class Settling(StrEnum):
     REBOOTED = "rebooted"
 
 
-class Place(Struct, frozen=True, rename="camel"):
+class PlannedAttempt(Struct, frozen=True, rename="camel"):
     """A planned ``attempt`` (1 is the first retry) of the occurrence whose first run was ``first_run_id``.
 
     ``scheduled_at``: None for a manual or @reboot run. ``job_digest``: the job definition that failed.
@@ -63,7 +63,7 @@ class Pending(Struct, frozen=True, rename="camel"):
     ``voids``: tokens of "launched" records that this record revokes, because the attempt did not start after all.
     """
 
-    place: Place
+    place: PlannedAttempt
     host: str
     token: str
     at: float
@@ -75,7 +75,7 @@ class Pending(Struct, frozen=True, rename="camel"):
 class Settled(Struct, frozen=True, rename="camel"):
     """A record that an attempt is no longer pending. If ``attempt`` is None, it applies to all earlier attempts."""
 
-    reason: Settling
+    reason: SettleReason
     host: str
     token: str
     at: float
@@ -86,7 +86,7 @@ class Settled(Struct, frozen=True, rename="camel"):
 class Handoff(Struct, frozen=True, rename="camel"):
     """A record that ``from_host`` offers an attempt to the job's new owner. ``voids``: as in ``Pending``."""
 
-    place: Place
+    place: PlannedAttempt
     from_host: str
     token: str
     at: float
@@ -152,12 +152,12 @@ def _parse_time(text: Json) -> float:
     return moment.timestamp()
 
 
-def in_microseconds(wall: float) -> float:
+def round_to_microseconds(wall: float) -> float:
     """Round a wall time to the stored precision, so that a record equals its copy read back from the store."""
     return datetime.fromtimestamp(wall, UTC).timestamp()
 
 
-class Facts(Struct, frozen=True):
+class JobFacts(Struct, frozen=True):
     """This node's knowledge of the job that a retry record belongs to.
 
     ``digest``: None if the job does not exist. ``deadline``: its ``startingDeadlineSeconds``.
@@ -182,7 +182,7 @@ class Leave(Struct, frozen=True):
 class Settle(Struct, frozen=True):
     """Action: record that the attempt will not run."""
 
-    reason: Settling
+    reason: SettleReason
 
 
 class Rearm(Struct, frozen=True):
@@ -192,32 +192,32 @@ class Rearm(Struct, frozen=True):
     delay: Seconds
 
 
-class Claim(Struct, frozen=True):
+class TakeOver(Struct, frozen=True):
     """Action: try to take the attempt over from ``claimed_from``, keeping its original times."""
 
-    place: Place
+    place: PlannedAttempt
     claimed_from: str
 
 
-def at_boot(
-    newest: RetryRecord | None, facts: Facts, *, host: str, boot_id: str | None, now: float
+def decide_at_startup(
+    newest: RetryRecord | None, facts: JobFacts, *, host: str, boot_id: str | None, now: float
 ) -> Rearm | Settle | Leave:
     """Decide what a starting daemon does with a job's newest retry record. ``now`` is in wall seconds."""
     if not isinstance(newest, Pending) or newest.host != host:
         # The periodic scan handles handoffs and the attempts of other hosts.
         return Leave()
     if facts.reboot and None not in (newest.boot_id, boot_id) and newest.boot_id != boot_id:
-        return Settle(Settling.REBOOTED)
+        return Settle(SettleReason.REBOOTED)
     # Ignore start times: a manual run joins the sequence, and only a later occurrence supersedes it.
-    reason = obsolete(newest.place, replace(facts, last_start=None), now)
+    reason = find_obsolete_reason(newest.place, replace(facts, last_start=None), now)
     # Cap the delay, in case the clock was ahead when the record was written.
-    delay = min(newest.place.not_before - now, max(facts.policy.longest, SHORTEST_DEFERRAL))
+    delay = min(newest.place.not_before - now, max(facts.policy.longest, MIN_DEFERRAL))
     return Rearm(newest, max(0.0, delay)) if reason is None else Settle(reason)
 
 
-def in_scan(
-    newest: RetryRecord | None, facts: Facts, *, unsure: Pending | None, grace: Seconds, now: float
-) -> Claim | Settle | Leave:
+def decide_in_scan(
+    newest: RetryRecord | None, facts: JobFacts, *, unsure: Pending | None, grace: Seconds, now: float
+) -> TakeOver | Settle | Leave:
     """Decide what to do with a job's newest record, on a node that may run the job and has no retry sequence for it.
 
     ``unsure``: a record of this process whose write was not confirmed. ``grace``: how overdue another node's attempt
@@ -234,39 +234,39 @@ def in_scan(
             assert_never(newest)
     if now < ready:
         return Leave(ready)
-    match obsolete(place, facts, now):
+    match find_obsolete_reason(place, facts, now):
         case None:
-            return Claim(place, owner)
-        case Settling.JOB_REMOVED | Settling.CONFIG_CHANGED | Settling.DISABLED:
+            return TakeOver(place, owner)
+        case SettleReason.JOB_REMOVED | SettleReason.CONFIG_CHANGED | SettleReason.DISABLED:
             # During a rollout, this node cannot know whose configuration is the current one.
             return Leave()
         case reason:
             return Settle(reason)
 
 
-def obsolete(place: Place, facts: Facts, now: float) -> Settling | None:
+def find_obsolete_reason(place: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
     """Return the reason why the attempt must not run, or None if it is still wanted."""
     if facts.digest is None:
-        return Settling.JOB_REMOVED
+        return SettleReason.JOB_REMOVED
     if not facts.enabled:
-        return Settling.DISABLED
+        return SettleReason.DISABLED
     if facts.digest != place.job_digest:
-        return Settling.CONFIG_CHANGED
+        return SettleReason.CONFIG_CHANGED
     if not facts.policy.allows(place.attempt):
-        return Settling.EXHAUSTED
+        return SettleReason.EXHAUSTED
     if facts.deadline is not None and now > place.not_before + facts.deadline:
-        return Settling.STARTING_DEADLINE
+        return SettleReason.STARTING_DEADLINE
     later = facts.last_start is not None and facts.last_start > place.armed_at
     newer = facts.last_scheduled is not None and facts.last_scheduled > (place.scheduled_at or math.inf)
-    return Settling.SUPERSEDED_BY_RUN if later or newer else None
+    return SettleReason.SUPERSEDED_BY_RUN if later or newer else None
 
 
-def spent(tail: Sequence[RetryRecord], place: Place, tries: Sequence[Settled] = ()) -> bool:
+def was_launched(tail: Sequence[RetryRecord], place: PlannedAttempt, tries: Sequence[Settled] = ()) -> bool:
     """Return True if any record shows that the attempt was launched, ignoring ``tries`` and revoked records.
 
     All records are checked: a "pending" record can arrive late after a hung write, and must not cause a second launch.
     """
-    launch = (Settling.LAUNCHED, place.attempt, place.first_run_id)
+    launch = (SettleReason.LAUNCHED, place.attempt, place.first_run_id)
     revoked = {token for record in tail if isinstance(record, Pending | Handoff) for token in record.voids}
     return any(
         (record.reason, record.attempt, record.first_run_id) == launch

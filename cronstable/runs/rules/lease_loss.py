@@ -10,7 +10,7 @@ from msgspec import Struct
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ClusterPolicy, Job
 
-MARGIN: Final[Seconds] = 0.5
+KILL_MARGIN: Final[Seconds] = 0.5
 """Seconds between SIGKILL and the lease deadline. This allows for kernel and event loop delays."""
 MAX_NOTICE_FRACTION: Final = 1 / 3
 """The largest fraction of a term between SIGTERM and SIGKILL. A renewal before SIGTERM saves the run."""
@@ -24,25 +24,25 @@ class OnLeaseLost(StrEnum):
     KILL = "kill"
 
 
-class Ending(Struct, frozen=True):
-    """The boot times for a run's first signal (``ask_at``) and SIGKILL (``gone_by``), unless the lease is renewed."""
+class TerminationTimes(Struct, frozen=True):
+    """The boot times for a run's first signal (``signal_at``) and SIGKILL (``kill_at``), unless the lease is renewed."""
 
-    ask_at: float
-    gone_by: float
+    signal_at: float
+    kill_at: float
 
 
-def on_lease_lost(job: Job) -> OnLeaseLost:
+def read_on_lease_lost(job: Job) -> OnLeaseLost:
     """Return the job's ``onLeaseLost`` setting. EveryNode jobs need no lease and always continue."""
     if "onLeaseLost" not in job.options.raw or job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
         return OnLeaseLost.CONTINUE
     return OnLeaseLost(str(job.options.raw["onLeaseLost"]))
 
 
-def ending(mode: OnLeaseLost, *, deadline: float, term: Seconds, kill_timeout: Seconds) -> Ending:
+def plan_termination(mode: OnLeaseLost, *, deadline: float, term: Seconds, kill_timeout: Seconds) -> TerminationTimes:
     """Return when to signal a run so that it has ended before ``deadline``.
 
     SIGTERM precedes SIGKILL by ``kill_timeout``, capped at a third of ``term``, the seconds that one renewal grants.
     """
-    gone_by = deadline - MARGIN
+    gone_by = deadline - KILL_MARGIN
     notice = min(kill_timeout, term * MAX_NOTICE_FRACTION) if mode is OnLeaseLost.TERM else 0.0
-    return Ending(gone_by - notice, gone_by)
+    return TerminationTimes(gone_by - notice, gone_by)

@@ -8,14 +8,14 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import FailsWhen
 
 
-class Produced(Struct, frozen=True):
+class LineCounts(Struct, frozen=True):
     """The number of lines that a run wrote to each captured stream, including discarded lines."""
 
     stdout: int = 0
     stderr: int = 0
 
 
-def fail_reason(rule: FailsWhen, exit_code: int, produced: Produced, detail: str | None = None) -> str | None:
+def find_fail_reason(rule: FailsWhen, exit_code: int, produced: LineCounts, detail: str | None = None) -> str | None:
     """Return the first ``failsWhen`` rule that matches as a failure reason, or None if the run succeeded.
 
     ``detail`` describes a failed launch or a timeout. It is added to the reason and always makes the run a failure.
@@ -26,7 +26,7 @@ def fail_reason(rule: FailsWhen, exit_code: int, produced: Produced, detail: str
     return detail if reason is None else f"{reason} ({detail})"
 
 
-def _match_rules(rule: FailsWhen, exit_code: int, produced: Produced) -> str | None:
+def _match_rules(rule: FailsWhen, exit_code: int, produced: LineCounts) -> str | None:
     if rule.always:
         return "failsWhen=always"
     if rule.nonzero_return and exit_code != 0:
@@ -38,6 +38,6 @@ def _match_rules(rule: FailsWhen, exit_code: int, produced: Produced) -> str | N
     return None
 
 
-def timeout_detail(limit: Seconds) -> str:
+def describe_timeout(limit: Seconds) -> str:
     """Describe the expiry of an ``executionTimeout`` of ``limit`` seconds."""
     return f"executionTimeout of {limit:g} s expired"

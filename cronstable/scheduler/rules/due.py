@@ -90,7 +90,7 @@ class DueQueue:
         """The earliest next occurrence of any job, or None."""
         return self._heap[0][0] if self._heap else None
 
-    def next_fires(self) -> Mapping[str, EpochSeconds | None]:
+    def get_next_occurrences(self) -> Mapping[str, EpochSeconds | None]:
         """Return the next occurrence of each scheduled job, in configuration order."""
         return {name: e.next_at for name, e in self._entries.items()}
 

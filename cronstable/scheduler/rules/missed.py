@@ -38,29 +38,29 @@ class MissedPolicy(Struct, frozen=True):
     jitter: Seconds = 0.0
 
 
-def missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
+def read_missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
     """Read the settings for missed runs from ``JobOptions.raw``."""
     jitter = raw.get("catchupJitterSeconds", 0)
     return MissedPolicy(
         OnMissed(str(raw.get("onMissed", OnMissed.SKIP))),
-        starting_deadline(raw),
+        read_starting_deadline(raw),
         float(jitter) if isinstance(jitter, int | float) else 0.0,
     )
 
 
-def starting_deadline(raw: Mapping[str, Json]) -> Seconds | None:
+def read_starting_deadline(raw: Mapping[str, Json]) -> Seconds | None:
     """Return ``startingDeadlineSeconds``, or None if it is not set."""
     deadline = raw.get("startingDeadlineSeconds")
     return float(deadline) if isinstance(deadline, int | float) else None
 
 
-def delay(job: str, jitter: Seconds) -> Seconds:
+def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
     """Return the delay before ``job`` catches up: a fraction of ``jitter`` derived from the job name."""
     digest = hashlib.sha256(f"catchup:{job}".encode("utf-8", "surrogatepass")).digest()
     return jitter * int.from_bytes(digest[:6], "big") / 2**48
 
 
-def definition(job: Job) -> str:
+def identify_schedule(job: Job) -> str:
     """Return a string that identifies the job's schedule and zone. A checkpoint for another schedule is ignored."""
     zone = getattr(job.schedule.zone, "key", None) or str(job.schedule.zone)
     return f"{job.schedule.text}|{job.schedule.day_match}|{zone}"
@@ -80,7 +80,7 @@ class Checkpoint(Struct, frozen=True):
     through: EpochSeconds
     gap: Gap | None = None
 
-    def record(self, at: float) -> dict[str, Json]:
+    def encode(self, at: float) -> dict[str, Json]:
         """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
         kind = "close" if self.gap is None else "open"
         found: dict[str, Json] = {"kind": kind, "at": at, "definition": self.definition, "through": self.through}
@@ -89,14 +89,14 @@ class Checkpoint(Struct, frozen=True):
         return found
 
     @classmethod
-    def of(cls, record: Mapping[str, Json]) -> Checkpoint | None:
+    def decode(cls, record: Mapping[str, Json]) -> Checkpoint | None:
         """Parse a stored checkpoint. Return None if it is damaged."""
         return decode_as(cls, {**record, "gap": decode_as(Gap, record)})
 
 
-def gap_of(checkpoint: Checkpoint | None, job: Job, start: EpochSeconds) -> Gap | None:
+def find_gap(checkpoint: Checkpoint | None, job: Job, start: EpochSeconds) -> Gap | None:
     """Return the range of occurrences missed before the daemon's ``start``, or None if there are none."""
-    if checkpoint is None or checkpoint.definition != definition(job):
+    if checkpoint is None or checkpoint.definition != identify_schedule(job):
         return None
     after = checkpoint.through if checkpoint.gap is None else min(checkpoint.gap.after, checkpoint.through)
     last = job.schedule.prev_before(start + 1)
@@ -114,7 +114,9 @@ PausedSince = Callable[[EpochSeconds], EpochSeconds | None]
 """A function that returns the start of the pause covering an occurrence, or None."""
 
 
-def owed(schedule: Schedule, gap: Gap, policy: MissedPolicy, now: float, paused_since: PausedSince) -> CatchUpPlan:
+def plan_catch_up(
+    schedule: Schedule, gap: Gap, policy: MissedPolicy, now: float, paused_since: PausedSince
+) -> CatchUpPlan:
     """Select the newest occurrences in ``gap`` that the policy allows. Paused occurrences are left out."""
     if policy.mode is OnMissed.SKIP:
         return CatchUpPlan()

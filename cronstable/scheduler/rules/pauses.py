@@ -27,7 +27,7 @@ class Interval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-def changed(intervals: Sequence[Interval], at: float, pause: Interval | None) -> tuple[Interval, ...]:
+def apply_change(intervals: Sequence[Interval], at: float, pause: Interval | None) -> tuple[Interval, ...]:
     """End any current pause at ``at``, and add ``pause`` if it is given."""
     kept = [replace(span, until=min(span.until, max(span.since, at))) for span in intervals]
     if pause is not None:
@@ -35,17 +35,17 @@ def changed(intervals: Sequence[Interval], at: float, pause: Interval | None) ->
     return tuple(span for span in kept if span.since < span.until)
 
 
-def forget(intervals: Sequence[Interval], before: float) -> tuple[Interval, ...]:
+def drop_ended(intervals: Sequence[Interval], before: float) -> tuple[Interval, ...]:
     """Drop the pauses that ended by the wall time ``before``."""
     return tuple(span for span in intervals if span.until > before)
 
 
-def paused_since(intervals: Iterable[Interval], at: EpochSeconds) -> EpochSeconds | None:
+def find_pause_start(intervals: Iterable[Interval], at: EpochSeconds) -> EpochSeconds | None:
     """Return the start of the pause that covers the occurrence ``at``, or None."""
     return min((math.ceil(span.since) for span in intervals if span.covers(at)), default=None)
 
 
-def record(at: float, pause: Interval | None) -> dict[str, Json]:
+def encode_change(at: float, pause: Interval | None) -> dict[str, Json]:
     """Return the record for the stream ``paused/<job>``. A ``pause`` of None records a resume."""
     return {"kind": "resume", "at": at} if pause is None else {"kind": "pause", "at": at, **asdict(pause)}
 
@@ -59,5 +59,5 @@ def replay(records: Iterable[Mapping[str, Json]]) -> tuple[float, tuple[Interval
             pause = (
                 decode_as(Interval, data, lenient=("note", "by", "channel")) if data.get("kind") == "pause" else None
             )
-            last, intervals = max(last, at), changed(intervals, at, pause)
+            last, intervals = max(last, at), apply_change(intervals, at, pause)
     return last, intervals

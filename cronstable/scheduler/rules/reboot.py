@@ -14,12 +14,12 @@ from msgspec import Struct
 
 from cronstable.model.job import Json
 
-BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
+BOOT_ID_PATH: Final = "/proc/sys/kernel/random/boot_id"
 """The Linux file with a UUID that changes at each boot. All containers on a machine see the same value."""
 MAX_BOOT_ID_LENGTH: Final = 64
 
 
-def boot_id(text: str | None) -> str | None:
+def parse_boot_id(text: str | None) -> str | None:
     """Return the boot id in ``text``, or None if the text does not look like one."""
     found = (text or "").strip().lower()
     plausible = 8 <= len(found) <= MAX_BOOT_ID_LENGTH and all(c in "0123456789abcdef-" for c in found)
@@ -44,7 +44,7 @@ class Marker(Struct, frozen=True):
         return found | {"survived": True} if self.survived else found
 
 
-class Start(Enum):
+class RebootDecision(Enum):
     """A starting daemon's decision about an @reboot job."""
 
     RUN = "run"
@@ -67,22 +67,22 @@ def decide_start(
     digest: str,
     survives: bool,
     fail_closed: bool,
-) -> Start:
+) -> RebootDecision:
     """Decide whether to run an @reboot job. A marker counts only if its host, boot and job digest all match.
 
     ``records``: the stream ``reboot/<job>``, None if it could not be read. ``boot``: the current boot id, if known.
     """
     if survives:
-        return Start.SURVIVES
+        return RebootDecision.SURVIVES
     if records is None or boot is None:
-        return Start.UNKNOWN if fail_closed else Start.RUN_UNMARKED
+        return RebootDecision.UNKNOWN if fail_closed else RebootDecision.RUN_UNMARKED
     mark = (host, boot, digest)
     ran = any((r.get("host"), r.get("bootId"), r.get("jobDigest")) == mark for r in records)
-    return Start.RAN if ran else Start.RUN
+    return RebootDecision.RAN if ran else RebootDecision.RUN
 
 
-def after_marking(written: bool, *, fail_closed: bool) -> Start:
+def decide_after_marking(written: bool, *, fail_closed: bool) -> RebootDecision:
     """Decide whether to run the job after trying to write its marker."""
     if written:
-        return Start.RUN
-    return Start.UNKNOWN if fail_closed else Start.RUN_UNMARKED
+        return RebootDecision.RUN
+    return RebootDecision.UNKNOWN if fail_closed else RebootDecision.RUN_UNMARKED

@@ -14,7 +14,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.metrics import Histogram, JobMetrics
 
-PARTS: Final = 16
+SHARD_COUNT: Final = 16
 """The number of counter streams. One record for 10,000 jobs would be too large, and few jobs change at a time."""
 
 _Count: TypeAlias = Annotated[int, Meta(ge=0)]
@@ -44,12 +44,12 @@ _SCALAR_DEFAULTS: Final = tuple(
 )
 
 
-def part_of(job: str) -> int:
+def find_shard(job: str) -> int:
     """Return the number of the stream that holds the counters of ``job``."""
-    return hashlib.sha256(job.encode("utf-8", "surrogatepass")).digest()[0] % PARTS
+    return hashlib.sha256(job.encode("utf-8", "surrogatepass")).digest()[0] % SHARD_COUNT
 
 
-def record(jobs: Mapping[str, JobMetrics]) -> dict[str, Json]:
+def encode_counters(jobs: Mapping[str, JobMetrics]) -> dict[str, Json]:
     """Return the counter record for ``jobs``. Zero counts are omitted."""
     return {"jobs": {name: _encode_job(metrics) for name, metrics in jobs.items()}}
 
@@ -65,7 +65,7 @@ def _encode_job(metrics: JobMetrics) -> Json:
     return data
 
 
-def jobs_of(data: Mapping[str, Json]) -> Mapping[str, JobMetrics]:
+def decode_counters(data: Mapping[str, Json]) -> Mapping[str, JobMetrics]:
     """Parse a counter record, leaving out jobs whose entry is damaged."""
     entries = decode_as(dict[str, object], data.get("jobs")) or {}
     jobs = ((name, decode_as(_StoredMetrics, entry, lenient=("duration",))) for name, entry in entries.items())
@@ -83,9 +83,9 @@ def _to_metrics(stored: _StoredMetrics) -> JobMetrics:
     )
 
 
-def by_part(jobs: Iterable[str]) -> Mapping[int, Sequence[str]]:
+def group_by_shard(jobs: Iterable[str]) -> Mapping[int, Sequence[str]]:
     """Group job names by the number of their counter stream."""
     groups: dict[int, list[str]] = {}
     for name in jobs:
-        groups.setdefault(part_of(name), []).append(name)
+        groups.setdefault(find_shard(name), []).append(name)
     return groups

@@ -15,7 +15,7 @@ from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 
 SCHEMA_VERSION: Final = "v1"
-LONGEST: Final = 1 << 20
+MAX_RECORD_BYTES: Final = 1 << 20
 """The largest record that the state store contract allows, in bytes."""
 MAX_STREAM_NAME: Final = 512
 """The longest stream name that the state store contract allows, in characters."""
@@ -36,7 +36,7 @@ class WriteKind(StrEnum):
     LOG = "log"
 
 
-KEEP: Final[Mapping[WriteKind, int]] = {
+RECORDS_KEPT: Final[Mapping[WriteKind, int]] = {
     WriteKind.CHECKPOINT: 8,
     WriteKind.RETRY: 8,
     WriteKind.REBOOT_MARKER: 32,
@@ -68,7 +68,7 @@ def decode(raw: bytes) -> Mapping[str, Json] | None:
     return data if isinstance(data, dict) else None
 
 
-def stream(prefix: str, *names: str) -> str:
+def make_stream_name(prefix: str, *names: str) -> str:
     """Return the stream name ``prefix/name``. A name that is too long or has an empty part is replaced by its hash."""
     text = "/".join((prefix, *names))
     if all(text.split("/")) and len(text) <= MAX_STREAM_NAME:
@@ -76,7 +76,7 @@ def stream(prefix: str, *names: str) -> str:
     return f"{prefix}/~{hashlib.sha256('/'.join(names).encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
-def run_row(record: RunRecord, node: str) -> Mapping[str, Json]:
+def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
     """Return the record for the stream ``runs/<job>``, without output. ``node`` is used if the run names no node."""
     used = record.resources
     row: dict[str, Json] = {
@@ -130,7 +130,7 @@ class _StoredRun(Struct, rename="camel"):
     node: str | None = None
 
 
-def run_of(job: str, row: Mapping[str, Json]) -> RunRecord | None:
+def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
     """Parse a record of the stream ``runs/<job>``. Return None if it is damaged."""
     run = decode_as(_StoredRun, row, lenient=("runId", "failReason", "skipReason", "resources", "node"))
     if run is None:

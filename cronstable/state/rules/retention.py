@@ -17,9 +17,9 @@ from msgspec import Struct
 from cronstable.model.clock import Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
-from cronstable.state.rules.records import stream
+from cronstable.state.rules.records import make_stream_name
 
-MANIFEST_EVERY: Final[Seconds] = 6 * 3600.0
+MANIFEST_INTERVAL: Final[Seconds] = 6 * 3600.0
 MAX_MANIFEST_GAP: Final[Seconds] = 24 * 3600.0
 """The longest time without a manifest from any node that still counts as covered."""
 JOB_STREAM_PREFIXES: Final = ("runs", "logs", "catchup", "retries", "reboot", "inflight", "slots", "paused")
@@ -36,20 +36,20 @@ class Manifest(Struct, frozen=True):
     names: frozenset[str]
     at: float
 
-    def row(self) -> Mapping[str, Json]:
+    def encode(self) -> Mapping[str, Json]:
         """Return the record for the stream ``manifests/<host>``."""
         names: list[Json] = [*sorted(self.names)]
         return {"host": self.host, "jobSetId": self.job_set_id, "names": names, "at": self.at}
 
 
-def manifest_of(row: Mapping[str, Json]) -> Manifest | None:
+def decode_manifest(row: Mapping[str, Json]) -> Manifest | None:
     """Parse a stored manifest. Return None if it is damaged."""
     return decode_as(Manifest, {**row, "host": str(row.get("host", "")), "job_set_id": str(row.get("jobSetId", ""))})
 
 
-def manifests_kept(grace: Seconds | None) -> int:
+def count_manifests_to_keep(grace: Seconds | None) -> int:
     """Return how many manifests a node must keep to cover the grace period."""
-    return 4 + math.ceil((grace or 0.0) / MANIFEST_EVERY)
+    return 4 + math.ceil((grace or 0.0) / MANIFEST_INTERVAL)
 
 
 class Retention(Struct, frozen=True):
@@ -61,13 +61,13 @@ class Retention(Struct, frozen=True):
     covered: bool
 
     @classmethod
-    def of(cls, manifests: Iterable[Manifest], grace: Seconds, now: float) -> Retention:
+    def from_manifests(cls, manifests: Iterable[Manifest], grace: Seconds, now: float) -> Retention:
         """Summarise the manifests of all nodes. A manifest dated in the future counts as recent."""
         found = list(manifests)
         named = frozenset(name for manifest in found if manifest.at > now - grace for name in manifest.names)
         return cls(grace, now, named, _is_covered(sorted(manifest.at for manifest in found), now - grace, now))
 
-    def candidate(self, name: str) -> bool:
+    def is_candidate(self, name: str) -> bool:
         """Return True if the stream ``name`` belongs to a job that no manifest listed during the whole grace period."""
         prefix, _, rest = name.partition("/")
         if not self.covered or not rest or prefix not in JOB_STREAM_PREFIXES:
@@ -76,11 +76,11 @@ class Retention(Struct, frozen=True):
             # This name is a hash of job and node, so its job cannot be determined.
             return False
         return not any(
-            name == stream(prefix, job) or name.startswith(f"{prefix}/{job}/")
+            name == make_stream_name(prefix, job) or name.startswith(f"{prefix}/{job}/")
             for job in self._find_possible_owners(rest)
         )
 
-    def may_go(self, newest: Mapping[str, Json] | None) -> bool:
+    def is_expired(self, newest: Mapping[str, Json] | None) -> bool:
         """Return True if a stream's newest record is older than the grace period. A record without a time is not."""
         at = None if newest is None else find_latest_time(newest)
         return at is not None and at <= self.now - self.grace

@@ -14,22 +14,22 @@ from typing import Final, Literal, TypeAlias, assert_never
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.election.rules.lease import CHALLENGER_MARGIN, bounded_ttl, dead_at
-from cronstable.election.rules.lease_state import Standing
+from cronstable.election.rules.lease import CHALLENGER_MARGIN, clamp_ttl, compute_dead_time
+from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
-SHORTEST_TTL: Final[Seconds] = 5.0
+MIN_SLOT_TTL: Final[Seconds] = 5.0
 """The minimum of ``state.slotTtlSeconds``."""
 SLOT_POLL_INTERVAL: Final[Seconds] = 1.0
 """Seconds between tries to acquire an occupied slot."""
-RENEWALS: Final = 3
+RENEWALS_PER_TTL: Final = 3
 """The number of renewals per ttl."""
 
 
-class Try(Struct, frozen=True):
+class Acquire(Struct, frozen=True):
     """A request to acquire the lease. ``over`` is the record to replace, if its holder is presumed dead."""
 
     over: Seen | None = None
@@ -41,19 +41,19 @@ class Adopt(Struct, frozen=True):
     grant: Grant
 
 
-class AskToEnd(Struct, frozen=True):
+class RequestCancel(Struct, frozen=True):
     """A request to append a record that asks the holder of ``fence`` to cancel its runs."""
 
     fence: int
 
 
-class Rest(Struct, frozen=True):
+class Sleep(Struct, frozen=True):
     """A request to sleep."""
 
     seconds: Seconds
 
 
-SlotAsk: TypeAlias = Try | Adopt | AskToEnd | Rest
+SlotRequest: TypeAlias = Acquire | Adopt | RequestCancel | Sleep
 
 
 class Answer(Struct, frozen=True):
@@ -64,7 +64,7 @@ class Answer(Struct, frozen=True):
     now: Instant
 
 
-class Entered(Struct, frozen=True):
+class Acquired(Struct, frozen=True):
     """The slot is held at least ``until`` that boot time. ``dead`` is the previous holder, if it never released it."""
 
     grant: Grant
@@ -82,23 +82,27 @@ class NoAnswer(Struct, frozen=True):
     """The store gave no usable answer. The slot is neither held nor known to be occupied."""
 
 
-Entry: TypeAlias = Entered | Occupied | NoAnswer
+AcquireResult: TypeAlias = Acquired | Occupied | NoAnswer
 
 
-class Patience(Enum):
+class WhenOccupied(Enum):
     """The strategy for a slot whose holder is alive."""
 
-    NONE = "none"
+    GIVE_UP = "none"
     """Give up at once. Used for ``Forbid``."""
-    END_IT = "end it"
+    CANCEL_HOLDER = "end it"
     """Ask the holder to cancel its runs, then wait. Used for ``Replace``."""
     WAIT = "wait"
     """Wait. Used for a run that outlived its daemon, whose lease is about to expire."""
 
 
-def entering(
-    when_occupied: Patience, ttl: Seconds, standing: Standing | None, own_nonces: AbstractSet[str], begun: Instant
-) -> Generator[SlotAsk, Answer, tuple[Entry, Standing | None]]:
+def acquire_slot(
+    when_occupied: WhenOccupied,
+    ttl: Seconds,
+    standing: ObservedRecord | None,
+    own_nonces: AbstractSet[str],
+    begun: Instant,
+) -> Generator[SlotRequest, Answer, tuple[AcquireResult, ObservedRecord | None]]:
     """Acquire a slot. Return the result and the new ``standing``: the record last seen, and since when.
 
     Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
@@ -109,12 +113,12 @@ def entering(
     cancelled_fence: int | None = None
     limit = 2 * ttl
     while True:
-        answer = yield Try(over)
+        answer = yield Acquire(over)
         boot = answer.now.boot
         match answer.observation:
             case Held(grant):
                 dead = over.record.holder if over is not None else None
-                return Entered(grant, answer.sent + min(grant.ttl, ttl), dead), None
+                return Acquired(grant, answer.sent + min(grant.ttl, ttl), dead), None
             case Vacant():
                 standing = None
                 holder = "a node that just released the slot"
@@ -122,24 +126,24 @@ def entering(
                 adopted = yield Adopt(Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at))
                 if isinstance(adopted.observation, Held):
                     grant = adopted.observation.grant
-                    return Entered(grant, adopted.sent + min(grant.ttl, ttl)), None
+                    return Acquired(grant, adopted.sent + min(grant.ttl, ttl)), None
                 return NoAnswer(), None
             case Seen(record):
                 refused = over is not None and _is_unchanged(over.record, record)
                 if standing is None or not _is_unchanged(standing.record, record):
-                    standing = Standing(record, boot)
-                at = dead_at(standing, bounded_ttl(record, ttl, SHORTEST_TTL), answer.now)
+                    standing = ObservedRecord(record, boot)
+                at = compute_dead_time(standing, clamp_ttl(record, ttl, MIN_SLOT_TTL), answer.now)
                 if boot >= at and not refused:
                     over = Seen(record)
                     continue
                 holder = record.holder.name
-                if when_occupied is Patience.NONE:
+                if when_occupied is WhenOccupied.GIVE_UP:
                     if not _has_expired(record, answer.now):
                         return Occupied(holder), standing
-                    limit = 2 * bounded_ttl(record, ttl, SHORTEST_TTL) + CHALLENGER_MARGIN
-                elif when_occupied is Patience.END_IT and cancelled_fence != record.fence:
+                    limit = 2 * clamp_ttl(record, ttl, MIN_SLOT_TTL) + CHALLENGER_MARGIN
+                elif when_occupied is WhenOccupied.CANCEL_HOLDER and cancelled_fence != record.fence:
                     cancelled_fence = record.fence
-                    yield AskToEnd(record.fence)
+                    yield RequestCancel(record.fence)
             case Unreadable() | None:
                 return NoAnswer(), standing
             case _:
@@ -147,7 +151,7 @@ def entering(
         if boot >= begun.boot + limit:
             return Occupied(holder), standing
         over = None
-        yield Rest(SLOT_POLL_INTERVAL)
+        yield Sleep(SLOT_POLL_INTERVAL)
 
 
 def _is_unchanged(a: LeaseRecord, b: LeaseRecord) -> bool:
@@ -173,7 +177,7 @@ class Slot(Struct, frozen=True):
     holder: str | None = None
 
 
-class Kept(Struct, frozen=True):
+class Unchanged(Struct, frozen=True):
     """The renewal changed nothing that needs reporting."""
 
 
@@ -187,24 +191,24 @@ class Regained(Struct, frozen=True):
     """A slot that seemed lost was renewed, so no other node held it in between."""
 
 
-Renewal: TypeAlias = Kept | Lost | Regained
+Renewal: TypeAlias = Unchanged | Lost | Regained
 
 
-def enter(slot: Slot, entered: Entered | None) -> Slot:
+def add_run(slot: Slot, entered: Acquired | None) -> Slot:
     """Add a local run to the slot. Pass ``entered`` if this run acquired the lease."""
     if entered is None:
         return replace(slot, refs=slot.refs + 1)
     return Slot(slot.refs + 1, entered.grant, entered.until)
 
 
-def leave(slot: Slot) -> tuple[Slot, Grant | None]:
+def remove_run(slot: Slot) -> tuple[Slot, Grant | None]:
     """Remove a local run from the slot. After the last run, also return the grant to release."""
     if slot.refs > 1:
         return replace(slot, refs=slot.refs - 1), None
     return Slot(holder=slot.holder if slot.lost else None), slot.grant
 
 
-def renewed(
+def apply_renewal(
     slot: Slot, observation: Observation | None, ttl: Seconds, sent: float, boot: float
 ) -> tuple[Slot, Renewal]:
     """Apply the result of a renewal. ``sent`` and ``boot`` are the boot times of its request and answer."""
@@ -212,15 +216,15 @@ def renewed(
     match observation:
         case Held(new):
             kept = replace(slot, grant=new, until=sent + min(new.ttl, ttl), lost=False, holder=None)
-            return kept, Regained() if slot.lost else Kept()
+            return kept, Regained() if slot.lost else Unchanged()
         case Seen(record) if grant is not None and not grant.owns(record):
             gone = replace(slot, grant=None, lost=True, holder=record.holder.name)
-            return gone, Kept() if slot.lost and slot.holder == gone.holder else Lost(gone.holder)
+            return gone, Unchanged() if slot.lost and slot.holder == gone.holder else Lost(gone.holder)
         case Vacant():
-            return replace(slot, grant=None, lost=True), Kept() if slot.lost else Lost(None)
+            return replace(slot, grant=None, lost=True), Unchanged() if slot.lost else Lost(None)
         case Seen() | Unreadable() | None:
             if slot.lost or boot < slot.until:
-                return slot, Kept()
+                return slot, Unchanged()
             # Another node may hold the slot by now. Keep the grant, because a later renewal may still succeed.
             return replace(slot, lost=True), Lost(None)
 
@@ -231,12 +235,12 @@ class _CancelRecord(Struct):
     by: object = "another node"
 
 
-def cancel_record(fence: int, by: str, at: float) -> Mapping[str, Json]:
+def encode_cancel(fence: int, by: str, at: float) -> Mapping[str, Json]:
     """Return the record for ``slots/<job>`` in which node ``by`` asks the holder of ``fence`` to cancel its runs."""
     return {"kind": "cancel", "fence": fence, "by": by, "at": at}
 
 
-def asked_to_end(record: Mapping[str, Json] | None, fence: int) -> str | None:
+def find_canceller(record: Mapping[str, Json] | None, fence: int) -> str | None:
     """Return the name of the requesting node if ``record`` cancels the runs under ``fence``, otherwise None."""
     cancel = decode_as(_CancelRecord, record)
     return str(cancel.by) if cancel is not None and cancel.fence == fence else None

@@ -19,8 +19,19 @@ from cronstable.claims.rules import sweep
 from cronstable.claims.rules import types as claim_types
 from cronstable.claims.rules.pending import PendingClaims
 from cronstable.claims.rules.session import Session
-from cronstable.claims.rules.sweep import Horizon, Local, Rules
-from cronstable.claims.rules.types import Answer, Claim, ClaimState, Head, Known, Ledger, Phase, Start, Term, Wants
+from cronstable.claims.rules.sweep import CatchUpRules, DueOccurrences, LocalChecks
+from cronstable.claims.rules.types import (
+    AppendAnswered,
+    Claim,
+    ClaimState,
+    Head,
+    KnownSince,
+    Ledger,
+    Phase,
+    Start,
+    SweepResult,
+    Term,
+)
 from cronstable.election.rules import lease, lease_state
 from cronstable.election.rules.lease_state import LeaseState, LeaseTiming
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
@@ -49,7 +60,7 @@ class Bug(Struct, frozen=True):
         setup = replace(setup, backend=self.backend, kinds=self.kinds, nodes=self.nodes, ttls=self.ttls)
         return replace(setup, store=self.store, first_only=True)
 
-    def planted(self) -> AbstractContextManager[object]:
+    def plant(self) -> AbstractContextManager[object]:
         """Return a context manager inside which the faulty function replaces the real one."""
         if self.target is None:
             return nullcontext()
@@ -61,9 +72,9 @@ DELAY_FAULTS: Final = (Kind.STORE, Kind.PAUSE, Kind.PARTITION)
 _lease_step: Final = lease.step
 _claim_step: Final = claim_log.step
 _sweep: Final = sweep.sweep
-_head: Final = claim_log._head
-_leftovers: Final = claim_log._leftovers
-_own: Final = claim_log._own
+_head: Final = claim_log._make_head
+_leftovers: Final = claim_log._resolve_unstarted
+_own: Final = claim_log._carry_over_claims
 
 
 # -- the lease --------------------------------------------------------------------------------------------------------
@@ -109,7 +120,7 @@ def takeover_by_wall_clock(state: LeaseState, now: Instant) -> float | None:
 def opens_without_reading(state: ClaimState, span: Span) -> ClaimState:
     """Open a new term without reading the claims of earlier terms."""
     term = state.term
-    if term is None or term.phase is not Phase.LOOK:
+    if term is None or term.phase is not Phase.READ_SPAN:
         return state
     ledger = Ledger(last=span.last, fence=state.ledger.fence)
     return structs.replace(state, ledger=ledger, term=structs.replace(term, phase=Phase.OPENING, cursor=span.last + 1))
@@ -119,12 +130,12 @@ def _misread_answer(actual: type, make_answer: Callable[[], object]) -> Callable
     """Return a step function that swaps answers of type ``actual`` for ``make_answer()``. None drops the append."""
 
     def step(state: ClaimState, event: claim_types.Event, now: Instant) -> claim_log.Result:
-        if isinstance(event, Answer) and isinstance(event.appended, actual):
+        if isinstance(event, AppendAnswered) and isinstance(event.appended, actual):
             answer = make_answer()
             if answer is None:
                 return structs.replace(state, flight=None), ()
             assert isinstance(answer, Won)
-            event = Answer(answer)
+            event = AppendAnswered(answer)
         return _claim_step(state, event, now)
 
     return step
@@ -145,19 +156,19 @@ def claimed_by_job(self: Ledger, job: str, at: EpochSeconds) -> bool:
 def pending_ends_with_the_term(state: ClaimState, event: claim_types.Event, now: Instant) -> claim_log.Result:
     """Forget unstarted claims when the term ends."""
     return _claim_step(
-        structs.replace(state, pending=()) if isinstance(event, claim_types.Ended) else state, event, now
+        structs.replace(state, pending=()) if isinstance(event, claim_types.TermEnded) else state, event, now
     )
 
 
 def own_claims_are_leftovers(
-    state: ClaimState, term: Term, wants: Wants
+    state: ClaimState, term: Term, wants: SweepResult
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
     """Treat claims that this node is about to start as abandoned by an earlier leader."""
     return _leftovers(structs.replace(state, pending=(), begun=()), term, wants)
 
 
 def rerun_with_the_same_number(
-    state: ClaimState, term: Term, wants: Wants
+    state: ClaimState, term: Term, wants: SweepResult
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
     """Rerun an unfinished claim without increasing its attempt number."""
     starts, skips = _leftovers(state, term, wants)
@@ -197,8 +208,14 @@ def keep_old_fence(state: ClaimState, fence: int) -> ClaimState:
 
 
 def skip_catch_up(
-    horizon: Horizon, ledger: Ledger, known: Known, rules: Rules, local: Local, wall: float, opened_at: float
-) -> Wants:
+    horizon: DueOccurrences,
+    ledger: Ledger,
+    known: KnownSince,
+    rules: CatchUpRules,
+    local: LocalChecks,
+    wall: float,
+    opened_at: float,
+) -> SweepResult:
     """Never catch up on occurrences that were due before this node became leader."""
     wants = _sweep(horizon, ledger, known, rules, local, wall, opened_at)
     return structs.replace(wants, starts=tuple(start for start in wants.starts if not start.late))
@@ -217,25 +234,25 @@ BUGS: Final[tuple[Bug, ...]] = (
     Bug("deadline-from-the-answer", lease.step, deadline_from_the_answer, backend="etcd", kinds=DELAY_FAULTS),
     Bug("no-margin", lease.step, drop_margin),
     Bug("leads-until-told-otherwise", lease.is_leader, ignore_deadline),
-    Bug("takeover-by-own-ttl", lease.stored_ttl, use_own_ttl, ttls={0: 60.0, 1: 60.0}),
-    Bug("takeover-by-wall-clock", lease.takeover_at, takeover_by_wall_clock),
-    Bug("opens-without-reading", claim_log._looked, opens_without_reading),
+    Bug("takeover-by-own-ttl", lease.get_stored_ttl, use_own_ttl, ttls={0: 60.0, 1: 60.0}),
+    Bug("takeover-by-wall-clock", lease.compute_takeover_time, takeover_by_wall_clock),
+    Bug("opens-without-reading", claim_log._handle_span, opens_without_reading),
     Bug("unknown-counts-as-won", claim_log.step, _misread_answer(Unknown, Won)),
     Bug("unknown-counts-as-lost", claim_log.step, _misread_answer(Unknown, lambda: None), kinds=DELAY_FAULTS),
     Bug("fenced-counts-as-won", claim_log.step, _misread_answer(Fenced, Won)),
-    Bug("taken-counts-as-mine", claim_log.is_mine, lambda data, flight: True, kinds=(Kind.STORE, Kind.KILL)),
-    Bug("floor-is-now", claim_log.next_floor, floor_is_now),
-    Bug("claimed-by-job", Ledger.claimed, claimed_by_job),
+    Bug("taken-counts-as-mine", claim_log.is_own_record, lambda data, flight: True, kinds=(Kind.STORE, Kind.KILL)),
+    Bug("floor-is-now", claim_log.compute_next_floor, floor_is_now),
+    Bug("claimed-by-job", Ledger.is_claimed, claimed_by_job),
     Bug("pending-ends-with-the-term", claim_log.step, pending_ends_with_the_term, backend="etcd", nodes=1),
-    Bug("own-claims-are-leftovers", claim_log._leftovers, own_claims_are_leftovers),
-    Bug("rerun-with-the-same-number", claim_log._leftovers, rerun_with_the_same_number),
-    Bug("gives-nothing-back", claim_log._given_up, return_no_claims),
-    Bug("fence-stands-still", claim_log._head, keep_fence_constant),
-    Bug("keeps-what-was-decided-since", claim_log._own, keep_decided_claims, nodes=2),
-    Bug("carries-its-old-fence", claim_log._own, keep_old_fence),
+    Bug("own-claims-are-leftovers", claim_log._resolve_unstarted, own_claims_are_leftovers),
+    Bug("rerun-with-the-same-number", claim_log._resolve_unstarted, rerun_with_the_same_number),
+    Bug("gives-nothing-back", claim_log._collect_unspawned, return_no_claims),
+    Bug("fence-stands-still", claim_log._make_head, keep_fence_constant),
+    Bug("keeps-what-was-decided-since", claim_log._carry_over_claims, keep_decided_claims, nodes=2),
+    Bug("carries-its-old-fence", claim_log._carry_over_claims, keep_old_fence),
     Bug(
         "fence-by-the-clock",
-        claim_log.least_fence,
+        claim_log.compute_min_fence,
         fence_by_the_clock,
         backend="kubernetes",
         kinds=(Kind.CLOCK, Kind.STORE),

@@ -172,7 +172,7 @@ class Checker:
         """Check the term of a record that was written to the log (S3, S4), and record its claims and skips."""
         record = claim_records.decode(data)
         head, before = record.head, self._head
-        if head.opens:
+        if head.is_opening:
             if before is not None and head.fence <= before.fence:
                 self._report("S3", f"{node.name} opened a term with fence {head.fence} after {before.fence}")
             if self._floor is None:
@@ -186,14 +186,14 @@ class Checker:
         elif before is None or head.term != before.term:
             self._report("S4", f"{node.name} appended {number} in a term that a newer one had ended")
         process = node.process
-        label = "opens term" if head.opens else "says"
+        label = "opens term" if head.is_opening else "says"
         claims = " ".join(f"{start.job}/{self._format_time(start.at)}" for start in record.starts)
         self._world.log(node.name, f"record {number} lands: {label} {head.fence} {claims}".rstrip())
         for index, start in enumerate(record.starts):
             if process is not None:
                 landed, fence = self._world.engine.at, self._world.lease.last_fence
                 claim = _Claim(start.job, start.at, start.attempt, head, process.number, landed, fence)
-                self._claims[record.run_id(index)] = self._last_claim[start.job, start.at] = claim
+                self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
         for skip in record.skips:
             self._check_skip(node, head, skip.job, skip.at, skip.reason, self._last_claim.get((skip.job, skip.at)))
@@ -222,7 +222,7 @@ class Checker:
 
     def record_append_answered(self, record: Record) -> None:
         for index in range(len(record.starts)):
-            claim = self._claims.get(record.run_id(index))
+            claim = self._claims.get(record.derive_run_id(index))
             if claim is not None:
                 claim.answered = True
 

@@ -107,14 +107,14 @@ class SimHandoverNotes:
     def poll(self, interval: float) -> Steps[bool]:
         """Read the other nodes' entries if a poll is due. Return False if a read leaves them unknown."""
         boot = self._process.now().boot
-        if not self._handover.is_look_due(boot, interval):
+        if not self._handover.is_read_due(boot, interval):
             return True
         entries = yield from self._log.entries()
         if entries is not None:
-            to_end = self._handover.looked(entries, boot, self._process.now().boot)
+            to_end = self._handover.record_notes(entries, boot, self._process.now().boot)
             if to_end is not None:
                 yield from self._write_entry({}, to_end, ())
-        return self._handover.known
+        return self._handover.has_read_notes
 
     def publish(self) -> Steps[None]:
         yield from self._write_entry(
@@ -123,23 +123,25 @@ class SimHandoverNotes:
 
     def drain(self) -> Steps[None]:
         while True:
-            yield from pause(self._process.node, self._handover.refresh_every)
+            yield from pause(self._process.node, self._handover.refresh_interval)
             yield from self._refresh()
 
     def refresh_if_due(self) -> Steps[None]:
-        if self._handover.tends(self._runs.active, self._list_unlogged_starts(), self._process.now().boot):
+        if self._handover.begin_refresh_if_due(
+            self._runs.active, self._list_unlogged_starts(), self._process.now().boot
+        ):
             yield from self._refresh()
 
     def _refresh(self) -> Steps[None]:
         entries = yield from self._log.entries()
         if entries is not None:
             running = self._runs.active
-            for job, run in self._handover.to_end(entries, running, self._process.now().boot):
+            for job, run in self._handover.find_cancelled_runs(entries, running, self._process.now().boot):
                 self._runs.cancel(job.name, run)
         yield from self.publish()
 
     def _write_entry(self, runs: dict[str, str], cancel: tuple[str, ...], begun: tuple[str, ...]) -> Steps[None]:
-        yield from self._log.put_entry(self._handover.entry(self._rng.token(8), runs, cancel, begun))
+        yield from self._log.put_entry(self._handover.encode_note(self._rng.token(8), runs, cancel, begun))
 
     def _list_unlogged_starts(self) -> tuple[str, ...]:
-        return self._session.not_yet_logged(self._process.now().boot)
+        return self._session.list_unlogged_starts(self._process.now().boot)

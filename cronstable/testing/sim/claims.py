@@ -6,14 +6,25 @@ from collections.abc import Iterable
 from functools import partial
 from typing import assert_never
 
-from cronstable.claims.driver import STOP_WITHIN
+from cronstable.claims.driver import STOP_TIMEOUT
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules import types as claim_types
-from cronstable.claims.rules.handover import LOOK_EVERY, Handover
-from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, LocalFacts, PendingClaims, starts_alone
-from cronstable.claims.rules.session import PAUSE, STAND_DOWN, SWEEP_EVERY, Session
+from cronstable.claims.rules.handover import NOTE_POLL_INTERVAL, Handover
+from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, LocalFacts, PendingClaims, should_start_unclaimed
+from cronstable.claims.rules.session import STAND_DOWN_SECONDS, STORE_RETRY_DELAY, SWEEP_INTERVAL, Session
 from cronstable.claims.rules.sweep import is_claimable
-from cronstable.claims.rules.types import Answer, Append, Claim, Command, Logged, Phase, Ready, Skip, Spawn, Start
+from cronstable.claims.rules.types import (
+    Append,
+    AppendAnswered,
+    Claim,
+    Command,
+    Logged,
+    Phase,
+    Ready,
+    Skip,
+    Spawn,
+    Start,
+)
 from cronstable.election.rules.lease import is_quorate
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -48,7 +59,7 @@ class SimClaims:
             process.node.name, token, handover, window=world.window, mode=world.setup.mode, limit=world.setup.limit
         )
         self.notes = SimHandoverNotes(process, self._log, self._session, runs)
-        self._notes_interval = max(LOOK_EVERY, world.idle_interval)
+        self._notes_interval = max(NOTE_POLL_INTERVAL, world.idle_interval)
         self._pending = PendingClaims()
         self._local_facts = LocalFacts(runs.has_run)
         self._settled = Signal()
@@ -57,19 +68,19 @@ class SimClaims:
         self._session.load(world.jobs.values(), process.now())
 
     def submit(self, job: Job, scheduled_at: EpochSeconds) -> bool:
-        if not is_claimable(job) or not self._pending.takes(job, scheduled_at, quorate=self._is_quorate()):
+        if not is_claimable(job) or not self._pending.register_due(job, scheduled_at, quorate=self._is_quorate()):
             return False
         self.wake()
         return True
 
     def submit_retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool:
-        if not is_claimable(job) or starts_alone(job, quorate=self._is_quorate()):
+        if not is_claimable(job) or should_start_unclaimed(job, quorate=self._is_quorate()):
             return False
         if self._session.closing:
             self._runs.on_retry_refused(job.name)
             return True
         key = (job.name, scheduled_at, attempt)
-        self._pending.retry(self._session, key, first_run_id, self._process.now())
+        self._pending.queue_retry(self._session, key, first_run_id, self._process.now())
         self.wake()
         return True
 
@@ -77,7 +88,7 @@ class SimClaims:
         self._pending.forget_retries(self._session, job, self._process.now())
 
     def record_start(self, job: Job, run_id: str) -> None:
-        if self._pending.lives(self._session, job.name, run_id, self._process.now()):
+        if self._pending.record_spawn(self._session, job.name, run_id, self._process.now()):
             self.wake()
 
     def wake(self) -> None:
@@ -117,7 +128,9 @@ class SimClaims:
             is_healthy = is_connected and abs(self._node.clock.measure_error(self._world.engine.at)) < 3.0
             self._checker.set_working(self._node.name, is_healthy and self.can_claim())
             if not again and not self._woken:
-                wait = session.pause(self._process.now(), may_work=self.may_work(), longest=self._find_longest_sleep())
+                wait = session.compute_sleep(
+                    self._process.now(), may_work=self.may_work(), longest=self._find_longest_sleep()
+                )
                 yield from pause(self._node, wait, self._wake)
 
     def _find_longest_sleep(self) -> Seconds:
@@ -125,12 +138,12 @@ class SimClaims:
         state, boot = self._session.state, self._process.now().boot
         leading = self._session.term is not None
         if not self._world.idle_interval or state.pending or (not leading and self._runs.active):
-            return SWEEP_EVERY
+            return SWEEP_INTERVAL
         until_poll = self.find_next_poll(boot) - boot
         if not leading or not state.begun or state.begun_at is None:
             return until_poll
         flush = state.begun_at + claim_log.FLUSH_AFTER - boot
-        return min(until_poll, flush if flush > 0 else SWEEP_EVERY)
+        return min(until_poll, flush if flush > 0 else SWEEP_INTERVAL)
 
     def find_next_poll(self, boot: float) -> float:
         """Return the boot time of the next idle poll. Polls are at fixed times, so skipping does not shift them."""
@@ -155,8 +168,8 @@ class SimClaims:
             return
         handover = self._session.handover
         self._session.horizon.advance(now.wall + last - now.boot)
-        if handover.is_look_due(last, self._notes_interval):
-            to_cancel = handover.looked(self._peek_entries(), last, last)
+        if handover.is_read_due(last, self._notes_interval):
+            to_cancel = handover.record_notes(self._peek_entries(), last, last)
             assert to_cancel is None, "an idle leader wants to write its entry"
 
     def _peek_entries(self) -> tuple[bytes, ...]:
@@ -170,7 +183,7 @@ class SimClaims:
             session.closing
             or state.flight is not None
             or not (self._pending.is_idle and session.handover.is_quiet(now.boot))
-            or session.not_yet_logged(now.boot)
+            or session.list_unlogged_starts(now.boot)
         ):
             return False
         if session.term is None:
@@ -180,18 +193,18 @@ class SimClaims:
             and not (state.pending or state.begun or state.ledger.unstarted)
             and not (left.starts or left.skips or left.waiting)
             and (ahead is None or ahead > now.wall)
-            and not session.handover.is_news(self._peek_entries(), now.boot)
+            and not session.handover.has_changed(self._peek_entries(), now.boot)
             and self._checker.is_working(self._node.name)
         )
 
     def _follow_term(self) -> None:
-        if self._session.follow(self._lease.term, self._process.now()):
-            for job in self._pending.refused_retries(self._session):
+        if self._session.follow_term(self._lease.term, self._process.now()):
+            for job in self._pending.withdraw_retries(self._session):
                 self._runs.on_retry_refused(job)
 
     def _run_once(self) -> Steps[bool]:
         session = self._session
-        session.revive(self._process.now())
+        session.reopen_if_due(self._process.now())
         if session.is_open:
             known = yield from self.notes.poll(self._notes_interval)
             self._follow_term()
@@ -199,7 +212,7 @@ class SimClaims:
                 yield from self._back_off(answered=False)
                 return True
         now = self._process.now()
-        wants = self._pending.wants(session, self._local_facts, now)
+        wants = self._pending.plan_append(session, self._local_facts, now)
         for name, at in wants.lost:
             self._checker.record_alarm(self._node, "lost", f"{name} at {at} left the window")
             self._record(name, at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
@@ -214,10 +227,10 @@ class SimClaims:
     def _execute(self, command: Command) -> Steps[None]:
         session = self._session
         match command:
-            case claim_types.Look():
+            case claim_types.ReadSpan():
                 span = yield from self._log.span()
                 if span is not None:
-                    session.feed(claim_types.Looked(span), self._process.now())
+                    session.feed(claim_types.SpanReceived(span), self._process.now())
                 term = session.state.term
                 if span is None or (term is not None and term.doubt is not None):
                     yield from self._back_off(answered=span is not None)
@@ -226,9 +239,9 @@ class SimClaims:
                 if answer is None:
                     yield from self._back_off(answered=False)
                 else:
-                    session.heard()
+                    session.reset_retry_delay()
                     yield from self._execute_all(
-                        session.feed(claim_types.Found(number, answer[0]), self._process.now())
+                        session.feed(claim_types.RecordReceived(number, answer[0]), self._process.now())
                     )
             case Append(number, data):
                 yield from self._append(number, data)
@@ -242,13 +255,13 @@ class SimClaims:
             case claim_types.Alarm(kind, text):
                 self._checker.record_alarm(self._node, kind, text)
             case claim_types.StandDown():
-                self._checker.record_stand_down(STAND_DOWN)
-                yield from self._lease.stand_down(STAND_DOWN)
+                self._checker.record_stand_down(STAND_DOWN_SECONDS)
+                yield from self._lease.stand_down(STAND_DOWN_SECONDS)
             case _:
                 assert_never(command)
 
     def _on_claim_refused(self, start: Start, reason: Reason) -> None:
-        if self._pending.withdrawn(start):
+        if self._pending.withdraw_retry(start):
             runs = self._runs
             (runs.on_retry_spent if reason is Reason.CLAIM_TAKEN else runs.on_retry_refused)(start.job)
         elif start.attempt == 0:
@@ -263,7 +276,7 @@ class SimClaims:
         if isinstance(appended, Won) and flight is not None and flight.data == data:
             self._checker.record_append_answered(flight.record)
         self._follow_term()
-        commands = session.feed(Answer(appended), self._process.now())
+        commands = session.feed(AppendAnswered(appended), self._process.now())
         if any(isinstance(command, Spawn) for command in commands):
             self._world.on_moment(self._node, Moment.CLAIMED)
         yield from self._execute_all(commands)
@@ -271,18 +284,18 @@ class SimClaims:
             self._checker.record_alarm(self._node, "unknown", "the claim log did not answer")
             yield from self._back_off(answered=False)
             return
-        low = session.trim_to(appended)
+        low = session.plan_trim(appended)
         if low is not None:
             yield from self._log.trim(low)
-            session.trimmed(low)
+            session.record_trim(low)
         if isinstance(appended, Full):
             yield from self._back_off(answered=False)
 
     def _back_off(self, *, answered: bool) -> Steps[None]:
-        yield from pause(self._node, self._session.breath(self._rng.random(), answered=answered))
+        yield from pause(self._node, self._session.compute_retry_delay(self._rng.random(), answered=answered))
 
     def _record_skips(self, skips: Iterable[Skip]) -> None:
-        for skip in self._pending.logged(skips):
+        for skip in self._pending.record_skips(skips):
             self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)))
 
     def _record(self, name: str, at: EpochSeconds, decision: Decision) -> None:
@@ -292,22 +305,22 @@ class SimClaims:
 
     def _spawn(self, claims: tuple[Claim, ...]) -> Steps[None]:
         session, pending = self._session, self._pending
-        for batch in pending.batches(claims):
+        for batch in pending.split_into_batches(claims):
             for claim in batch:
                 self._launch(claim)
             end = self._process.now().boot + LAUNCH_TIMEOUT
-            while pending.awaited(session, batch):
+            while pending.list_launching(session, batch):
                 yield from pause(self._node, max(0.0, end - self._process.now().boot), self._settled)
                 if self._process.now().boot >= end:
-                    pending.hold_up_no_longer(session, batch, self._process.now())
+                    pending.stop_waiting(session, batch, self._process.now())
             if not self.may_work():
                 return
         if pending.has_unlaunched(session):
-            yield from pause(self._node, PAUSE)
+            yield from pause(self._node, STORE_RETRY_DELAY)
 
     def _launch(self, claim: Claim) -> None:
         start, runs, pending = claim.start, self._runs, self._pending
-        launch = pending.launch(self._session, claim, self._world.jobs.get(start.job), self._process.now())
+        launch = pending.prepare_launch(self._session, claim, self._world.jobs.get(start.job), self._process.now())
         if launch is None:
             return
         begun = runs.start(
@@ -323,7 +336,7 @@ class SimClaims:
         )
         refusal = begun if isinstance(begun, Decision) else None
         waits = refusal is None and runs.is_waiting(claim.run_id)
-        if pending.launched(self._session, claim, refusal, waits, self._process.now()):
+        if pending.record_launch(self._session, claim, refusal, waits, self._process.now()):
             runs.on_retry_refused(start.job)
 
     def _permit(self, claim: Claim, job: Job) -> Decision:
@@ -334,17 +347,17 @@ class SimClaims:
         return decision
 
     def _on_run_over(self, claim: Claim, refusal: Decision | None) -> None:
-        again = self._pending.over(self._session, claim, refusal, self._process.now())
+        again = self._pending.finish_launch(self._session, claim, refusal, self._process.now())
         self._settled.set()
         if again:
             self.wake()
 
     def _start_unclaimed(self) -> None:
         runs = self._runs
-        for job, at in self._pending.left_alone(self._session, self._world.jobs, self._process.now()):
+        for job, at in self._pending.take_unclaimed(self._session, self._world.jobs, self._process.now()):
             decision = runs.recheck(job)
             if decision.verdict is Verdict.RUN:
-                self._pending.start_alone(self._session, job, at, self._process.now())
+                self._pending.record_unclaimed_start(self._session, job, at, self._process.now())
                 recheck = partial(runs.recheck, job)
                 runs.start(job, decision, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=recheck)
 
@@ -352,18 +365,18 @@ class SimClaims:
         """Flush the log and give back unstarted claims. The fiber of ``run`` must have been cancelled."""
         session = self._session
         session.closing = True
-        until = self._process.now().boot + STOP_WITHIN
+        until = self._process.now().boot + STOP_TIMEOUT
         while session.term is not None and session.is_open and self._process.now().boot < until:
             commands = session.feed(Ready(self._rng.token(8), flush=True), self._process.now())
             appends = [command for command in commands if isinstance(command, Append)]
             if not appends:
                 break
             appended = yield from self._log.append(appends[0].number, appends[0].data)
-            for command in session.feed(Answer(appended), self._process.now()):
+            for command in session.feed(AppendAnswered(appended), self._process.now()):
                 if isinstance(command, Logged):
                     self._record_skips(command.skips)
             if isinstance(appended, Unknown | Full):
-                yield from pause(self._node, PAUSE)
+                yield from pause(self._node, STORE_RETRY_DELAY)
         if session.term is not None:
             yield from self.notes.publish()
         self._lease.claims_settled = session.state.flight is None and session.is_open

@@ -32,7 +32,9 @@ class SimLease:
         self._rng = process.rng.fork("lease")
         self.store = store
         me = Holder(process.node.name, self._rng.token(6))
-        self.state = lease_state.initial(me, world.timings[process.node], expires_itself=world.flavour.expires_itself)
+        self.state = lease_state.make_initial_state(
+            me, world.timings[process.node], expires_itself=world.flavour.expires_itself
+        )
         self.lock = Lock()
         self._wake = Signal()
         self._returned = ReturnedClaims()
@@ -46,7 +48,7 @@ class SimLease:
 
     @property
     def term(self) -> HeldTerm | None:
-        return self._returned.term(self.grant)
+        return self._returned.make_term(self.grant)
 
     def is_leader(self) -> bool:
         return lease.is_leader(self.state, self._process.now().boot)
@@ -58,9 +60,9 @@ class SimLease:
             node_name=self._process.node.name,
             job_set_id="",
             quorate=lease.is_quorate(state, boot),
-            leader=lease.leader_name(state, boot),
+            leader=lease.get_leader_name(state, boot),
             is_leader=lease.is_leader(state, boot),
-            available=lease.available(state, boot),
+            available=lease.is_available(state, boot),
             deadline=state.deadline,
         )
 
@@ -101,7 +103,7 @@ class SimLease:
                     last = command
                 case Acquire() | Renew() | Observe() | Release():
                     event = yield from self._send(command)
-                    self._returned = self._returned.note(command, event)
+                    self._returned = self._returned.record_outcome(command, event)
                     self._step(event)
         return last
 
@@ -124,7 +126,11 @@ class SimLease:
             return lease_state.Answered(value if isinstance(value, Held | Seen | Vacant | Unreadable) else None)
         if isinstance(answer, Refusal):
             return lease_state.Failed(answer.detail)
-        return lease_state.Cut() if cut is not None and cut < request.by else lease_state.Failed("no answer in time")
+        return (
+            lease_state.WatchCancelled()
+            if cut is not None and cut < request.by
+            else lease_state.Failed("no answer in time")
+        )
 
     def _prepare(self, request: Request) -> tuple[str, Callable[[], Observation | None]]:
         store = self.store

@@ -20,7 +20,7 @@ from cronstable.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySeq
 from cronstable.runs.launcher import REPLACE_GRACE, SILENT_SKIPS
 from cronstable.runs.rules.overlap import Enqueue, Full, Replace, Skip, decide_overlap
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
-from cronstable.scheduler.scheduler import LONGEST_SLEEP
+from cronstable.scheduler.scheduler import MAX_SLEEP
 from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
@@ -90,9 +90,9 @@ class SimScheduler:
 
     def predict_wakeup(self, at: float, until: float) -> float:
         """Return the first wake-up at or after ``until`` of an idle scheduler whose current sleep ends at ``at``."""
-        sleeps = math.ceil((until - at) / LONGEST_SLEEP) if at < until else 0
+        sleeps = math.ceil((until - at) / MAX_SLEEP) if at < until else 0
         due, now = self._due_queue.next_at, self._process.now().wall
-        wakeup = at + sleeps * LONGEST_SLEEP
+        wakeup = at + sleeps * MAX_SLEEP
         return wakeup if due is None else min(wakeup, self._world.engine.at + due - now)
 
     @property
@@ -127,7 +127,7 @@ class SimScheduler:
                     self._launch_due(occurrence)
             ahead = self._due_queue.next_at
             wall = self._process.now().wall
-            delay = LONGEST_SLEEP if ahead is None else min(ahead - wall, LONGEST_SLEEP)
+            delay = MAX_SLEEP if ahead is None else min(ahead - wall, MAX_SLEEP)
             yield from pause(self._node, max(0.001, delay))
 
     def _launch_due(self, due: Due) -> None:
@@ -198,7 +198,7 @@ class SimScheduler:
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued, fence, on_over)
         self._runs.setdefault(job.name, []).append(run)
         if trigger is not Trigger.CATCHUP:
-            self._step_retries(job.name, policy.Admitted(key, policy.retry_policy(job.options.raw)))
+            self._step_retries(job.name, policy.Admitted(key, policy.read_retry_policy(job.options.raw)))
         self._process.start(self._run(run, decision, recheck))
         return key.run_id
 
@@ -270,7 +270,7 @@ class SimScheduler:
         self._step_retries(name, policy.Refused(None, Answer.NOT_NOW))
 
     def on_retry_spent(self, name: str) -> None:
-        self._step_retries(name, policy.Spent())
+        self._step_retries(name, policy.AlreadyClaimed())
 
     def stop_retries(self) -> None:
         for name in tuple(self._sequences):
@@ -330,7 +330,7 @@ class SimScheduler:
         decision = self.recheck(job)
         if decision.verdict is Verdict.RUN:
             return Answer.GO, decision
-        gone = self._world.elects and policy.moved(job.name, self._lease.view())
+        gone = self._world.elects and policy.has_job_moved(job.name, self._lease.view())
         return (Answer.MOVED if gone else Answer.NOT_NOW), decision
 
     def _step_retries(self, name: str, event: RetryEvent) -> policy.Action:

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from cronstable.claims.rules.sweep import Mode
+from cronstable.claims.rules.sweep import CatchUpMode
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.testing.memory import MemoryLeaseStore
@@ -29,7 +29,7 @@ class Setup:
     renew_deadline: Seconds | None = None  # Kubernetes only; None scales with the ttl
     retry_period: Seconds | None = None  # Kubernetes only; None scales with the ttl
     window: Seconds | None = None  # cluster.catchUp.window; None means auto
-    mode: Mode = Mode.ALL  # cluster.catchUp.mode
+    mode: CatchUpMode = CatchUpMode.ALL  # cluster.catchUp.mode
     limit: int = 100  # cluster.catchUp.limit
     every: Seconds = 45.0  # mean time between bursts of faults
     spell: int = 1  # maximum number of faults in a burst

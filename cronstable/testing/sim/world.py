@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from cronstable.claims.rules.sweep import auto_window
+from cronstable.claims.rules.sweep import compute_auto_window
 from cronstable.election.rules.lease_state import LeaseTiming
 from cronstable.model.clock import Seconds
 from cronstable.testing.memory import MemoryLease
@@ -34,7 +34,7 @@ class World:
             setup.ttl, setup.connect_timeout, setup.renew_deadline, setup.retry_period
         )
         timing = self.flavour.timing
-        self.window = auto_window(self.flavour.worst_handover) if setup.window is None else setup.window
+        self.window = compute_auto_window(self.flavour.worst_handover) if setup.window is None else setup.window
         self.idle_interval = 5.0 if setup.coarse else 0.0
         self.poll = timing.poll if self.flavour.polls else 0.0
         # A coarse watch lasts until the next renewal is visible, so in a healthy cluster it never times out.

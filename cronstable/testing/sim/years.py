@@ -31,7 +31,7 @@ class Month(Struct, frozen=True):
     events: int
 
 
-def months(setup: Setup, years: float, backends: Sequence[str]) -> list[Setup]:
+def split_into_months(setup: Setup, years: float, backends: Sequence[str]) -> list[Setup]:
     """Split ``years`` into consecutive months, each with its own seed.
 
     The months rotate through ``backends``. With fewer months than backends, each backend gets an equal share.
@@ -96,7 +96,7 @@ def _simulate_month(setup: Setup) -> Month:
     return Month(setup, len(result.plan), result.counts, result.violations, result.events)
 
 
-def total(parts: Iterable[Month]) -> tuple[Counts, int]:
+def sum_months(parts: Iterable[Month]) -> tuple[Counts, int]:
     """Return the combined statistics of the months and their total number of faults."""
     sums, faults = Counts(), 0
     for part in parts:

@@ -42,7 +42,7 @@ class RecordingSink:
         return None
 
     def logged(self) -> str:
-        return "".join(batch.logged() for batch in self.batches)
+        return "".join(batch.format_text() for batch in self.batches)
 
 
 @pytest.fixture

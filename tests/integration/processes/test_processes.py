@@ -61,7 +61,7 @@ async def test_at_the_timeout_the_whole_group_is_ended(
     assert end.timed_out
     assert end.exit_code == -9
     assert [pid for pid in map(int, pids.read_text().split()) if is_alive(pid)] == []
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()
 
 
 async def test_cancellation_leaves_no_process(processes: HostProcesses, spawner: PosixSpawner, tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ async def test_cancellation_leaves_no_process(processes: HostProcesses, spawner:
         await until(lambda: pids.exists() and len(pids.read_text().split()) == 2, within=10)
         tasks.cancel_scope.cancel()
     assert [pid for pid in map(int, pids.read_text().split()) if is_alive(pid)] == []
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()
 
 
 async def test_a_child_that_holds_the_pipes_is_not_waited_for(processes: HostProcesses, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest, RunTools, run_job
+from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest, RunTools, run_job
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -235,7 +235,7 @@ async def test_a_hurried_cancellation_does_not_wait_for_the_kill_timeout(
             tasks.start_soon(go)
             await until(lambda: sink.count, within=10)
             cancellation.request("replaced")
-            cancellation.request("told twice", grace=HURRIED_KILL)
+            cancellation.request("told twice", grace=FORCED_KILL_GRACE)
     assert (records[0].outcome, records[0].fail_reason) == (Outcome.CANCELLED, "replaced")
 
 
@@ -259,7 +259,7 @@ async def test_abandoned_run_leaves_no_process(
             await until(lambda: running(f"sleep\x00{SLEEP_PREFIX}6"), within=10)
             tasks.cancel_scope.cancel()
     assert running(f"{SLEEP_PREFIX}6") == []
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()
 
 
 async def test_background_child_outlives_a_finished_job(run: Run, running: Callable[[str], list[int]]) -> None:
@@ -295,7 +295,7 @@ async def test_no_descriptor_and_no_zombie_is_left_behind(run: Run, spawner: Pos
         await run("echo x; exit 3", capture_stdout=True)
         await run(("no-such-command-here",), capture_stdout=True)
     assert len(os.listdir("/proc/self/fd")) <= before
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()
     assert set(children()) <= others
 
 

@@ -84,13 +84,13 @@ async def test_process_released_while_running_is_reaped_later(
     process = spawner.spawn(SpawnSpec(("sleep", "600"), ENV, capture_stdout=True))
     process.release()
     process.release()
-    assert spawner.owned() == {process.pid}
+    assert spawner.get_owned_pids() == {process.pid}
     with monkeypatch.context() as patch:
         # After the release, the pid can be reused at any time.
         patch.setattr(os, "killpg", lambda group, signum: pytest.fail("a signal after the release"))
         process.signal_group(signal.SIGKILL)
     os.kill(process.pid, signal.SIGKILL)
-    await until(lambda: not spawner.owned(), within=10)
+    await until(lambda: not spawner.get_owned_pids(), within=10)
 
 
 async def test_a_reader_is_woken_when_the_output_is_ended(spawner: PosixSpawner) -> None:

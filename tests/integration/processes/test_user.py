@@ -161,7 +161,7 @@ async def test_a_helper_that_dies_is_a_failed_launch_and_not_the_jobs_exit_code(
     monkeypatch.setattr(sys, "executable", "/bin/false")
     process = spawner.spawn(SpawnSpec(("true",), {}, identity=ProcessUser(54321, 54321, (54321,))))
     with anyio.fail_after(10), pytest.raises(SpawnFailed, match="without an answer"):
-        await process.started()
+        await process.wait_started()
     with anyio.fail_after(10):
         assert await process.wait() == 1
     process.release()
@@ -179,7 +179,7 @@ async def test_a_helper_that_hangs_is_given_up(
     with anyio.fail_after(20):
         record = await run("true", user="nobody")
     assert "did not start within 0.2 s" in (record.fail_reason or "")
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()
 
 
 PROGRAM = """

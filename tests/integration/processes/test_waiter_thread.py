@@ -43,7 +43,7 @@ async def test_the_exit_code_is_the_same(
     with anyio.fail_after(10):
         record = await run_job(RunRequest(KEY, job_of(command)), replace(tools, spawner=threaded))
     assert record.exit_code == code
-    assert threaded.owned() == frozenset()
+    assert threaded.get_owned_pids() == frozenset()
 
 
 async def test_a_timeout_kills_the_group(
@@ -64,7 +64,7 @@ async def test_without_waitid_the_thread_collects_the_child(
     with anyio.fail_after(10):
         assert await process.wait() == 5
     process.release()
-    assert threaded.owned() == frozenset()
+    assert threaded.get_owned_pids() == frozenset()
 
 
 async def test_without_proc_the_group_is_found_through_the_process_table(
@@ -88,4 +88,4 @@ async def test_exit_code_is_unknown_if_reaped_elsewhere(spawner: PosixSpawner) -
     with anyio.fail_after(10):
         assert await process.wait() is None
     process.release()
-    assert spawner.owned() == frozenset()
+    assert spawner.get_owned_pids() == frozenset()

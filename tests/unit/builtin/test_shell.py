@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
-from cronstable.builtin.shell import environment, make, parse
+from cronstable.builtin.shell import build_environment, make, parse
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import LeaderChange, Report
@@ -83,7 +83,7 @@ def test_a_success_sets_failed_to_0_and_long_output_is_truncated(make_report: Ma
 
 
 def test_an_event_of_the_cluster_reads_like_a_failure_of_the_node() -> None:
-    env = environment(template_variables(LeaderChange("node-a", False, "node-b", 0.0, "", "host-1")))
+    env = build_environment(template_variables(LeaderChange("node-a", False, "node-b", 0.0, "", "host-1")))
     assert env["CRONSTABLE_EVENT"] == "leader_change"
     assert (env["CRONSTABLE_JOB_NAME"], env["CRONSTABLE_HOST"]) == ("node-a", "host-1")
     assert env["CRONSTABLE_FAIL_REASON"] == "Node node-a is no longer the leader; the leader is node-b."

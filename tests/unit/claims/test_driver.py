@@ -17,7 +17,7 @@ import pytest
 
 from cronstable.claims.driver import ClaimsDriver
 from cronstable.claims.rules import records as claim_records
-from cronstable.claims.rules.handover import LOOK_EVERY
+from cronstable.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.claims.rules.pending import PendingClaims
 from cronstable.cron.expression import Schedule
 from cronstable.election.rules.lease_state import LeaseTiming
@@ -31,7 +31,7 @@ from cronstable.plugin.contract.commands import Pause
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.descriptors import Capability
 from cronstable.retry.retries import Retries
-from cronstable.retry.rules.policy import Resumed, retry_policy
+from cronstable.retry.rules.policy import Resumed, read_retry_policy
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
@@ -150,8 +150,8 @@ class Node:
             cluster=cast("Any", self.members),
             launcher=self.launcher,
             log=LOG,
-            on_retry_refused=lambda job: self.retries.refused(job),
-            on_retry_spent=lambda job: self.retries.spent(job),
+            on_retry_refused=lambda job: self.retries.on_claim_refused(job),
+            on_retry_spent=lambda job: self.retries.on_already_claimed(job),
         )
 
     def make_backend(self) -> LeaseBackend:
@@ -224,7 +224,7 @@ class Node:
                     election.cancel_scope.cancel()
                 async with anyio.create_task_group() as handover:
                     handover.start_soon(self.claims.drain)
-                    await self.launcher.idle()
+                    await self.launcher.wait_idle()
                     handover.cancel_scope.cancel()
                 await self.claims.leave()
         self.over.set()
@@ -680,7 +680,7 @@ def test_a_resumed_retry_sequence_skips_claimed_attempts() -> None:
             assert [start.attempt for start in f.starts] == [0, 1]
             first.kill()
             await until(lambda: second.leads, within=30)
-            policy = retry_policy({"onFailure": RETRY})
+            policy = read_retry_policy({"onFailure": RETRY})
             key = RunKey(f.starts[0].run_id, "bad", START)
             second.retries.resume(jobs[0], Resumed(key, policy, 1, 0.0))
             await f.until_wall(50)
@@ -793,7 +793,7 @@ def test_the_note_of_a_killed_node_is_not_polled_forever() -> None:
             read = second.writes["entries"]
             await f.until_wall(90)
             assert second.leads
-            assert 0 < second.writes["entries"] - read <= 60 / LOOK_EVERY + 1
+            assert 0 < second.writes["entries"] - read <= 60 / NOTE_POLL_INTERVAL + 1
 
     run_virtual(scenario)
 
@@ -848,7 +848,7 @@ def test_replace_ends_only_the_matching_run_on_a_reconnected_node() -> None:
             await cut_off(f)
             await f.until_wall(30)
             assert [start.node for start in f.starts if start.at == START + 20] == ["b"]
-            assert [run.name for run in f.nodes[0].launcher.running().values()] == ["other"]
+            assert [run.name for run in f.nodes[0].launcher.get_active_jobs().values()] == ["other"]
 
     run_virtual(scenario)
 
@@ -976,7 +976,7 @@ def test_the_driver_recovers_from_an_exception_after_a_second(monkeypatch: pytes
             await f.node()
             await f.until_wall(1.5)
             with monkeypatch.context() as patch:
-                patch.setattr(PendingClaims, "wants", lambda *_: 1 / 0)
+                patch.setattr(PendingClaims, "plan_append", lambda *_: 1 / 0)
                 await anyio.sleep(3)
             await f.until_wall(9.5)
             assert sorted(f.times())[-9:] == list(range(1, 10))
@@ -992,7 +992,7 @@ def test_an_exception_does_not_mark_started_runs_as_lost(monkeypatch: pytest.Mon
             await f.until_wall(1.5)
             assert [start.attempt for start in f.starts] == [0]
             with monkeypatch.context() as patch:
-                patch.setattr(PendingClaims, "wants", lambda *_: 1 / 0)
+                patch.setattr(PendingClaims, "plan_append", lambda *_: 1 / 0)
                 await anyio.sleep(3)
             await f.until_wall(50)
             assert [start.attempt for start in f.starts] == [0]
@@ -1188,7 +1188,7 @@ def test_prefer_leader_does_not_repeat_a_claimed_occurrence() -> None:
             node = await f.node()
             await f.until_wall(1.5)
             assert f.times()[-1] == 1
-            assert node.claims.takes(jobs[0], START + 1)
+            assert node.claims.submit(jobs[0], START + 1)
             node.down = True
             await anyio.sleep(12)
             assert any(start.fence is None for start in f.starts)

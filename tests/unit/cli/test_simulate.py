@@ -53,7 +53,7 @@ def test_the_same_seed_gives_the_same_log_and_object(config: Path, tmp_path: Pat
 
 def test_a_violation_exits_with_1_and_is_shrunk(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
-    with bug.planted():
+    with bug.plant():
         done = next(
             found
             for seed in range(50)
@@ -118,7 +118,7 @@ def test_invalid_option_combinations_with_years_are_rejected(config: Path) -> No
 def test_one_month_of_a_year_can_be_reproduced(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
     weather = ("--faults", "all", "--fault-every", "60", "--fault-spell", "3", "--failing", "0.5")
-    with bug.planted():
+    with bug.plant():
         done = simulate(config, "--years", "0.0002", *weather, "--from", "2026-03-01T00:00:00Z")
     assert done.return_value == 1
     again = next(line for line in done.output.splitlines() if "again: " in line)

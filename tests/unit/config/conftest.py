@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from cronstable.config import LoadResult, load
-from cronstable.model.finding import Finding, Problem, Severity, key_path
+from cronstable.model.finding import Finding, Problem, Severity, format_key_path
 from cronstable.plugin.descriptors import Capability, ConfigFragment, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided, load_plugins
@@ -127,7 +127,7 @@ def errors(tmp_path: Path) -> Callable[[LoadResult], list[tuple[str, int, str]]]
 
     def listed(result: LoadResult) -> list[tuple[str, int, str]]:
         return [
-            (str(Path(f.file).relative_to(tmp_path)), f.line, key_path(f.path))
+            (str(Path(f.file).relative_to(tmp_path)), f.line, format_key_path(f.path))
             for f in result.findings
             if f.severity is Severity.ERROR
         ]

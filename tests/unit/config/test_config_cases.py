@@ -14,7 +14,7 @@ import yaml
 from cronstable.cli.init import write_starter
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, format_findings, load
-from cronstable.model.finding import Severity, key_path
+from cronstable.model.finding import Severity, format_key_path
 from cronstable.plugin.manager import Plugins
 
 _CASES = Path(__file__).resolve().parents[2] / "cases"
@@ -56,7 +56,9 @@ def _check_rejected(case: Mapping[str, Any], result: LoadResult) -> None:
     assert result.config is None
     text = format_findings(result.findings)
     named = expected["message_names"]
-    found = [f for f in result.findings if f.severity is Severity.ERROR and key_path(f.path) == named["key_path"]]
+    found = [
+        f for f in result.findings if f.severity is Severity.ERROR and format_key_path(f.path) == named["key_path"]
+    ]
     assert found, text
     tolerance = expected.get("line_tolerance", 0)
     assert any(abs(finding.line - named["line"]) <= tolerance for finding in found), text
@@ -90,7 +92,7 @@ def _check_accepted(expected: Mapping[str, Any], result: LoadResult) -> None:
         (job,) = jobs.values()
         assert dict(job.options.environment) == expected["process_environment"]
     if "advisories" in expected:
-        assert [key_path(f.path) for f in result.findings] == expected["advisories"]
+        assert [format_key_path(f.path) for f in result.findings] == expected["advisories"]
 
 
 def _list_command_cases() -> Iterator[Any]:

@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from cronstable.config import LoadResult, format_findings, load
-from cronstable.model.finding import Finding, Problem, Severity, key_path
+from cronstable.model.finding import Finding, Problem, Severity, format_key_path
 from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided, load_plugins
@@ -58,7 +58,7 @@ def read(with_pager: Plugins, tmp_path: Path) -> Load:
 
 
 def places(result: LoadResult) -> list[tuple[int, str, str]]:
-    return [(f.line, key_path(f.path), f.message) for f in result.findings]
+    return [(f.line, format_key_path(f.path), f.message) for f in result.findings]
 
 
 def test_a_notifier_checks_each_of_its_sections(read: Load) -> None:
@@ -104,7 +104,7 @@ def test_a_crashing_notifier_is_named_without_its_error_text(read: Load) -> None
 )
 def test_the_mistakes_of_a_section_are_findings(read: Load, report: str, path: str, words: str) -> None:
     (finding,) = read(f"{JOB}    onFailure:\n      report:\n        {report}\n").findings
-    assert key_path(finding.path) == f"jobs[0].onFailure.report.{path}"
+    assert format_key_path(finding.path) == f"jobs[0].onFailure.report.{path}"
     assert finding.severity is Severity.ERROR
     assert words in finding.message
     assert finding.line == 7

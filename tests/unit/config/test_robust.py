@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cronstable.config import format_findings, load
-from cronstable.model.finding import Problem, Severity, key_path
+from cronstable.model.finding import Problem, Severity, format_key_path
 from cronstable.model.job import Json
 from cronstable.plugin.manager import PluginInfo, Plugins
 
@@ -85,7 +85,7 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
     )
     checked = replace(plugins, _checks=((info, every_job_has_a_limit),))
     result = load(str(path), plugins=checked, environ={}, hostname="h")
-    assert [(f.line, key_path(f.path), f.owner) for f in result.findings] == [(4, "jobs[1].name", "acme-rules")]
+    assert [(f.line, format_key_path(f.path), f.owner) for f in result.findings] == [(4, "jobs[1].name", "acme-rules")]
     assert [(job["name"], job["killTimeout"]) for job in seen] == [("a", 5), ("b", 6)]
 
 

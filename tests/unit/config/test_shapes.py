@@ -101,7 +101,7 @@ def test_jsonschema_is_asked_once_for_all_jobs_of_a_shape(builtins: Plugins, mon
         return real(self, instance, *rest)
 
     monkeypatch.setattr(Draft202012Validator, "iter_errors", counted)
-    monkeypatch.setattr(validate, "surely_valid", lambda value, schema: False)
+    monkeypatch.setattr(validate, "is_surely_valid", lambda value, schema: False)
     lines = [f"  - {{name: job-{i}, command: 'run {i}', schedule: '{i % 60} * * * *'}}" for i in range(500)]
     checked = fresh.check(parse("f", ("jobs:\n" + "\n".join(lines)).encode()), {})
     assert checked.problems == []

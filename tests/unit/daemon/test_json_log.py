@@ -6,7 +6,7 @@ import json
 import logging
 import sys
 
-from cronstable.daemon.json_log import JsonFormatter, json_lines
+from cronstable.daemon.json_log import JsonFormatter, format_json_lines
 from cronstable.model.runs import RunKey
 from cronstable.runs.capture import LineBatch, format_prefix
 
@@ -38,11 +38,11 @@ def test_an_exception_is_a_part_of_its_record() -> None:
 
 def test_each_line_of_output_is_an_object_and_has_no_prefix() -> None:
     batch = LineBatch(KEY, "stdout", "[a stdout] ", 7, ["one", 'two "\ufffd'], 1_800_000_000.0)
-    lines = [json.loads(line) for line in json_lines(batch).splitlines()]
+    lines = [json.loads(line) for line in format_json_lines(batch).splitlines()]
     head = {"time": "2027-01-15T08:00:00.000Z", "job": "a", "run_id": "r1", "attempt": 2, "stream": "stdout"}
     assert lines == [{**head, "number": 7, "line": "one"}, {**head, "number": 8, "line": 'two "\ufffd'}]
 
 
 def test_an_empty_stream_prefix_passes_lines_through_as_they_are() -> None:
     batch = LineBatch(KEY, "stdout", format_prefix("", "a", "stdout"), 1, ['{"level":"info"}', "x"], 0.0)
-    assert batch.logged() == '{"level":"info"}\nx\n'
+    assert batch.format_text() == '{"level":"info"}\nx\n'

@@ -178,7 +178,7 @@ def job(name: str = "a", policy: ConcurrencyPolicy = ConcurrencyPolicy.ALLOW, *,
 def test_a_manual_start_returns_the_id_of_an_active_run() -> None:
     async def body(bench: Harness) -> None:
         assert await bench.do(StartRun("a")) == Done("run1")
-        assert [run.key.run_id for run in bench.launcher.live()["a"]] == ["run1"]
+        assert [run.key.run_id for run in bench.launcher.get_live_runs()["a"]] == ["run1"]
 
     commands(body, job())
 
@@ -214,7 +214,7 @@ def test_cancel_ends_all_runs_and_returns_their_count() -> None:
         await bench.do(StartRun("a"))
         await bench.do(StartRun("a"))
         assert await bench.do(CancelRun("a")) == Done(2)
-        assert bench.launcher.busy == 0
+        assert bench.launcher.active_count == 0
         assert await bench.do(CancelRun("a")) == Refused("the job is not running")
 
     commands(body, job())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cronstable.daemon.run_factory import STDOUT_TIMEOUT, Lines
+from cronstable.daemon.run_factory import STDOUT_TIMEOUT, OutputSink
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.testing.clock import VirtualClock, run_virtual
 
@@ -21,7 +21,7 @@ def test_a_stalled_reader_delays_a_job_once_per_stall() -> None:
     async def play() -> None:
         console: Any = Reader()
         clock = VirtualClock.of_loop()
-        lines = Lines(console, RecentOutput(), clock)
+        lines = OutputSink(console, RecentOutput(), clock)
 
         async def ready() -> None:
             before = clock.now().boot

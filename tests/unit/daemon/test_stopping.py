@@ -17,7 +17,7 @@ from cronstable.testing.clock import VirtualClock, run_virtual
 
 @pytest.mark.anyio
 async def test_deferred_ends_are_reported_before_the_shutdown_begins() -> None:
-    launcher = SimpleNamespace(ends=DeferredEnds(), stopping=False, busy=1)
+    launcher = SimpleNamespace(ends=DeferredEnds(), stopping=False, active_count=1)
     do_nothing = SimpleNamespace(
         stop=lambda: None,
         release_adopted=lambda keep: None,
@@ -34,7 +34,7 @@ async def test_deferred_ends_are_reported_before_the_shutdown_begins() -> None:
     )
     reported: list[bool] = []
     launcher.ends.hold()
-    launcher.ends.do("a", lambda: reported.append(launcher.stopping))
+    launcher.ends.submit("a", lambda: reported.append(launcher.stopping))
     Daemon.request_stop(daemon)
     assert reported == [False]
     assert daemon._stop_asked_at == 7.0
@@ -47,7 +47,8 @@ def test_a_second_stop_request_ends_runs_without_waiting_for_the_store() -> None
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),
         parts=SimpleNamespace(
-            launcher=SimpleNamespace(stopping=True, busy=1), cluster=SimpleNamespace(hurry=lambda: done.append("hurry"))
+            launcher=SimpleNamespace(stopping=True, active_count=1),
+            cluster=SimpleNamespace(hurry=lambda: done.append("hurry")),
         ),
         _end_runs=lambda: done.append("end"),
     )
@@ -67,9 +68,9 @@ def test_earlier_shutdown_steps_count_against_the_grace_period(began: float, rem
         def end_runs() -> None:
             ended.append(clock.now().boot - asked)
             idle.set()
-            launcher.busy = 0
+            launcher.active_count = 0
 
-        launcher = SimpleNamespace(busy=1, idle=idle.wait, live=lambda: {"a": ()})
+        launcher = SimpleNamespace(active_count=1, wait_idle=idle.wait, get_live_runs=lambda: {"a": ()})
         daemon: Any = SimpleNamespace(
             _log=logging.Logger("test"),
             _clock=clock,

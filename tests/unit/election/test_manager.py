@@ -166,7 +166,7 @@ class AdjustableElection(FakeElection):
 
 @pytest.mark.parametrize("make", [AdjustableElection, FakeElection])
 def test_editing_service_keys_adjusts_the_election_without_a_rebuild(make: type[FakeElection]) -> None:
-    edited = structs.replace(CONFIG, beside={"observability": {"shareNodeStats": True}})
+    edited = structs.replace(CONFIG, service_sections={"observability": {"shareNodeStats": True}})
 
     async def body(bench: Harness) -> None:
         bench.queue += [make()]
@@ -179,7 +179,7 @@ def test_editing_service_keys_adjusts_the_election_without_a_rebuild(make: type[
         (election,) = bench.created
         assert not election.released
         if isinstance(election, AdjustableElection):
-            assert election.received == [edited.beside]
+            assert election.received == [edited.service_sections]
 
     scenario(body)
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict, settled
+from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict, finalise_old_skip
 
 RUN = Decision(Verdict.RUN, Reason.LEADER)
 SKIP = Decision(Verdict.SKIP, Reason.NOT_LEADER)
@@ -28,9 +28,9 @@ def test_the_decisions_of_a_job_come_newest_first_and_without_those_of_others() 
     for t in (10, 20, 30):
         ring.add(record("a", t))
         ring.add(record("b", t + 1))
-    assert times([*ring.for_job("a")]) == [30, 20, 10]
+    assert times([*ring.iter_job("a")]) == [30, 20, 10]
     assert times([*ring]) == [31, 30, 21, 20, 11, 10]
-    assert [*ring.for_job("nobody")] == []
+    assert [*ring.iter_job("nobody")] == []
 
 
 def test_only_provisional_decisions_are_replaced() -> None:
@@ -39,7 +39,7 @@ def test_only_provisional_decisions_are_replaced() -> None:
     assert ring.add(record("a", 20))
     assert ring.add(record("a", 10))
     assert not ring.add(record("a", 10, decision=SKIP))
-    assert [(r.scheduled_at, r.decision.verdict) for r in ring.for_job("a")] == [(20, Verdict.RUN), (10, Verdict.RUN)]
+    assert [(r.scheduled_at, r.decision.verdict) for r in ring.iter_job("a")] == [(20, Verdict.RUN), (10, Verdict.RUN)]
     assert len(ring) == 2
 
 
@@ -47,17 +47,17 @@ def test_every_manual_run_has_a_decision_of_its_own() -> None:
     ring = DecisionRing()
     assert ring.add(record("a", None, at=1.0))
     assert ring.add(record("a", None, at=2.0))
-    assert [r.decided_at for r in ring.for_job("a")] == [2.0, 1.0]
+    assert [r.decided_at for r in ring.iter_job("a")] == [2.0, 1.0]
 
 
 def test_oldest_record_is_dropped_when_full() -> None:
     ring = DecisionRing(3)
     for job, t in (("a", 1), ("b", 2), ("a", 3), ("a", 4)):
         ring.add(record(job, t))
-    assert times([*ring.for_job("a")]) == [4, 3]
-    assert times([*ring.for_job("b")]) == [2]
+    assert times([*ring.iter_job("a")]) == [4, 3]
+    assert times([*ring.iter_job("b")]) == [2]
     ring.add(record("a", 5))
-    assert [*ring.for_job("b")] == []
+    assert [*ring.iter_job("b")] == []
     assert len(ring) == 3
 
 
@@ -78,7 +78,7 @@ def test_lookup_by_job_does_not_scan_all_records() -> None:
 
         __hash__ = str.__hash__
 
-    assert times([*ring.for_job(Counted("rare"))]) == [0]
+    assert times([*ring.iter_job(Counted("rare"))]) == [0]
     assert looked < 10
 
 
@@ -94,14 +94,14 @@ def test_job_index_matches_a_full_scan(capacity: int, additions: list[tuple[str,
         ring.add(record(job, t, at=float(number), provisional=provisional))
         assert len(ring) <= capacity
         for name in "abc":
-            assert [*ring.for_job(name)] == [r for r in ring if r.job == name]
+            assert [*ring.iter_job(name)] == [r for r in ring if r.job == name]
 
 
 def test_skip_becomes_final_after_the_catch_up_window() -> None:
     skip = record("a", 100, decision=SKIP, provisional=True)
-    assert [settled(skip, wall, 60.0).provisional for wall in (100.0, 160.0, 160.5)] == [True, True, False]
-    assert settled(skip, 100.25, 0.0) == record("a", 100, decision=SKIP), "there is no catch-up window"
+    assert [finalise_old_skip(skip, wall, 60.0).provisional for wall in (100.0, 160.0, 160.5)] == [True, True, False]
+    assert finalise_old_skip(skip, 100.25, 0.0) == record("a", 100, decision=SKIP), "there is no catch-up window"
     waits = record("a", 100, decision=Decision(Verdict.DEFER, Reason.QUEUED), provisional=True)
     boot = record("a", None, decision=SKIP, provisional=True)
     final = record("a", 100, decision=SKIP)
-    assert [settled(one, 1e9, 60.0) for one in (waits, boot, final)] == [waits, boot, final]
+    assert [finalise_old_skip(one, 1e9, 60.0) for one in (waits, boot, final)] == [waits, boot, final]

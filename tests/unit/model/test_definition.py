@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.config import job_options
 from cronstable.cron.expression import Schedule
-from cronstable.model.definition import KEY_OF_FIELD, definitions, seal, sealing_key, usual
+from cronstable.model.definition import KEY_OF_FIELD, definitions, get_default, seal, sealing_key
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions
 
 SCHEDULE = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
@@ -24,7 +24,7 @@ def define(command: str | tuple[str, ...] = "true", schedule: Schedule = SCHEDUL
 
 def test_every_option_has_its_key() -> None:
     enums = {"concurrency_policy": "concurrencyPolicy", "cluster_policy": "clusterPolicy"}
-    assert {**{name: key for key, name in job_options._PLAIN.items()}, **enums} == dict(KEY_OF_FIELD)
+    assert {**{name: key for key, name in job_options._FIELD_BY_KEY.items()}, **enums} == dict(KEY_OF_FIELD)
     fields = {field.name for field in dataclasses.fields(JobOptions)}
     assert fields - KEY_OF_FIELD.keys() == {"fails_when", "environment", "raw"}
 
@@ -57,14 +57,14 @@ def test_command_and_schedule_keep_their_form() -> None:
 
 
 def test_default_of_an_omitted_key_can_be_looked_up() -> None:
-    assert [usual((key,)) for key in ("enabled", "killTimeout", "timezone", "clusterPolicy")] == [
+    assert [get_default((key,)) for key in ("enabled", "killTimeout", "timezone", "clusterPolicy")] == [
         True,
         30,
         None,
         "Leader",
     ]
-    assert [usual(("failsWhen", key)) for key in ("producesStderr", "always", "nothing")] == [True, False, None]
-    assert usual(("onFailure", "enabled")) is None
+    assert [get_default(("failsWhen", key)) for key in ("producesStderr", "always", "nothing")] == [True, False, None]
+    assert get_default(("onFailure", "enabled")) is None
 
 
 SECRET = "correct horse"

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
-from cronstable.model.fingerprint import job_digest, job_set_id
+from cronstable.model.fingerprint import compute_job_set_id, hash_job
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions
 
 GOLDEN_EMPTY = "v1:3bfc269594ef649228e9a74bab00f042efc91d5acc6fbee31a382e80d42388fe"
@@ -57,7 +57,7 @@ def rich() -> Job:
     ids=["empty", "plain", "rich"],
 )
 def test_the_id_of_a_known_set_never_changes(jobs: list[Job], expected: str) -> None:
-    assert job_set_id(jobs) == expected
+    assert compute_job_set_id(jobs) == expected
 
 
 def test_the_digest_hashes_the_canonical_document() -> None:
@@ -70,27 +70,27 @@ def test_the_digest_hashes_the_canonical_document() -> None:
         '"schedule":"30 2 * * *"}'
     )
     digest = hashlib.sha256(document.encode()).hexdigest()
-    assert job_digest(job()) == digest
-    assert job_set_id([job()]) == "v1:" + hashlib.sha256(f"v1\n{digest}".encode()).hexdigest()
+    assert hash_job(job()) == digest
+    assert compute_job_set_id([job()]) == "v1:" + hashlib.sha256(f"v1\n{digest}".encode()).hexdigest()
 
 
 def test_the_digest_is_64_hex_digits_and_the_id_carries_its_scheme() -> None:
-    assert len(job_digest(job())) == 64
-    assert int(job_digest(job()), 16) > 0
-    assert job_set_id([job()]).startswith("v1:")
-    assert len(job_set_id([job()])) == 67
+    assert len(hash_job(job())) == 64
+    assert int(hash_job(job()), 16) > 0
+    assert compute_job_set_id([job()]).startswith("v1:")
+    assert len(compute_job_set_id([job()])) == 67
 
 
 @given(order=st.permutations([job(f"job{n}", raw={"onlyIfLastSucceeded": n % 2 == 0}) for n in range(6)]))
 def test_the_order_of_jobs_does_not_matter(order: list[Job]) -> None:
-    assert job_set_id(order) == job_set_id(sorted(order, key=lambda each: each.name))
+    assert compute_job_set_id(order) == compute_job_set_id(sorted(order, key=lambda each: each.name))
 
 
 def test_sharing_an_options_object_or_not_does_not_matter() -> None:
     shared = JobOptions(save_limit=10)
     together = [replace(job(f"job{n}"), options=shared) for n in range(3)]
     apart = (replace(job(f"job{n}"), options=JobOptions(save_limit=10)) for n in range(3))
-    assert job_set_id(together) == job_set_id(apart)
+    assert compute_job_set_id(together) == compute_job_set_id(apart)
 
 
 CHANGES: dict[str, Job] = {
@@ -135,7 +135,7 @@ CHANGES: dict[str, Job] = {
 @pytest.mark.parametrize("what", CHANGES)
 def test_included_setting_changes_the_id(what: str) -> None:
     others = [job(), *(each for key, each in CHANGES.items() if key != what)]
-    assert job_digest(CHANGES[what]) not in {job_digest(other) for other in others}
+    assert hash_job(CHANGES[what]) not in {hash_job(other) for other in others}
 
 
 EXCLUDED = {
@@ -153,11 +153,11 @@ EXCLUDED = {
 
 @pytest.mark.parametrize("key", EXCLUDED)
 def test_excluded_setting_does_not_change_the_id(key: str) -> None:
-    assert job_digest(job(raw={key: EXCLUDED[key]})) == job_digest(job())
+    assert hash_job(job(raw={key: EXCLUDED[key]})) == hash_job(job())
 
 
 def test_working_directory_and_source_do_not_change_the_id() -> None:
-    assert job_digest(replace(job(working_directory="/srv"), source="a.yaml:3")) == job_digest(job())
+    assert hash_job(replace(job(working_directory="/srv"), source="a.yaml:3")) == hash_job(job())
 
 
 def test_defaults_written_out_equal_defaults_left_out() -> None:
@@ -179,21 +179,21 @@ def test_defaults_written_out_equal_defaults_left_out() -> None:
             },
         },
     )
-    assert job_digest(written) == job_digest(job())
+    assert hash_job(written) == hash_job(job())
 
 
 @given(number=st.integers(1, 10**6))
 def test_whole_floats_hash_like_integers(number: int) -> None:
     def spelled(value: float) -> str:
         retry = {"maximumRetries": 5, "initialDelay": value, "maximumDelay": 9, "backoffMultiplier": 2}
-        return job_digest(job(execution_timeout=value, kill_timeout=value, raw={"onFailure": {"retry": retry}}))
+        return hash_job(job(execution_timeout=value, kill_timeout=value, raw={"onFailure": {"retry": retry}}))
 
     assert spelled(number) == spelled(float(number))
     assert spelled(number) != spelled(number + 0.5)
 
 
 def test_a_boolean_is_not_a_number() -> None:
-    assert job_digest(job(capture_stdout=True)) != job_digest(job(capture_stdout=1))
+    assert hash_job(job(capture_stdout=True)) != hash_job(job(capture_stdout=1))
 
 
 @given(secret=st.text(), other=st.text())
@@ -205,7 +205,7 @@ def test_secret_values_never_matter(secret: str, other: str) -> None:
             "webhook": {"url": {"value": value}, "headers": {"Authorization": value}},
             "pager": {"token": {"value": value}, "list": [{"value": value}]},
         }
-        return job_digest(job(environment=(("TOKEN", value),), raw={"onFailure": {"report": report}}))
+        return hash_job(job(environment=(("TOKEN", value),), raw={"onFailure": {"report": report}}))
 
     assert with_secret(secret) == with_secret(other)
 
@@ -213,19 +213,19 @@ def test_secret_values_never_matter(secret: str, other: str) -> None:
 def test_the_names_in_an_env_file_count_and_their_order_does_not() -> None:
     plain = job(environment=(("B", "1"), ("A", "1")))
     from_file = job(environment=(("A", "1"),), env_file="job.env")
-    assert job_digest(from_file, lambda _: ["B"]) == job_digest(plain)
-    assert job_digest(from_file, lambda _: ["C"]) != job_digest(plain)
-    assert job_set_id([from_file], lambda _: ["B"]) == job_set_id([plain])
-    assert job_digest(plain) == job_digest(job(environment=(("A", "2"), ("B", "3"))))
+    assert hash_job(from_file, lambda _: ["B"]) == hash_job(plain)
+    assert hash_job(from_file, lambda _: ["C"]) != hash_job(plain)
+    assert compute_job_set_id([from_file], lambda _: ["B"]) == compute_job_set_id([plain])
+    assert hash_job(plain) == hash_job(job(environment=(("A", "2"), ("B", "3"))))
 
 
 def test_white_space_in_a_schedule_is_ignored() -> None:
-    assert job_digest(job(line="30 2 * * *")) == job_digest(job(line="  30\t2 *  * * "))
+    assert hash_job(job(line="30 2 * * *")) == hash_job(job(line="  30\t2 *  * * "))
 
 
 def test_h_is_hashed_unresolved() -> None:
     hashed, drawn = job(line="H 2 * * *"), job(line="H 2 * * *").schedule.resolved
-    assert job_digest(hashed) != job_digest(job(line=drawn))
+    assert hash_job(hashed) != hash_job(job(line=drawn))
 
 
 def test_shared_options_are_serialised_once() -> None:
@@ -238,5 +238,5 @@ def test_shared_options_are_serialised_once() -> None:
 
     options = JobOptions(raw=Counted())
     plain = job()
-    job_set_id(replace(plain, name=f"job{n}", options=options) for n in range(10_000))
+    compute_job_set_id(replace(plain, name=f"job{n}", options=options) for n in range(10_000))
     assert 0 < Counted.reads < 20

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.model.hooks import hooks_of
+from cronstable.model.hooks import select_hooks
 from cronstable.model.runs import Outcome
 
 
@@ -22,9 +22,9 @@ from cronstable.model.runs import Outcome
     ],
 )
 def test_the_hooks_of_an_outcome(outcome: Outcome, will_retry: bool, stopping: bool, hooks: tuple[str, ...]) -> None:
-    assert hooks_of(outcome, will_retry=will_retry, stopping=stopping) == hooks
+    assert select_hooks(outcome, will_retry=will_retry, stopping=stopping) == hooks
 
 
 def test_nothing_but_a_failure_depends_on_retries() -> None:
     for outcome in set(Outcome) - {Outcome.FAILURE, Outcome.UNKNOWN}:
-        assert hooks_of(outcome, will_retry=True) == hooks_of(outcome, will_retry=False)
+        assert select_hooks(outcome, will_retry=True) == select_hooks(outcome, will_retry=False)

@@ -7,7 +7,7 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.last_run import LastRun, last_run
+from cronstable.model.last_run import LastRun, update_last_run
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -30,19 +30,19 @@ def test_newest_run_wins_in_any_order(rows: list[RunRecord], order: random.Rando
     expected = LastRun(runs[-1], judged[-1] if judged else None) if runs else None
     shuffled = list(rows)
     order.shuffle(shuffled)
-    assert last_run(None, rows) == expected
-    assert last_run(last_run(None, shuffled[::2]), shuffled[1::2]) == expected
+    assert update_last_run(None, rows) == expected
+    assert update_last_run(update_last_run(None, shuffled[::2]), shuffled[1::2]) == expected
     assert expected is None or expected.failing is (bool(judged) and judged[-1].outcome is Outcome.FAILURE)
 
 
 @given(rows=ROWS, skips=st.lists(st.integers(0, 2 * 10**6), max_size=40))
 def test_skips_change_nothing(rows: list[RunRecord], skips: list[int]) -> None:
-    known = last_run(None, rows)
-    assert last_run(known, [row(at, Outcome.SKIPPED) for at in skips]) is known
+    known = update_last_run(None, rows)
+    assert update_last_run(known, [row(at, Outcome.SKIPPED) for at in skips]) is known
 
 
 def test_cancelled_and_unknown_runs_do_not_change_failing() -> None:
-    known = last_run(None, [row(1, Outcome.FAILURE), row(2, Outcome.CANCELLED), row(3, Outcome.UNKNOWN)])
+    known = update_last_run(None, [row(1, Outcome.FAILURE), row(2, Outcome.CANCELLED), row(3, Outcome.UNKNOWN)])
     assert known is not None
     assert known.run.outcome is Outcome.UNKNOWN
     assert known.failing
@@ -50,18 +50,18 @@ def test_cancelled_and_unknown_runs_do_not_change_failing() -> None:
 
 
 def test_after_a_step_back_of_the_clock_the_newest_run_is_the_one_that_ended_last() -> None:
-    before = last_run(None, [row(7200, Outcome.FAILURE)])
-    after = last_run(before, [row(3600, Outcome.SUCCESS)], now=3600)
+    before = update_last_run(None, [row(7200, Outcome.FAILURE)])
+    after = update_last_run(before, [row(3600, Outcome.SUCCESS)], now=3600)
     assert after is not None
     assert (after.run.finished_at, after.failing) == (3600, False)
 
 
 def test_late_record_does_not_replace_a_newer_run() -> None:
-    before = last_run(None, [row(7200, Outcome.FAILURE)])
-    assert last_run(before, [row(3600, Outcome.SUCCESS)], now=7300) is before
+    before = update_last_run(None, [row(7200, Outcome.FAILURE)])
+    assert update_last_run(before, [row(3600, Outcome.SUCCESS)], now=7300) is before
 
 
 def test_real_outcome_wins_over_unknown() -> None:
     reported, guessed = row(10, Outcome.FAILURE, "x"), row(50, Outcome.UNKNOWN, "x")
-    assert last_run(last_run(None, [reported]), [guessed]) == LastRun(reported, reported)
-    assert last_run(last_run(None, [guessed]), [reported]) == LastRun(reported, reported)
+    assert update_last_run(update_last_run(None, [reported]), [guessed]) == LastRun(reported, reported)
+    assert update_last_run(update_last_run(None, [guessed]), [reported]) == LastRun(reported, reported)

@@ -7,14 +7,14 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.occurrence import make_occurrence_id, occurrence_env, scheduled_at_text
+from cronstable.model.occurrence import build_occurrence_env, format_scheduled_at, make_occurrence_id
 from cronstable.model.runs import RunKey, Trigger
 
 KEY = RunKey("r1", "backup", 1767225600)
 
 
 def test_every_run_gets_the_promised_variables() -> None:
-    env = occurrence_env(KEY, "node-a", "prod", catchup=False, fence=7)
+    env = build_occurrence_env(KEY, "node-a", "prod", catchup=False, fence=7)
     assert env == {
         "CRONSTABLE_JOB_NAME": "backup",
         "CRONSTABLE_SCHEDULED_AT": "2026-01-01T00:00:00Z",
@@ -28,30 +28,30 @@ def test_every_run_gets_the_promised_variables() -> None:
 
 
 def test_fence_variable_is_omitted_without_a_fence() -> None:
-    assert "CRONSTABLE_FENCE" not in occurrence_env(KEY, "n", "d", catchup=True)
+    assert "CRONSTABLE_FENCE" not in build_occurrence_env(KEY, "n", "d", catchup=True)
 
 
 def test_late_start_sets_the_catchup_variable() -> None:
-    assert occurrence_env(KEY, "n", "d", catchup=True)["CRONSTABLE_CATCHUP"] == "1"
+    assert build_occurrence_env(KEY, "n", "d", catchup=True)["CRONSTABLE_CATCHUP"] == "1"
 
 
 def test_all_attempts_at_one_occurrence_share_its_id() -> None:
     retry = replace(KEY, run_id="r2", attempt=1, trigger=Trigger.RETRY)
-    first, second = (occurrence_env(key, "n", "d", catchup=False) for key in (KEY, retry))
+    first, second = (build_occurrence_env(key, "n", "d", catchup=False) for key in (KEY, retry))
     assert first["CRONSTABLE_OCCURRENCE_ID"] == second["CRONSTABLE_OCCURRENCE_ID"]
     assert second["CRONSTABLE_ATTEMPT"] == "1"
 
 
 def test_a_manual_run_has_no_time_and_an_occurrence_of_its_own() -> None:
     keys = [RunKey(run_id, "backup", None, trigger=Trigger.MANUAL) for run_id in ("m1", "m2")]
-    one, two = (occurrence_env(key, "n", "d", catchup=False) for key in keys)
+    one, two = (build_occurrence_env(key, "n", "d", catchup=False) for key in keys)
     assert one["CRONSTABLE_SCHEDULED_AT"] == ""
     assert one["CRONSTABLE_OCCURRENCE_ID"] != two["CRONSTABLE_OCCURRENCE_ID"]
 
 
 def test_a_retry_of_a_manual_run_keeps_the_occurrence_of_its_first_attempt() -> None:
-    first = occurrence_env(RunKey("m1", "backup", None), "n", "d", catchup=False)
-    again = occurrence_env(RunKey("m2", "backup", None, 1), "n", "d", catchup=False, first_run_id="m1")
+    first = build_occurrence_env(RunKey("m1", "backup", None), "n", "d", catchup=False)
+    again = build_occurrence_env(RunKey("m2", "backup", None, 1), "n", "d", catchup=False, first_run_id="m1")
     assert again["CRONSTABLE_OCCURRENCE_ID"] == first["CRONSTABLE_OCCURRENCE_ID"]
 
 
@@ -61,4 +61,4 @@ def test_different_deployments_and_jobs_never_share_an_occurrence(one: tuple[str
 
 
 def test_the_time_is_written_with_whole_seconds_in_utc() -> None:
-    assert scheduled_at_text(0) == "1970-01-01T00:00:00Z"
+    assert format_scheduled_at(0) == "1970-01-01T00:00:00Z"

@@ -332,7 +332,7 @@ def test_a_failed_check_stops_neither_the_watch_nor_the_job() -> None:
         world.lasts = 45.0
 
     world = play(300, job({"maxRuntimeSeconds": 30}, "5 * * * * * *"), script)
-    assert [run.outcome for run in world.launcher.history()["a"]] == [Outcome.SUCCESS] * 4
+    assert [run.outcome for run in world.launcher.get_history()["a"]] == [Outcome.SUCCESS] * 4
 
 
 def test_a_job_that_is_removed_is_forgotten() -> None:

@@ -15,12 +15,12 @@ from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.events import Decided, LeaderChanged, RunFinished, RunStarted
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
-from cronstable.model.metrics import DURATION_BOUNDS, Histogram, JobTally, NotifierTally, Observed
+from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilder, JobTally, NotifierTally
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
-from cronstable.monitoring.metrics import LOOK, LOOKS, MetricsCollector, duration_bounds
+from cronstable.monitoring.metrics import LAG_SAMPLE_INTERVAL, LAG_SAMPLES, MetricsCollector, parse_duration_bounds
 from cronstable.monitoring.reports import Counts
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.event_bus import BACKLOG, EventBus
+from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT, EventBus
 from cronstable.testing.clock import VirtualClock
 
 NOON = 1_800_000_000.0
@@ -143,22 +143,22 @@ def test_new_buckets_reset_only_the_duration_histogram() -> None:
     ],
 )
 def test_invalid_buckets_fall_back_to_the_defaults(web: object) -> None:
-    assert duration_bounds(web) == DURATION_BOUNDS
+    assert parse_duration_bounds(web) == DURATION_BOUNDS
 
 
 def test_a_bucket_includes_its_upper_bound() -> None:
-    seen = Observed((1.0, 2.0))
+    seen = HistogramBuilder((1.0, 2.0))
     for value in (0.0, 1.0, 1.5, 2.0, 2.1):
         seen.add(value)
-    assert seen.value().counts == (2, 2, 1)
+    assert seen.freeze().counts == (2, 2, 1)
 
 
 def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
     metrics = make_collector()
     bus = EventBus(logging.getLogger("test"), on_emit=metrics.record_event)
-    for _ in range(BACKLOG + 10):
+    for _ in range(SUBSCRIBER_QUEUE_LIMIT + 10):
         bus.emit(finished())
-    assert metrics.view().jobs["a"].success == BACKLOG + 10
+    assert metrics.view().jobs["a"].success == SUBSCRIBER_QUEUE_LIMIT + 10
 
 
 class LateClock:
@@ -189,5 +189,5 @@ async def test_loop_lag_reports_the_latest_and_the_worst_of_a_minute() -> None:
 
     assert await seen() == (0.0, 0.0)
     assert list(await seen(0.0, 0.5, 0.25)) == pytest.approx([0.25, 0.5])
-    assert await seen(9.0, *[0.0] * LOOKS) == (0.0, 0.0)
-    assert await seen(-LOOK) == (0.0, 0.0)
+    assert await seen(9.0, *[0.0] * LAG_SAMPLES) == (0.0, 0.0)
+    assert await seen(-LAG_SAMPLE_INTERVAL) == (0.0, 0.0)

@@ -14,7 +14,7 @@ from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import Outcome, RunKey, RunRecord
-from cronstable.monitoring.reports import ATTEMPTS, GRACE, QUEUE, SEND_DEADLINE, Counts, Reports
+from cronstable.monitoring.reports import ATTEMPTS, QUEUE_LIMIT, SEND_TIMEOUT, SHUTDOWN_GRACE, Counts, Reports
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Notifier, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend, Section
@@ -131,7 +131,7 @@ def to(whom: str, **more: Json) -> dict[str, Json]:
 
 
 def over(world: World, which: Job, run_id: str = "1", outcome: Outcome = Outcome.FAILURE) -> None:
-    world.reports.run_over(which, record(run_id, outcome, which.name), will_retry=False)
+    world.reports.report_result(which, record(run_id, outcome, which.name), will_retry=False)
 
 
 # -- recipients
@@ -141,16 +141,16 @@ def test_each_hook_notifies_its_own_reporters() -> None:
     which = job(onFailure=to("f"), onPermanentFailure=to("p"), onSuccess=to("s"), onLate=to("l"))
 
     async def body(world: World) -> None:
-        world.reports.run_over(which, record("1"), will_retry=True)
+        world.reports.report_result(which, record("1"), will_retry=True)
         await world.delivered(1)
-        world.reports.run_over(which, record("2"), will_retry=False)
+        world.reports.report_result(which, record("2"), will_retry=False)
         await world.delivered(3)
-        world.reports.run_over(which, record("3", Outcome.SUCCESS), will_retry=False)
+        world.reports.report_result(which, record("3", Outcome.SUCCESS), will_retry=False)
         await world.delivered(4)
-        world.reports.run_over(which, record("4", Outcome.CANCELLED), will_retry=False)
+        world.reports.report_result(which, record("4", Outcome.CANCELLED), will_retry=False)
         world.reports.report(Report("onLate", which, record("5")))
         await world.delivered(5)
-        world.reports.gave_up(which, record("6"))
+        world.reports.report_permanent_failure(which, record("6"))
         await world.delivered(6)
 
     assert world(body).reported == [
@@ -290,7 +290,7 @@ def test_a_hung_send_times_out_and_is_counted() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
         over(world, job(onFailure=to("stuck")))
-        await until(lambda: world.logged("no end within"), within=SEND_DEADLINE + 1)
+        await until(lambda: world.logged("no end within"), within=SEND_TIMEOUT + 1)
         world.hang.clear()
         over(world, job(onFailure=to("stuck")), "2")
         await world.delivered(1)
@@ -381,20 +381,20 @@ def test_messages_of_one_job_keep_their_order_though_their_sections_differ() -> 
 def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
-        for i in range(QUEUE + 3):
+        for i in range(QUEUE_LIMIT + 3):
             over(world, job(onFailure=to("stuck")), str(i))
             await anyio.lowlevel.checkpoint()
             await anyio.lowlevel.checkpoint()
-        assert world.reports.waiting == QUEUE + 1
+        assert world.reports.waiting == QUEUE_LIMIT + 1
         world.hang.clear()
-        await world.delivered(QUEUE)
+        await world.delivered(QUEUE_LIMIT)
 
     done = world(body)
     assert done.reports.counts["post"].dropped == 2
     assert (
         done.logged("was not notified")[-1] == "job job: onFailure: post was not notified, 1000 others wait (2 dropped)"
     )
-    assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in range(3, QUEUE + 3)]
+    assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in range(3, QUEUE_LIMIT + 3)]
 
 
 def test_an_idle_target_is_discarded() -> None:
@@ -518,7 +518,7 @@ def test_shutdown_waits_at_most_the_grace_period() -> None:
             over(world, job(onFailure=to("stuck")), str(i))
         start = world.host.clock.now().boot
         await world.reports.finish()
-        assert world.host.clock.now().boot - start == pytest.approx(GRACE)
+        assert world.host.clock.now().boot - start == pytest.approx(SHUTDOWN_GRACE)
 
     done = world(body)
     assert done.reports.counts["post"].dropped == 2

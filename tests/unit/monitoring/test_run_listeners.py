@@ -14,9 +14,9 @@ import pytest
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord
-from cronstable.monitoring.check_ins import TAIL, CheckIns, address, monitor_of, run_uuid
-from cronstable.monitoring.resources import Monitoring, ResourceMonitor, Usage, monitoring_of
-from cronstable.monitoring.statsd import Statsd, end_figures, start_figures
+from cronstable.monitoring.check_ins import MAX_BODY_BYTES, CheckIns, build_url, make_run_uuid, parse_monitor
+from cronstable.monitoring.resources import ResourceMonitor, SamplingSettings, Usage, parse_sampling
+from cronstable.monitoring.statsd import Statsd, encode_end, encode_start
 from cronstable.plugin.contract.system import HttpResponse
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, InlineThreads
@@ -46,10 +46,10 @@ def udp_server() -> Iterator[socket.socket]:
 
 
 def test_statsd_metrics_have_the_documented_format() -> None:
-    assert start_figures("cron.a") == b"cron.a.start:1|g\n"
+    assert encode_start("cron.a") == b"cron.a.start:1|g\n"
     wanted = b"cron.a.stop:1|g\ncron.a.success:0|g\ncron.a.duration:1500|ms\n"
-    assert end_figures("cron.a", success=False, duration=1.5) == wanted
-    sampled = end_figures("cron.a", success=False, duration=1.5, used=Resources(0.25, 0.5, 4096))
+    assert encode_end("cron.a", success=False, duration=1.5) == wanted
+    sampled = encode_end("cron.a", success=False, duration=1.5, used=Resources(0.25, 0.5, 4096))
     assert sampled == wanted + b"cron.a.cpu:750|ms\ncron.a.max_rss:4096|g\n"
 
 
@@ -123,7 +123,7 @@ def check_in(monitor: Json, *ends: RunRecord, switch: FakeMonitor | None = None)
 
 
 URL: Json = {"value": "https://hc.example/ping/uuid"}
-RID = f"rid={run_uuid(KEY.run_id)}"
+RID = f"rid={make_run_uuid(KEY.run_id)}"
 
 
 def test_a_run_checks_in_at_its_start_and_after_its_success() -> None:
@@ -135,12 +135,12 @@ def test_a_run_checks_in_at_its_start_and_after_its_success() -> None:
 
 
 def test_a_failure_checks_in_with_its_reason_and_the_end_of_its_output() -> None:
-    failed = record(Outcome.FAILURE, fail_reason="retcode=3", stdout="x" * TAIL, stderr="last words")
+    failed = record(Outcome.FAILURE, fail_reason="retcode=3", stdout="x" * MAX_BODY_BYTES, stderr="last words")
     switch, _ = check_in({"url": URL, "start": False}, failed)
     ((url, body),) = switch.seen
     assert url == f"https://hc.example/ping/uuid/fail?{RID}"
     assert body.endswith(b"last words")
-    assert len(body) == TAIL
+    assert len(body) == MAX_BODY_BYTES
     short, _ = check_in({"url": URL, "start": False}, record(Outcome.FAILURE, fail_reason="retcode=3"))
     assert short.seen[0][1] == b"retcode=3"
 
@@ -157,9 +157,9 @@ def test_a_cancelled_run_sends_no_final_check_in() -> None:
 
 
 def test_the_query_of_an_address_is_kept_and_a_run_id_looks_like_a_uuid() -> None:
-    assert address("https://h/p/?create=1", "start", "r") == f"https://h/p/start?create=1&rid={run_uuid('r')}"
-    assert [len(part) for part in run_uuid("r").split("-")] == [8, 4, 4, 4, 12]
-    assert run_uuid("r") != run_uuid("s")
+    assert build_url("https://h/p/?create=1", "start", "r") == f"https://h/p/start?create=1&rid={make_run_uuid('r')}"
+    assert [len(part) for part in make_run_uuid("r").split("-")] == [8, 4, 4, 4, 12]
+    assert make_run_uuid("r") != make_run_uuid("s")
 
 
 @pytest.mark.parametrize(
@@ -175,7 +175,7 @@ def test_a_failed_check_in_is_logged_without_its_url(switch: FakeMonitor, says: 
 
 
 def test_no_repr_of_a_monitor_shows_the_address() -> None:
-    assert "hc.example" not in repr(monitor_of({"monitor": {"url": URL}}))
+    assert "hc.example" not in repr(parse_monitor({"monitor": {"url": URL}}))
 
 
 # -- resources --------------------------------------------------------------------------------------------------------
@@ -271,9 +271,9 @@ def test_an_exited_process_has_no_usage() -> None:
         ({}, None),
         ({"monitorResources": False}, None),
         ({"monitorResources": {"enabled": False}}, None),
-        ({"monitorResources": True}, Monitoring(1.0, 120)),
-        ({"monitorResources": {"interval": 0.5, "history": 0}}, Monitoring(0.5, 0)),
+        ({"monitorResources": True}, SamplingSettings(1.0, 120)),
+        ({"monitorResources": {"interval": 0.5, "history": 0}}, SamplingSettings(0.5, 0)),
     ],
 )
-def test_sampling_is_off_unless_asked_for(raw: dict[str, Json], wanted: Monitoring | None) -> None:
-    assert monitoring_of(raw) == wanted
+def test_sampling_is_off_unless_asked_for(raw: dict[str, Json], wanted: SamplingSettings | None) -> None:
+    assert parse_sampling(raw) == wanted

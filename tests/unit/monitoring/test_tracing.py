@@ -15,7 +15,7 @@ from opentelemetry.trace import StatusCode
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-from cronstable.monitoring.tracing import RunSpans, spans_of
+from cronstable.monitoring.tracing import RunSpans, create_tracer
 
 JOB = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())
 KEY = RunKey("r1", "a", 1_800_000_000, 1, Trigger.RETRY)
@@ -90,12 +90,12 @@ def test_a_run_that_never_started_ends_its_span_without_an_outcome() -> None:
     "environ", [{}, {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318", "OTEL_SDK_DISABLED": "true"}]
 )
 def test_without_an_endpoint_there_are_no_spans(environ: dict[str, str]) -> None:
-    assert spans_of(environ, LOG) is None
+    assert create_tracer(environ, LOG) is None
 
 
 def test_an_endpoint_without_the_otel_extra_is_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
-    assert spans_of({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}, LOG) is None
+    assert create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}, LOG) is None
     assert "cronstable[otel]" in caplog.text

@@ -132,7 +132,7 @@ def test_a_broken_plugin_is_listed_with_the_cause_and_breaks_nothing_else(
     plugins = load()
     assert cause in error(plugins, "bad")
     assert "redis" in plugins.election_backends
-    (warning,) = [line for line in plugins.warnings() if "bad" in line]
+    (warning,) = [line for line in plugins.list_warnings() if "bad" in line]
     assert warning.startswith("plugin bad (acme-bad 0.9) cannot be used: ")
 
 
@@ -253,7 +253,7 @@ def test_disabled_plugins_are_listed_and_provide_nothing(install: Install) -> No
     plugins = load({"CRONSTABLE_DISABLED_PLUGINS": " acme-redis , ,ghost"})
     one = health(plugins, "acme-redis")
     assert (one.ok, one.disabled, one.error) == (False, True, None)
-    assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which no installed plugin is called" in plugins.warnings()
+    assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which no installed plugin is called" in plugins.list_warnings()
 
 
 def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> None:
@@ -316,14 +316,14 @@ def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install: Install,
 
 def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install: Install) -> None:
     install("acme-redis", backend("redis") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
-    assert load().why_missing("election backend", "redis") == (
+    assert load().explain_missing("election backend", "redis") == (
         "plugin acme-redis (acme-redis 1.0) provides it but cannot be used: ZeroDivisionError: division by zero"
     )
 
 
 def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install: Install) -> None:
     install("acme-redis", "import acme_absent")
-    assert load().why_missing("election backend", "redis") == (
+    assert load().explain_missing("election backend", "redis") == (
         "it may come from a plugin that cannot be used: "
         "acme-redis (acme-redis 1.0): ModuleNotFoundError: No module named 'acme_absent'"
     )
@@ -339,7 +339,7 @@ def known_kv(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_backend_is_explained_by_its_broken_distribution(install: Install) -> None:
     install("cronstable-kv", "import acme_absent", name="kv", version="2.3")
-    assert load().why_missing("election backend", "kv") == (
+    assert load().explain_missing("election backend", "kv") == (
         "plugin kv (cronstable-kv 2.3) provides it but cannot be used: "
         "ModuleNotFoundError: No module named 'acme_absent'"
     )
@@ -348,21 +348,21 @@ def test_a_known_backend_is_explained_by_its_broken_distribution(install: Instal
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_backend_that_is_not_installed_is_explained_by_an_install_line(install: Install) -> None:
     install("acme-redis", "import acme_absent")
-    assert load().why_missing("election backend", "kv") == (
+    assert load().explain_missing("election backend", "kv") == (
         "cronstable-kv provides it; install it with: pip install cronstable cronstable-kv"
     )
 
 
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_key_that_is_not_installed_is_explained_by_an_install_line() -> None:
-    explained = load().why_missing(KEY, "cluster.kvKey")
+    explained = load().explain_missing(KEY, "cluster.kvKey")
     assert explained == "cronstable-kv provides it; install it with: pip install cronstable cronstable-kv"
 
 
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_backend_that_is_disabled_is_explained_by_the_variable(install: Install) -> None:
     install("cronstable-kv", "VALUE = 1", name="kv")
-    assert load({"CRONSTABLE_DISABLED_PLUGINS": "kv"}).why_missing("election backend", "kv") == (
+    assert load({"CRONSTABLE_DISABLED_PLUGINS": "kv"}).explain_missing("election backend", "kv") == (
         "plugin kv (cronstable-kv 1.0) provides it but is disabled by CRONSTABLE_DISABLED_PLUGINS"
     )
 
@@ -370,7 +370,7 @@ def test_a_known_backend_that_is_disabled_is_explained_by_the_variable(install: 
 def test_an_unknown_backend_may_come_from_a_disabled_plugin(install: Install) -> None:
     install("acme-redis", "VALUE = 1")
     install("acme-b", "VALUE = 1")
-    assert load({"CRONSTABLE_DISABLED_PLUGINS": "acme-redis,acme-b"}).why_missing("election backend", "redis") == (
+    assert load({"CRONSTABLE_DISABLED_PLUGINS": "acme-redis,acme-b"}).explain_missing("election backend", "redis") == (
         "it may come from a plugin that CRONSTABLE_DISABLED_PLUGINS disables: "
         "acme-b (acme-b 1.0) and acme-redis (acme-redis 1.0)"
     )
@@ -378,7 +378,7 @@ def test_an_unknown_backend_may_come_from_a_disabled_plugin(install: Install) ->
 
 def test_an_unknown_backend_has_no_explanation() -> None:
     nobody = Plugins({}, {}, {}, {}, {}, (), ())
-    assert nobody.why_missing("election backend", "redis") is None
+    assert nobody.explain_missing("election backend", "redis") is None
 
 
 def provided_by(module: str) -> Provided[str]:

@@ -15,7 +15,7 @@ from jsonschema.exceptions import SchemaError
 
 from cronstable.config.schema import compose
 from cronstable.plugin.manager import load_plugins
-from cronstable.plugin.quick_check import is_surely_a_schema, surely_valid
+from cronstable.plugin.quick_check import is_surely_a_schema, is_surely_valid
 
 _NAMES = st.sampled_from(["a", "b", "c"])
 _NUMBERS = st.one_of(st.integers(-3, 3), st.sampled_from([-0.5, 1.0, 2.5]))
@@ -75,7 +75,7 @@ def test_jsonschema_agrees_with_accepted_schemas(schema: object) -> None:
 @given(SCHEMAS, _VALUES)
 def test_jsonschema_agrees_with_accepted_values(schema: object, value: object) -> None:
     if _is_schema(schema):
-        assert not surely_valid(value, schema) or Draft202012Validator(schema).is_valid(value)  # type: ignore[arg-type]
+        assert not is_surely_valid(value, schema) or Draft202012Validator(schema).is_valid(value)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_jsonschema_agrees_with_accepted_values(schema: object, value: object) -
 )
 def test_ordinary_values_are_accepted(value: object, schema: object) -> None:
     assert is_surely_a_schema(schema)
-    assert surely_valid(value, schema)
+    assert is_surely_valid(value, schema)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_ordinary_values_are_accepted(value: object, schema: object) -> None:
     ],
 )
 def test_invalid_and_unusual_values_are_left_to_jsonschema(value: object, schema: object) -> None:
-    assert not surely_valid(value, schema)
+    assert not is_surely_valid(value, schema)
 
 
 def test_all_installed_schemas_pass_the_quick_check() -> None:

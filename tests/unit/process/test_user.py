@@ -8,7 +8,7 @@ import pwd
 
 import pytest
 
-from cronstable.process.user import IdentityError, ProcessUser, resolve_identity
+from cronstable.process.user import ProcessUser, UserSwitchError, resolve_process_user
 
 ANNA = pwd.struct_passwd(("anna", "x", 1001, 100, "", "/home/anna", "/bin/sh"))
 
@@ -45,7 +45,7 @@ HOME = (("HOME", "/home/anna"), ("LOGNAME", "anna"), ("USER", "anna"))
     ],
 )
 def test_names_resolve_to_ids(user: str | int | None, group: str | int | None, expected: ProcessUser) -> None:
-    assert resolve_identity(user, group, effective_uid=0) == expected
+    assert resolve_process_user(user, group, effective_uid=0) == expected
 
 
 @pytest.mark.parametrize(
@@ -58,13 +58,13 @@ def test_names_resolve_to_ids(user: str | int | None, group: str | int | None, e
     ],
 )
 def test_unknown_user_or_group_is_rejected(user: str | int | None, group: str | None, words: str) -> None:
-    with pytest.raises(IdentityError, match=words):
-        resolve_identity(user, group, effective_uid=0)
+    with pytest.raises(UserSwitchError, match=words):
+        resolve_process_user(user, group, effective_uid=0)
 
 
 def test_only_root_can_switch_user() -> None:
-    with pytest.raises(IdentityError, match="only root may switch, and the daemon runs as uid 1001"):
-        resolve_identity("anna", None, effective_uid=1001)
+    with pytest.raises(UserSwitchError, match="only root may switch, and the daemon runs as uid 1001"):
+        resolve_process_user("anna", None, effective_uid=1001)
 
 
 def test_account_database_error_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,5 +72,5 @@ def test_account_database_error_is_reported(monkeypatch: pytest.MonkeyPatch) -> 
         raise OSError(5, "Input/output error")
 
     monkeypatch.setattr(pwd, "getpwnam", fail)
-    with pytest.raises(IdentityError, match="cannot be read: Input/output error"):
-        resolve_identity("anna", None, effective_uid=0)
+    with pytest.raises(UserSwitchError, match="cannot be read: Input/output error"):
+        resolve_process_user("anna", None, effective_uid=0)

@@ -58,7 +58,7 @@ class FakeStateClient:
     def shared(self) -> bool:
         return self._shared
 
-    async def opened(self, after: int = 0) -> int:
+    async def wait_open(self, after: int = 0) -> int:
         return 1
 
     def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> None:
@@ -69,7 +69,7 @@ class FakeStateClient:
     def flush(self) -> None:
         """Apply the writes that were queued during an outage."""
         for stream, raw in self._waiting:
-            self._store.contents.streams.setdefault(stream, {})[self._store.contents.number()] = raw
+            self._store.contents.streams.setdefault(stream, {})[self._store.contents.allocate_id()] = raw
         self._waiting.clear()
 
     async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
@@ -236,12 +236,12 @@ class Node:
         return self.fleet.boot_id
 
     def _remember(self, record: RunRecord) -> None:
-        row = records.run_row(record, self.name)
+        row = records.encode_run(record, self.name)
         self.client.write(WriteKind.RUN_RECORD, f"runs/{record.key.job}", row)
 
     async def _last(self, job: str) -> Sequence[RunRecord] | None:
         rows = await self.client.read(f"runs/{job}")
-        return None if rows is None else [run for row in rows if (run := records.run_of(job, row)) is not None]
+        return None if rows is None else [run for row in rows if (run := records.decode_run(job, row)) is not None]
 
     async def _execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
@@ -512,7 +512,7 @@ def test_a_former_owner_hands_over_its_retries_without_a_history_row() -> None:
         assert nodes["a"].logged("retry 1 is handed over")
         nodes["b"].scan.wake()
         await sleep_until(65)
-        outcomes = [record.outcome for record in nodes["a"].launcher.history()["job"]]
+        outcomes = [record.outcome for record in nodes["a"].launcher.get_history()["job"]]
         assert outcomes == [Outcome.FAILURE]
 
     fleet = play(script)
@@ -566,7 +566,7 @@ class _FullClaims:
     retries: Retries
 
     def retry(self, job: Job, scheduled_at: int, attempt: int, first_run_id: str) -> bool:
-        self.retries.refused(job.name)
+        self.retries.on_claim_refused(job.name)
         return True
 
     def forget_retries(self, job: str) -> None:
@@ -593,7 +593,7 @@ class _AlreadyClaimed:
 
     def retry(self, job: Job, scheduled_at: int, attempt: int, first_run_id: str) -> bool:
         if attempt == 1:
-            self.retries.spent(job.name)
+            self.retries.on_already_claimed(job.name)
         return attempt == 1
 
     def forget_retries(self, job: str) -> None:

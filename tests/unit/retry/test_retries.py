@@ -21,7 +21,7 @@ from cronstable.daemon.commands import Commands
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import DecisionRing, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions
-from cronstable.model.occurrence import occurrence_env
+from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, Trigger
 from cronstable.plugin.contract.commands import Actor, CancelRun, Done, Pause, Refused, StartRun
 from cronstable.retry.retries import Retries
@@ -62,10 +62,10 @@ class Ids:
 class Reports:
     reported: list[tuple[str, Outcome, bool]] = field(default_factory=list)
 
-    def run_over(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
+    def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         self.reported.append((job.name, record.outcome, will_retry))
 
-    def gave_up(self, job: Job, record: RunRecord) -> None:
+    def report_permanent_failure(self, job: Job, record: RunRecord) -> None:
         self.reported.append((job.name, record.outcome, False))
 
     @property
@@ -142,7 +142,7 @@ class World:
 
     def load(self, *jobs: Job) -> None:
         self.scheduler.load(jobs)
-        self.retries.reloaded()
+        self.retries.drop_changed_jobs()
 
     async def run(self, seconds: float, during: Callable[[], Awaitable[object]] | None = None) -> None:
         async def script() -> None:
@@ -257,7 +257,7 @@ def test_a_run_with_a_deferred_end_is_not_cancelled() -> None:
 
 def test_all_attempts_are_one_occurrence() -> None:
     world = play(100)
-    names = {occurrence_env(r.key, "n", "d", False)["CRONSTABLE_OCCURRENCE_ID"] for _, r in world.requests}
+    names = {build_occurrence_env(r.key, "n", "d", False)["CRONSTABLE_OCCURRENCE_ID"] for _, r in world.requests}
     assert len(names) == 1
     assert len({r.key.run_id for _, r in world.requests}) == 4
     assert {r.key.trigger for _, r in world.requests[1:]} == {Trigger.RETRY}
@@ -269,7 +269,7 @@ def test_all_attempts_of_a_manual_run_are_one_occurrence_too() -> None:
 
     world = play(100, script, job("0 0 1 1 *"))
     env = [
-        occurrence_env(r.key, "n", "d", False, first_run_id=r.first_run_id)["CRONSTABLE_OCCURRENCE_ID"]
+        build_occurrence_env(r.key, "n", "d", False, first_run_id=r.first_run_id)["CRONSTABLE_OCCURRENCE_ID"]
         for _, r in world.requests
     ]
     assert len(env) == 4
@@ -345,7 +345,7 @@ def test_ownership_that_moved_abandons_the_attempt_with_a_warning_and_a_row() ->
     world = play(30, script)
     assert world.starts == [(0.0, 0)]
     assert world.lines(logging.WARNING, "abandoned") == 1
-    last = world.launcher.history()["a"][-1]
+    last = world.launcher.get_history()["a"][-1]
     assert (last.outcome, last.key.attempt) == (Outcome.CANCELLED, 1)
     assert world.reports.permanent == 0
     assert world.retries.pending == {}
@@ -490,7 +490,7 @@ def test_a_queued_run_starts_when_the_one_ahead_is_over_and_one_waits_at_most() 
     assert world.most_living == 1
     assert world.starts == [(0.0, 0), (150.0, 0), (300.0, 0)]
     assert [r.key.scheduled_at for _, r in world.requests] == [NOON, NOON + 60, NOON + 180]
-    skipped = [r.skip_reason for r in world.launcher.history()["a"] if r.outcome is Outcome.SKIPPED]
+    skipped = [r.skip_reason for r in world.launcher.get_history()["a"] if r.outcome is Outcome.SKIPPED]
     assert skipped == ["queue-full"]
     record = world.launcher.decisions.get("a", NOON + 60)
     assert record is not None
@@ -518,7 +518,7 @@ def test_cancelling_takes_a_queued_run_out_of_the_queue() -> None:
         assert await world.commands.do(CancelRun("a"), OPERATOR) == Done(2)
 
     world = play(100, script, job("0 0 1 1 *", retries=0, concurrency_policy=QUEUE), lasts=10.0)
-    assert world.launcher.busy == 0
+    assert world.launcher.active_count == 0
 
 
 @pytest.mark.parametrize("edit", [[], [job("0 0 1 1 *", enabled=False)]], ids=["removed", "disabled"])
@@ -540,7 +540,7 @@ def test_a_stop_takes_the_waiting_run_out_of_the_queue() -> None:
     world = play(400, script, job("0,1 12 * * *", retries=0, concurrency_policy=QUEUE), lasts=100.0)
     assert world.starts == [(0.0, 0)]
     assert world.launcher.queued == frozenset()
-    assert world.launcher.history()["a"][-1].skip_reason == "stopping"
+    assert world.launcher.get_history()["a"][-1].skip_reason == "stopping"
 
 
 def test_a_command_that_cannot_be_launched_is_tried_again_like_any_failure() -> None:

@@ -13,12 +13,12 @@ def test_a_flush_runs_callbacks_in_order_and_stops_deferring() -> None:
     backlog, done = DeferredEnds(), list[str]()
     backlog.hold()
     for job, what in (("a", "a1"), ("b", "b1"), ("a", "a2")):
-        backlog.do(job, partial(done.append, what))
+        backlog.submit(job, partial(done.append, what))
     assert done == []
-    backlog.settle("a")
+    backlog.flush("a")
     assert done == ["a1", "a2"]
     backlog.release()
-    backlog.do("a", lambda: done.append("a3"))
+    backlog.submit("a", lambda: done.append("a3"))
     assert done == ["a1", "a2", "b1", "a3"]
 
 
@@ -30,8 +30,8 @@ def test_a_failing_callback_does_not_affect_the_others() -> None:
 
     backlog.hold()
     for work in (breaks, lambda: done.append("second")):
-        backlog.do("a", work)
+        backlog.submit("a", work)
     with pytest.raises(RuntimeError, match="broken"):
-        backlog.settle("a")
+        backlog.flush("a")
     backlog.release()
     assert done == ["second"]

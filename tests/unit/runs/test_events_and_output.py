@@ -17,7 +17,7 @@ from cronstable.runs.recent_output import (
     LONGEST_LINE,
     RecentOutput,
 )
-from cronstable.system.event_bus import BACKLOG, EventBus
+from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT, EventBus
 
 pytestmark = pytest.mark.anyio
 
@@ -54,17 +54,17 @@ async def test_a_slow_subscriber_loses_the_oldest_and_that_is_logged(caplog: pyt
     async def read() -> None:
         async for event in events:
             seen.append(event.at if isinstance(event, QuorumChanged) else -1.0)
-            if event == quorum(BACKLOG + 10):
+            if event == quorum(SUBSCRIBER_QUEUE_LIMIT + 10):
                 break
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(read)
         await anyio.lowlevel.checkpoint()
-        for n in range(BACKLOG + 10):
+        for n in range(SUBSCRIBER_QUEUE_LIMIT + 10):
             bus.emit(quorum(n))
-        while len(seen) < BACKLOG:
+        while len(seen) < SUBSCRIBER_QUEUE_LIMIT:
             await anyio.lowlevel.checkpoint()
-        bus.emit(quorum(BACKLOG + 10))
+        bus.emit(quorum(SUBSCRIBER_QUEUE_LIMIT + 10))
     assert seen[0] == 10
     assert "10 events dropped" in caplog.text
 

@@ -91,7 +91,7 @@ def play(*listeners: RecordingObserver, spawned: bool = False) -> Launcher:
         async with tasks:
             for name in ("bad", "good"):
                 launcher.start(job(name), GO, scheduled_at=None, trigger=Trigger.MANUAL, recheck=lambda: GO)
-            await launcher.idle()
+            await launcher.wait_idle()
         return launcher
 
     return run_virtual(scenario)
@@ -101,14 +101,14 @@ def play(*listeners: RecordingObserver, spawned: bool = False) -> Launcher:
 def test_an_internal_error_fails_only_its_run(caplog: pytest.LogCaptureFixture, *, spawned: bool) -> None:
     received = RecordingObserver()
     launcher = play(received, spawned=spawned)
-    (bad,) = launcher.history()["bad"]
-    (good,) = launcher.history()["good"]
+    (bad,) = launcher.get_history()["bad"]
+    (good,) = launcher.get_history()["good"]
     assert (bad.outcome, bad.exit_code) == (Outcome.UNKNOWN, None)
     assert bad.fail_reason == "internal error in cronstable: ZeroDivisionError"
     assert bad.duration == (5.0 if spawned else None)
     assert good.outcome is Outcome.SUCCESS
     assert [record.key.job for record in received.records] == ["bad", "good"]
-    assert launcher.busy == 0
+    assert launcher.active_count == 0
     (logged,) = [record for record in caplog.records if record.exc_info]
     assert "job bad: the run failed with an internal error" in logged.getMessage()
 
@@ -116,7 +116,7 @@ def test_an_internal_error_fails_only_its_run(caplog: pytest.LogCaptureFixture, 
 def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(caplog: pytest.LogCaptureFixture) -> None:
     received = RecordingObserver()
     launcher = play(RecordingObserver(breaks=True), received, spawned=True)
-    assert [run.outcome for run in launcher.history()["good"]] == [Outcome.SUCCESS]
+    assert [run.outcome for run in launcher.get_history()["good"]] == [Outcome.SUCCESS]
     assert received.starts == ["bad", "good"]
     assert [record.key.job for record in received.records] == ["bad", "good"]
     assert sum("a run observer failed" in record.getMessage() for record in caplog.records) == 4
@@ -124,5 +124,5 @@ def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(caplo
 
 def test_an_internal_error_does_not_block_the_next_run() -> None:
     launcher = play()
-    assert launcher.busy == 0
-    assert launcher.live() == {}
+    assert launcher.active_count == 0
+    assert launcher.get_live_runs() == {}

@@ -19,7 +19,7 @@ from cronstable.model.decision import Decision
 from cronstable.model.job import ClusterPolicy, Job, JobOptions
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.runs.lease_guard import LeaseGuard
-from cronstable.runs.rules.lease_loss import MARGIN
+from cronstable.runs.rules.lease_loss import KILL_MARGIN
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 TERM = 14.0
@@ -136,7 +136,7 @@ def test_a_run_to_be_killed_is_killed_before_the_deadline() -> None:
 
     world = play(scenario)
     (ended,) = world.endings
-    assert ended.at == pytest.approx(world.deadline - MARGIN)
+    assert ended.at == pytest.approx(world.deadline - KILL_MARGIN)
     assert ended.grace == 0
 
 
@@ -147,7 +147,7 @@ def test_a_terminated_run_also_ends_by_the_deadline(kill_timeout: float, notice:
         await anyio.sleep(60)
 
     world = play(scenario)
-    gone_by = world.deadline - MARGIN
+    gone_by = world.deadline - KILL_MARGIN
     (ended,) = world.endings
     assert ended.at == pytest.approx(gone_by - notice)
     assert ended.grace == pytest.approx(notice)
@@ -156,7 +156,7 @@ def test_a_terminated_run_also_ends_by_the_deadline(kill_timeout: float, notice:
 def test_a_late_renewal_spares_the_run() -> None:
     async def scenario(world: World) -> None:
         world.start("term")
-        await anyio.sleep(TERM * 2 / 3 - MARGIN - 0.01)
+        await anyio.sleep(TERM * 2 / 3 - KILL_MARGIN - 0.01)
         world.renew()
         await anyio.sleep(TERM / 3 + 1)
 
@@ -174,7 +174,7 @@ def test_a_lease_taken_by_another_node_ends_the_run_immediately(mode: str) -> No
     world = play(scenario)
     (ended,) = world.endings
     assert ended.at == pytest.approx(world.born + 3)
-    assert ended.grace == pytest.approx(0 if mode == "kill" else TERM - 3 - MARGIN)
+    assert ended.grace == pytest.approx(0 if mode == "kill" else TERM - 3 - KILL_MARGIN)
 
 
 @pytest.mark.parametrize(
@@ -227,7 +227,7 @@ def test_a_view_exception_does_not_extend_the_deadline() -> None:
         await anyio.sleep(60)
 
     world = play(scenario)
-    assert [e.at for e in world.endings] == [pytest.approx(world.deadline - MARGIN)]
+    assert [e.at for e in world.endings] == [pytest.approx(world.deadline - KILL_MARGIN)]
 
 
 def test_an_election_that_was_taken_out_of_the_configuration_ends_nothing() -> None:

@@ -18,7 +18,7 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
 from cronstable.runs.capture import LineBatch
-from cronstable.runs.runner import HURRIED_KILL, Cancellation, RunRequest, RunTools, run_job
+from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest, RunTools, run_job
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 T = TypeVar("T")
@@ -78,7 +78,7 @@ class FakeProcess:
         self._ended = anyio.Event()
         self._output_ended = anyio.Event()
 
-    async def started(self) -> None:
+    async def wait_started(self) -> None:
         if self.refusal is not None:
             self._ended.set()
             raise SpawnFailed(self.refusal)
@@ -116,7 +116,7 @@ class FakeProcess:
         if signum == signal.SIGKILL:
             self.survivors_until = 0.0
 
-    def group_alive(self) -> bool:
+    def is_group_alive(self) -> bool:
         return not self._ended.is_set() or self.clock.now().boot - self.began < self.survivors_until
 
     def renice(self, nice: int) -> None:
@@ -263,7 +263,7 @@ def test_hurry_cuts_the_kill_timeout_short() -> None:
             await stage.clock.sleep(2)
             stage.cancellation.request("stopping")
             await stage.clock.sleep(5)
-            stage.cancellation.request("told twice", grace=HURRIED_KILL)
+            stage.cancellation.request("told twice", grace=FORCED_KILL_GRACE)
 
         record = await stage.run_beside(cancel)
         return record.duration

@@ -102,7 +102,7 @@ class Daemon:
     def view(self) -> None:
         return None
 
-    def paused(self, job: Job) -> Decision | None:
+    def check_pause(self, job: Job) -> Decision | None:
         return Decision(Verdict.SKIP, Reason.PAUSED) if job.name in self.pauses else None
 
     def decide(self, job: Job) -> Decision:

@@ -82,7 +82,7 @@ class Claimer:
         self.refusal: Decision | None = None
         self.asked: list[int] = []
 
-    def owns(self, job: Job) -> bool:
+    def needs_claim(self, job: Job) -> bool:
         return self.claims
 
     def catch_up(self, job: Job, at: int, over: Callable[[Decision | None], None]) -> bool:
@@ -127,7 +127,7 @@ class World:
         )
         cluster: Any = self.cluster
         self.scheduler = Scheduler(
-            after_success=lambda job: self.history.after_success(job),
+            after_success=lambda job: self.history.check_last_succeeded(job),
             paused_since=lambda job, at: self.pauses.paused_since(job, at),
             clock=self.clock,
             cluster=cluster,
@@ -178,7 +178,7 @@ class World:
         return [at for job, at, trigger in self.runs if trigger is Trigger.SCHEDULE and job == name]
 
     def reasons(self, name: str = "a") -> list[Reason]:
-        return [one.decision.reason for one in self.launcher.decisions.for_job(name)]
+        return [one.decision.reason for one in self.launcher.decisions.iter_job(name)]
 
     def lead(self, is_leader: bool = True) -> None:
         self.cluster.elects = True
@@ -216,7 +216,7 @@ def live(
             tasks.start_soon(world.client.run)
             tasks.start_soon(world.history.run)
             tasks.start_soon(world.pauses.run)
-            await world.client.settled(5)
+            await world.client.wait_first_open(5)
             with anyio.move_on_after(1):
                 await world.pauses.wait_restored()
             with anyio.move_on_after(1):
@@ -237,7 +237,7 @@ async def _await(this: Awaitable[None]) -> None:
 
 def checkpoint(contents: Contents, stream: str = "catchup/a") -> Checkpoint | None:
     newest = contents.streams[stream][max(contents.streams[stream])]
-    return Checkpoint.of(decode(newest) or {})
+    return Checkpoint.decode(decode(newest) or {})
 
 
 GIVEN = (
@@ -361,8 +361,8 @@ def test_pause_and_resume_survive_a_restart() -> None:
     world = live(contents, [one], NOON + 200, 80)
     assert world.scheduler.pauses == {}
     assert world.on_time() == [NOON + 240]
-    assert world.scheduler.paused_at(one, NOON + 60)
-    assert not world.scheduler.paused_at(one, NOON + 240)
+    assert world.scheduler.is_paused_at(one, NOON + 60)
+    assert not world.scheduler.is_paused_at(one, NOON + 240)
 
 
 def test_a_pause_applies_to_all_nodes_that_share_the_store() -> None:
@@ -376,7 +376,7 @@ def test_a_pause_applies_to_all_nodes_that_share_the_store() -> None:
         there.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(there.client.run)
-            await there.client.settled(5)
+            await there.client.wait_first_open(5)
             await there.commands.do(Pause("a", NOON + 7200), OPERATOR)
             await there.client.flush()
             tasks.cancel_scope.cancel()
@@ -397,7 +397,7 @@ def test_pauses_and_resumes_keep_their_order_despite_clock_skew(ahead: int) -> N
         other.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(other.client.run)
-            await other.client.settled(5)
+            await other.client.wait_first_open(5)
             await other.commands.do(command, OPERATOR)
             await other.client.flush()
             tasks.cancel_scope.cancel()

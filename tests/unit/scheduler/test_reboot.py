@@ -68,7 +68,7 @@ class World:
     def view(self) -> ClusterView:
         return ClusterView("fake", "n", "v1:0", quorate=self.quorate)
 
-    def paused(self, job: Job) -> None:
+    def check_pause(self, job: Job) -> None:
         return None
 
     def decide(self, job: Job) -> Decision:

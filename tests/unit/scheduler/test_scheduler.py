@@ -174,7 +174,7 @@ def test_a_follower_skips_with_the_holder_as_evidence_and_without_a_row_of_histo
     assert (record.decision.verdict, record.decision.reason) == (Verdict.SKIP, Reason.NOT_LEADER)
     assert "node-b" in record.decision.evidence.values()
     assert record.provisional
-    assert not world.launcher.history()
+    assert not world.launcher.get_history()
 
 
 def test_leader_jobs_fail_closed_without_a_manager_and_every_node_jobs_run() -> None:
@@ -254,7 +254,7 @@ def test_a_paused_job_is_skipped_with_a_row_of_history_and_goes_on_afterwards() 
 
     world = run_virtual(scenario)
     assert world.offsets() == [("a", 60.0)]
-    rows = world.launcher.history()["a"]
+    rows = world.launcher.get_history()["a"]
     assert (rows[0].outcome, rows[0].skip_reason) == (Outcome.SKIPPED, "paused")
 
 
@@ -281,7 +281,7 @@ def test_replace_ends_the_old_run_before_the_new_one_starts() -> None:
 
     world = run_virtual(scenario)
     assert world.offsets() == [("a", 0.0), ("a", 60.0)]
-    assert world.launcher.history()["a"][0].outcome is Outcome.CANCELLED
+    assert world.launcher.get_history()["a"][0].outcome is Outcome.CANCELLED
 
 
 def test_a_clock_set_forward_two_hours_gives_no_burst_and_one_warning(caplog: pytest.LogCaptureFixture) -> None:
@@ -300,7 +300,7 @@ def test_a_clock_set_forward_two_hours_gives_no_burst_and_one_warning(caplog: py
     late = [at for _, at in world.offsets() if at > 1]
     assert late == [7260.0, 7320.0, 7380.0]
     assert "the wall clock was stepped by +7200.0 s" in caplog.text
-    rows = world.launcher.history()["a"]
+    rows = world.launcher.get_history()["a"]
     assert [r.skip_reason for r in rows if r.outcome is Outcome.SKIPPED] == ["late-resync"]
 
 
@@ -447,15 +447,15 @@ async def burst() -> tuple[World, list[str]]:
 def test_run_ends_are_deferred_during_a_burst() -> None:
     world, received = run_virtual(burst)
     assert received == ["start"] * 100 + ["end"] * 100
-    assert world.launcher.busy == 0
-    assert len(world.launcher.history()) == 100
+    assert world.launcher.active_count == 0
+    assert len(world.launcher.get_history()) == 100
 
 
 def test_a_slow_burst_flushes_deferred_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scheduler_module, "ENDS_WAIT", 0.0)
+    monkeypatch.setattr(scheduler_module, "MAX_END_DELAY", 0.0)
     world, received = run_virtual(burst)
     assert received.index("end") < received.count("start") == received.count("end") == 100
-    assert world.launcher.busy == 0
+    assert world.launcher.active_count == 0
 
 
 def test_a_jobs_deferred_end_is_reported_before_its_next_decision() -> None:
@@ -468,11 +468,11 @@ def test_a_jobs_deferred_end_is_reported_before_its_next_decision() -> None:
             for at in (NOON, NOON + 60):
                 world.scheduler.launch(forbids, Trigger.SCHEDULE, at)
                 await world.clock.sleep(1)
-            assert world.launcher.busy == 1
+            assert world.launcher.active_count == 1
             world.launcher.ends.release()
         return world
 
     world = run_virtual(scenario)
     assert [at for _, at, _ in world.starts] == [NOON, NOON + 60]
-    assert [run.outcome for run in world.launcher.history()["a"]] == [Outcome.SUCCESS, Outcome.SUCCESS]
-    assert world.launcher.busy == 0
+    assert [run.outcome for run in world.launcher.get_history()["a"]] == [Outcome.SUCCESS, Outcome.SUCCESS]
+    assert world.launcher.active_count == 0

@@ -167,7 +167,7 @@ def play(
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(world.client.run)
             if settled:
-                await world.client.settled(5.0)
+                await world.client.wait_first_open(5.0)
             await scenario(world)
             tasks.cancel_scope.cancel()
         return world
@@ -291,7 +291,7 @@ def test_startup_waits_for_a_hung_store_until_the_timeout() -> None:
     async def scenario(world: World) -> None:
         world.store.hung = True
         began = world.clock.now().boot
-        assert not await world.client.settled(5.0)
+        assert not await world.client.wait_first_open(5.0)
         assert world.clock.now().boot - began == pytest.approx(5.0)
 
     play(scenario, settled=False)
@@ -428,7 +428,7 @@ def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new
         await anyio.sleep(0.1)
         assert world.created == 1
         client.configure(policy(settings="elsewhere", fail_closed=True))
-        await client.opened(generation)
+        await client.wait_open(generation)
         assert old.of("runs/a") == [encode({"n": 1})]
         assert old.closed == 1
         assert client.fail_closed

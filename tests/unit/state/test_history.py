@@ -22,7 +22,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.lease import StoreUnavailable
-from cronstable.model.redaction import MASK, is_secret_variable, looks_secret, redact, sources
+from cronstable.model.redaction import MASK, find_secret_sources, is_secret_variable, looks_secret, redact
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredRecord, StoreInfo
 from cronstable.plugin.descriptors import StateStoreBackend
@@ -31,8 +31,8 @@ from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
-from cronstable.state.output_archive import LONGEST, Archive, end_of
-from cronstable.state.rules.records import decode, encode, run_of, run_row, stream
+from cronstable.state.output_archive import MAX_ARCHIVED_BYTES, Archive, keep_tail
+from cronstable.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost, SeededIds, SeededRng
@@ -133,7 +133,7 @@ class World:
     async def once(self, job: Job, at: int | None = None) -> None:
         run = Decision(Verdict.RUN, Reason.NO_ELECTION)
         self.launcher.start(job, run, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=lambda: run)
-        await self.launcher.idle()
+        await self.launcher.wait_idle()
 
 
 def live(
@@ -153,7 +153,7 @@ def live(
         async with world.tasks as tasks:
             tasks.start_soon(world.client.run)
             tasks.start_soon(world.history.run)
-            await world.client.settled(5)
+            await world.client.wait_first_open(5)
             await scenario(world)
             await world.archive.finish()
             await world.client.finish()
@@ -172,7 +172,7 @@ def test_a_job_may_be_removed_while_the_history_of_another_one_is_read() -> None
         await world.clock.sleep(10)
         assert jobs == [first]
         await world.once(first, at=60)
-        assert [row.outcome for row in world.launcher.history()["first"]] == [Outcome.SUCCESS]
+        assert [row.outcome for row in world.launcher.get_history()["first"]] == [Outcome.SUCCESS]
 
     live(Contents(), jobs, scenario)
 
@@ -188,7 +188,7 @@ def test_runs_and_skips_survive_a_restart() -> None:
 
     async def after(world: World) -> None:
         await until(lambda: world.reported, within=10)
-        rows = world.launcher.history()["a"]
+        rows = world.launcher.get_history()["a"]
         assert [(r.key.scheduled_at, r.outcome, r.skip_reason, r.node) for r in rows] == [
             (60, Outcome.SUCCESS, None, "node-a"),
             (120, Outcome.SKIPPED, "paused", "node-a"),
@@ -212,26 +212,26 @@ def test_the_last_run_outlives_any_number_of_skips_and_a_restart() -> None:
         await world.once(one, at=60)
         for number in range(2, 42):
             world.launcher.record(one, 60 * number, Decision(Verdict.SKIP, Reason.PAUSED))
-        assert {row.outcome for row in world.launcher.history()["a"]} == {Outcome.SKIPPED}
-        last = world.launcher.last_runs()["a"]
+        assert {row.outcome for row in world.launcher.get_history()["a"]} == {Outcome.SKIPPED}
+        last = world.launcher.get_last_runs()["a"]
         assert (last.run.key.scheduled_at, last.failing) == (60, True)
-        assert world.launcher.last_runs() is world.launcher.last_runs()
+        assert world.launcher.get_last_runs() is world.launcher.get_last_runs()
 
     async def after(world: World) -> None:
         await until(lambda: world.reported, within=10)
-        last = world.launcher.last_runs()["a"]
+        last = world.launcher.get_last_runs()["a"]
         assert (last.run.key.scheduled_at, last.failing) == (60, True)
         await world.once(one, at=6000)
-        assert not world.launcher.last_runs()["a"].failing
+        assert not world.launcher.get_last_runs()["a"].failing
         world.launcher.forget({})
-        assert not world.launcher.last_runs()
+        assert not world.launcher.get_last_runs()
 
     live(contents, [one], before)
     live(contents, [one], after)
 
 
 def counted(world: World, job: str) -> int:
-    day = world.launcher.days().get(job)
+    day = world.launcher.get_daily_counts().get(job)
     return 0 if day is None else sum(sum(counts) for _, counts in day.quarters(world.clock.now().wall))
 
 
@@ -243,29 +243,29 @@ def test_daily_counts_include_evicted_and_restored_rows() -> None:
     async def before(world: World) -> None:
         for number in range(30):
             await world.once(one, at=60 * number)
-        assert (len(world.launcher.history()["a"]), counted(world, "a"), counted(world, "idle")) == (20, 30, 0)
-        assert "idle" not in world.launcher.days()
-        assert world.launcher.days() is world.launcher.days()
-        contents.streams[stream("runs", "a")]["9"] = encode(run_row(foreign, "node-b"))
+        assert (len(world.launcher.get_history()["a"]), counted(world, "a"), counted(world, "idle")) == (20, 30, 0)
+        assert "idle" not in world.launcher.get_daily_counts()
+        assert world.launcher.get_daily_counts() is world.launcher.get_daily_counts()
+        contents.streams[make_stream_name("runs", "a")]["9"] = encode(encode_run(foreign, "node-b"))
 
     async def after(world: World) -> None:
         begun = world.clock.now()
         await world.clock.sleep(1)
         await world.once(one, at=6000)
         await until(lambda: world.reported, within=10)
-        day = world.launcher.days()["a"]
+        day = world.launcher.get_daily_counts()["a"]
         assert day.since(world.clock.now()) < begun.wall
         assert counted(world, "a") in range(19, 22)  # 20 rows were read at most, and one ran since
         seen = counted(world, "a")
-        world.launcher.recall("a", [foreign])
-        world.launcher.recall("a", world.launcher.history()["a"])
+        world.launcher.merge_history("a", [foreign])
+        world.launcher.merge_history("a", world.launcher.get_history()["a"])
         assert counted(world, "a") == seen
         world.launcher.forget({})
-        assert not world.launcher.days()
+        assert not world.launcher.get_daily_counts()
         await world.clock.sleep(5)
         await world.once(one, at=6060)
         # The counts do not claim to cover discarded runs.
-        assert world.launcher.days()["a"].since(world.clock.now()) > begun.wall
+        assert world.launcher.get_daily_counts()["a"].since(world.clock.now()) > begun.wall
         assert counted(world, "a") == 1
 
     live(contents, [one, idle], before)
@@ -279,15 +279,15 @@ def test_more_rows_are_read_only_where_the_newest_ones_are_all_skips() -> None:
         rows = [RunRecord(RunKey("", one.name, n), Outcome.SKIPPED, None, None, n, None) for n in range(30)]
         rows.append(RunRecord(RunKey("r", one.name, 5), Outcome.SUCCESS, 0, 5.5, 5.5 if one is jobs[0] else 90.0, 1.0))
         rows.sort(key=lambda row: row.finished_at)
-        contents.streams[stream("runs", one.name)] = {
-            f"{n:09}": encode(run_row(row, "n")) for n, row in enumerate(rows)
+        contents.streams[make_stream_name("runs", one.name)] = {
+            f"{n:09}": encode(encode_run(row, "n")) for n, row in enumerate(rows)
         }
     reads: list[str] = []
 
     async def scenario(world: World) -> None:
         world.store.was_read = lambda stream: reads.append(stream)
         await until(lambda: len(world.reported) == 2, within=10)
-        assert {name: last.run.finished_at for name, last in world.launcher.last_runs().items()} == {
+        assert {name: last.run.finished_at for name, last in world.launcher.get_last_runs().items()} == {
             "skipped": 5.5,
             "ran": 90.0,
         }
@@ -302,8 +302,8 @@ def test_history_falls_back_to_memory_during_an_outage() -> None:
     async def scenario(world: World) -> None:
         await world.once(one, at=60)
         assert [r.key.scheduled_at for r in await world.history.runs("a", 10)] == [60]
-        assert await world.history.last("a") is None
-        assert world.launcher.history()["a"][0].node is None
+        assert await world.history.read_latest("a") is None
+        assert world.launcher.get_history()["a"][0].node is None
 
     live(Contents(), [one], scenario, down=True)
 
@@ -312,12 +312,12 @@ def test_the_history_of_ten_thousand_jobs_loads_in_the_background() -> None:
     contents = Contents()
     jobs = [job(f"job-{number}") for number in range(10_000)]
     for one in jobs:
-        row = run_row(RunRecord(RunKey(one.name, one.name, 60), Outcome.SUCCESS, 0, 60.0, 61.0, 1.0), "n")
-        contents.streams[stream("runs", one.name)] = {"1": encode(row)}
+        row = encode_run(RunRecord(RunKey(one.name, one.name, 60), Outcome.SUCCESS, 0, 60.0, 61.0, 1.0), "n")
+        contents.streams[make_stream_name("runs", one.name)] = {"1": encode(row)}
 
     async def scenario(world: World) -> None:
-        assert not world.launcher.history()
-        await until(lambda: len(world.launcher.history()) == 10_000, within=60)
+        assert not world.launcher.get_history()
+        await until(lambda: len(world.launcher.get_history()) == 10_000, within=60)
 
     live(contents, jobs, scenario)
 
@@ -328,16 +328,18 @@ def test_an_unreadable_row_is_omitted_and_blocks_no_other_history() -> None:
     gated = job("gated", onlyIfLastSucceeded=True)
     for one in (*jobs, gated):
         rows = [RunRecord(RunKey(f"r{n}", one.name, n), Outcome.SUCCESS, 0, n, n + 1.0, 1.0) for n in (60, 120)]
-        contents.streams[stream("runs", one.name)] = {str(n): encode(run_row(row, "n")) for n, row in enumerate(rows)}
+        contents.streams[make_stream_name("runs", one.name)] = {
+            str(n): encode(encode_run(row, "n")) for n, row in enumerate(rows)
+        }
 
     async def scenario(world: World) -> None:
-        await until(lambda: len(world.launcher.history()) == len(jobs), within=30)
-        assert {len(rows) for rows in world.launcher.history().values()} == {1}
+        await until(lambda: len(world.launcher.get_history()) == len(jobs), within=30)
+        assert {len(rows) for rows in world.launcher.get_history().values()} == {1}
         assert [row.key.scheduled_at for row in await world.history.runs("job-3", 10)] == [60]
         world.store.bad = False
         # The gate repeats the read instead of using an older row.
-        await until(lambda: "gated" in world.launcher.history(), within=30)
-        assert len(world.launcher.history()["gated"]) == 2
+        await until(lambda: "gated" in world.launcher.get_history(), within=30)
+        assert len(world.launcher.get_history()["gated"]) == 2
 
     live(contents, [gated, *jobs], scenario, bad=True)
 
@@ -415,11 +417,11 @@ def test_secrets_rotated_during_a_run_are_still_masked(tmp_path: Path, readable:
 
 
 def test_long_output_keeps_its_tail() -> None:
-    assert end_of("short") == "short"
-    text = end_of("x" * LONGEST + "the end")
+    assert keep_tail("short") == "short"
+    text = keep_tail("x" * MAX_ARCHIVED_BYTES + "the end")
     assert text.endswith("the end")
     assert "7 characters discarded" in text
-    assert len(encode({"text": end_of("\N{SNOWMAN}" * LONGEST)})) < LONGEST
+    assert len(encode({"text": keep_tail("\N{SNOWMAN}" * MAX_ARCHIVED_BYTES)})) < MAX_ARCHIVED_BYTES
 
 
 def test_secret_variable_names_are_recognised() -> None:
@@ -466,7 +468,7 @@ def test_sources_of_secrets_are_known_by_their_shape() -> None:
         "c": {"value": "v", "fromEnvVar": "E"},
         "env": [{"key": "k", "value": "v"}],
     }
-    assert list(sources(tree)) == [{"fromFile": "/x"}, {"value": "v", "fromEnvVar": "E"}]
+    assert list(find_secret_sources(tree)) == [{"fromFile": "/x"}, {"value": "v", "fromEnvVar": "E"}]
 
 
 def test_each_line_of_a_multiline_secret_is_masked() -> None:
@@ -496,9 +498,9 @@ ROWS = st.builds(
 
 @given(ROWS)
 def test_a_run_round_trips_without_its_output(record: RunRecord) -> None:
-    row = decode(encode(run_row(record, "node-a")))
+    row = decode(encode(encode_run(record, "node-a")))
     assert row is not None
-    assert run_of("a", row) == record
+    assert decode_run("a", row) == record
 
 
 KEYS = st.sampled_from(["outcome", "finishedAt", "trigger", "attempt", "exitCode"])
@@ -507,7 +509,7 @@ KEYS = st.sampled_from(["outcome", "finishedAt", "trigger", "attempt", "exitCode
 @given(st.dictionaries(KEYS, st.none() | st.booleans() | st.text() | st.just([]) | st.just("success")))
 def test_an_invalid_row_decodes_to_none(row: dict[str, Any]) -> None:
     # A time of the wrong type makes the row invalid.
-    assert run_of("a", row) is None
+    assert decode_run("a", row) is None
 
 
 @given(st.lists(ROWS, max_size=8), st.lists(ROWS, max_size=8), st.integers(0, 6))
@@ -528,12 +530,12 @@ def test_a_known_outcome_replaces_an_unknown_one() -> None:
     guessed = RunRecord(key, Outcome.UNKNOWN, None, 60.0, 70.0, None, node="node-a")
     ended = RunRecord(key, Outcome.SUCCESS, 0, 60.0, 90.0, 30.0, node="node-a")
     assert merge_rows(20, [guessed], [ended]) == merge_rows(20, [ended], [guessed]) == (ended,)
-    assert run_row(guessed, "node-b")["node"] == "node-a"
+    assert encode_run(guessed, "node-b")["node"] == "node-a"
 
 
 def test_stream_names_are_valid_and_unique_per_job() -> None:
     names = ["a", "a/b", "/", "//", "/a", "a/", "x" * 600, "x" * 601, "etc/cron.d/x:3"]
-    streams = [stream("runs", name) for name in names]
+    streams = [make_stream_name("runs", name) for name in names]
     assert len(set(streams)) == len(names)
     assert all(len(one) <= 512 and all(one.split("/")) for one in streams)
     assert streams[0] == "runs/a"

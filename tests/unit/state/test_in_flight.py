@@ -32,8 +32,8 @@ from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
-from cronstable.state.in_flight import InFlight, unfinished
-from cronstable.state.rules.records import decode, run_of
+from cronstable.state.in_flight import InFlight, find_open_runs
+from cronstable.state.rules.records import decode, decode_run
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost, SeededIds, SeededRng
@@ -59,7 +59,7 @@ class Machine:
         self.marks[pid] = f"{self.boot}:{pid}0"
         return pid
 
-    def mark(self, pid: int) -> str | None:
+    def identify(self, pid: int) -> str | None:
         return self.marks.get(pid)
 
     def signal_group(self, pid: int, number: int) -> None:
@@ -69,7 +69,7 @@ class Machine:
         if number == 9:
             self.children.discard(pid)
 
-    def group_lives(self, pid: int) -> bool:
+    def is_group_alive(self, pid: int) -> bool:
         return pid in self.marks or pid in self.children
 
 
@@ -161,7 +161,7 @@ class World:
         return self.launcher.start(job, RUN, scheduled_at=at, trigger=Trigger.SCHEDULE, recheck=lambda: RUN)
 
     def outcomes(self, name: str = "a") -> list[Outcome]:
-        return [row.outcome for row in self.launcher.history().get(name, ())]
+        return [row.outcome for row in self.launcher.get_history().get(name, ())]
 
 
 def live(
@@ -210,7 +210,7 @@ def test_a_run_whose_process_is_gone_becomes_one_row_unknown_and_blocks_nothing(
         assert world.outcomes() == [Outcome.UNKNOWN]
         assert not world.inflight.survives("a")
         assert isinstance(world.start(one, 120), str)
-        await world.launcher.idle()
+        await world.launcher.wait_idle()
         await world.client.flush()
 
     live(contents, machine, [one], after)
@@ -218,7 +218,7 @@ def test_a_run_whose_process_is_gone_becomes_one_row_unknown_and_blocks_nothing(
 
     async def again(world: World) -> None:
         assert world.outcomes() == []
-        rows = [run_of("a", decode(raw) or {}) for raw in contents.streams["runs/a"].values()]
+        rows = [decode_run("a", decode(raw) or {}) for raw in contents.streams["runs/a"].values()]
         assert [row and row.outcome for row in rows] == [Outcome.UNKNOWN, Outcome.SUCCESS]
 
     live(contents, machine, [one], again)
@@ -259,15 +259,15 @@ def test_a_survivor_counts_for_forbid_until_it_is_gone() -> None:
 
     async def after(world: World) -> None:
         assert world.inflight.survives("a")
-        assert len(world.launcher.live()["a"]) == 1
+        assert len(world.launcher.get_live_runs()["a"]) == 1
         refused = world.start(one, 120)
         assert isinstance(refused, Decision)
         assert refused.reason is Reason.CONCURRENCY_FORBID
         machine.marks = {world.pid: machine.marks[world.pid]}
-        await until(lambda: not world.launcher.busy, within=5)
+        await until(lambda: not world.launcher.active_count, within=5)
         assert world.outcomes()[-1] is Outcome.UNKNOWN
         assert isinstance(world.start(one, 180), str)
-        await world.launcher.idle()
+        await world.launcher.wait_idle()
         await world.client.flush()
 
     live(contents, machine, [one], after)
@@ -280,8 +280,8 @@ def test_a_survivor_is_found_after_two_restarts_and_does_not_block_shutdown() ->
 
     async def stopped(world: World) -> None:
         world.inflight.release_adopted()
-        assert world.launcher.busy == 0
-        await world.launcher.idle()
+        assert world.launcher.active_count == 0
+        await world.launcher.wait_idle()
 
     live(contents, machine, [one], stopped)
 
@@ -299,7 +299,7 @@ def test_replace_ends_a_survivor_and_takes_its_place(deaf: bool) -> None:
 
     async def after(world: World) -> None:
         assert isinstance(world.start(one, 120), str)
-        await world.launcher.idle()
+        await world.launcher.wait_idle()
         assert world.outcomes() == [Outcome.CANCELLED, Outcome.SUCCESS]
 
     live(contents, machine, [one], after)
@@ -311,12 +311,12 @@ def test_ending_a_survivor_ends_its_children_and_respects_the_grace() -> None:
     live(contents, machine, [one], die_during_a_run)
 
     async def after(world: World) -> None:
-        (run,) = world.launcher.live()["a"]
+        (run,) = world.launcher.get_live_runs()["a"]
         machine.children.add(run.pid)
         since = world.clock.now().boot
         world.launcher.end("a", run.key.run_id, "the lease is lost", grace=2.0)
-        await until(lambda: not world.launcher.busy, within=10)
-        assert not machine.group_lives(run.pid)
+        await until(lambda: not world.launcher.active_count, within=10)
+        assert not machine.is_group_alive(run.pid)
         assert 2.0 <= world.clock.now().boot - since < 4.0
 
     live(contents, machine, [one], after)
@@ -329,12 +329,12 @@ def test_a_later_request_can_shorten_a_survivors_kill_grace() -> None:
     machine.deaf = True
 
     async def after(world: World) -> None:
-        (run,) = world.launcher.live()["a"]
+        (run,) = world.launcher.get_live_runs()["a"]
         since = world.clock.now().boot
         world.launcher.end("a", run.key.run_id, "cancelled")
         await until(lambda: bool(machine.signals), within=10)
         world.launcher.end("a", run.key.run_id, "the lease is lost", grace=0.0)
-        await until(lambda: not world.launcher.busy, within=10)
+        await until(lambda: not world.launcher.active_count, within=10)
         assert world.clock.now().boot - since < 4.0
 
     live(contents, machine, [one], after)
@@ -347,12 +347,12 @@ def test_the_lease_guard_is_notified_of_a_survivor_and_its_end() -> None:
     reported: list[str] = []
 
     async def after(world: World) -> None:
-        (run,) = world.launcher.live()["a"]
+        (run,) = world.launcher.get_live_runs()["a"]
         assert reported == [f"adopted {run.key.run_id}"]
         world.inflight.release_adopted(lambda run_id: run_id == run.key.run_id)
-        assert world.launcher.busy == 1
+        assert world.launcher.active_count == 1
         machine.marks = {world.pid: machine.marks[world.pid]}
-        await until(lambda: not world.launcher.busy, within=5)
+        await until(lambda: not world.launcher.active_count, within=5)
         assert reported[1:] == [f"gone {run.key.run_id}"]
 
     def listen(world: World) -> None:
@@ -455,7 +455,7 @@ def test_a_crash_before_the_closing_record_adds_no_second_row() -> None:
 
     async def before(world: World) -> None:
         world.start(one)
-        await world.launcher.idle()
+        await world.launcher.wait_idle()
         await world.client.flush()
 
     live(contents, machine, [one], before)
@@ -474,27 +474,27 @@ KEYS = st.sampled_from(["kind", "proc", "pid", "runId", "startedAt", "trigger", 
 
 @given(st.lists(st.dictionaries(KEYS, st.text() | st.integers() | st.just("open"))))
 def test_invalid_records_are_not_open_runs(records: list[dict[str, Any]]) -> None:
-    assert unfinished("a", records) == []
+    assert find_open_runs("a", records) == []
 
 
 def test_a_process_is_known_by_its_start_and_a_zombie_is_gone() -> None:
     table = ProcTable()
-    own = table.mark(os.getpid())
+    own = table.identify(os.getpid())
     assert own is not None
-    assert own == table.mark(os.getpid())
+    assert own == table.identify(os.getpid())
     child = subprocess.Popen(["sleep", "60"], start_new_session=True)
-    mark = table.mark(child.pid)
+    mark = table.identify(child.pid)
     assert mark is not None
     assert mark != own
-    assert table.group_lives(child.pid)
+    assert table.is_group_alive(child.pid)
     table.signal_group(child.pid, 9)
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert table.mark(child.pid) is None
+    assert table.identify(child.pid) is None
     child.wait()
-    assert table.mark(child.pid) is None
-    assert not table.group_lives(child.pid)
+    assert table.identify(child.pid) is None
+    assert not table.is_group_alive(child.pid)
     table.signal_group(child.pid, 9)
 
 
 def test_a_machine_without_proc_knows_no_processes(tmp_path: Path) -> None:
-    assert ProcTable(str(tmp_path)).mark(os.getpid()) is None
+    assert ProcTable(str(tmp_path)).identify(os.getpid()) is None

@@ -23,7 +23,7 @@ from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.state.client import StateClient
 from cronstable.state.garbage_collection import GarbageCollector
 from cronstable.state.node_records import Counters, Manifests
-from cronstable.state.rules.counters import PARTS, by_part, jobs_of, part_of, record
+from cronstable.state.rules.counters import SHARD_COUNT, decode_counters, encode_counters, find_shard, group_by_shard
 from cronstable.state.rules.records import WriteKind, decode, encode
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, SeededRng
@@ -146,9 +146,9 @@ TALLIES = st.builds(
 
 @given(st.dictionaries(st.text(), TALLIES, max_size=4))
 def test_counters_round_trip(jobs: dict[str, JobTally]) -> None:
-    data = decode(encode(record(jobs)))
+    data = decode(encode(encode_counters(jobs)))
     assert data is not None
-    assert jobs_of(data) == jobs
+    assert decode_counters(data) == jobs
 
 
 DAY = 86_400
@@ -198,12 +198,12 @@ KEYS = st.sampled_from(["success", "duration", "breaches", "cpu", "last_success"
 
 @given(st.dictionaries(st.text(), JUNK | st.dictionaries(KEYS, JUNK), max_size=3))
 def test_counts_that_cannot_be_read_are_left_out(jobs: dict[str, Any]) -> None:
-    assert set(jobs_of({"jobs": jobs})) <= set(jobs)
-    assert jobs_of({"jobs": 3}) == {}
+    assert set(decode_counters({"jobs": jobs})) <= set(jobs)
+    assert decode_counters({"jobs": 3}) == {}
 
 
 def test_jobs_are_spread_over_parts() -> None:
     names = [f"job-{number}" for number in range(1000)]
-    parts = by_part(names)
-    assert set(parts) == set(range(PARTS))
-    assert all(part_of(name) == part for part, found in parts.items() for name in found)
+    parts = group_by_shard(names)
+    assert set(parts) == set(range(SHARD_COUNT))
+    assert all(find_shard(name) == part for part, found in parts.items() for name in found)

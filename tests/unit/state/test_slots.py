@@ -84,7 +84,7 @@ class FakeStateClient:
 
     def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> None:
         streams = self._world.contents.streams.setdefault(stream, {})
-        streams[self._world.contents.number()] = records.encode(data)
+        streams[self._world.contents.allocate_id()] = records.encode(data)
 
     async def newest(self, stream: str) -> Newest | None:
         found = await self._store.read(stream, limit=1)
@@ -193,7 +193,7 @@ class Node:
 
     @property
     def outcomes(self) -> list[str]:
-        rows = self.launcher.history().get("job", ())
+        rows = self.launcher.get_history().get("job", ())
         return [row.skip_reason or row.outcome.value for row in rows]
 
 

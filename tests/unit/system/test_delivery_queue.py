@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from cronstable.system.delivery_queue import ABREAST, LIMIT, DeliveryQueue, Refusal
+from cronstable.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue, Refusal
 from cronstable.testing.clock import run_virtual
 
 
@@ -101,10 +101,10 @@ def test_a_burst_loses_no_delivery_and_opens_few_connections() -> None:
             for _ in ("start", "log", "success"):
                 bench.queue.submit(f"job{i}", delivery)
 
-    bench = play(script, limit=LIMIT)
+    bench = play(script, limit=QUEUE_LIMIT)
     assert len(bench.done) == 1500
     assert bench.queue.dropped == 0
-    assert max(at_once) == ABREAST
+    assert max(at_once) == MAX_CONCURRENT
 
 
 @pytest.mark.parametrize(

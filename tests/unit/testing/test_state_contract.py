@@ -72,7 +72,7 @@ class StateHarness:
 class Garbled(Lease):
     """An unreadable lease."""
 
-    def look(self) -> Unreadable:
+    def observe(self) -> Unreadable:
         return Unreadable("not a lease")
 
 
@@ -172,7 +172,7 @@ class Appends(MemoryStateStore):
 
 class NamesByClock(Appends):
     def next_name(self, stream: str) -> str:
-        return f"{self._clock.now().wall:020.6f}-{self.contents.number()}"
+        return f"{self._clock.now().wall:020.6f}-{self.contents.allocate_id()}"
 
 
 class NamesByCount(Appends):
@@ -189,21 +189,21 @@ class NamesAfterTheNewest(Appends):
 
 class NamesByHandle(Appends):
     def next_name(self, stream: str) -> str:
-        return f"{id(self):020d}-{self.contents.number()}"
+        return f"{id(self):020d}-{self.contents.allocate_id()}"
 
 
 class NamesWithoutPadding(Appends):
     """Record names are not zero-padded, so they sort wrongly as strings."""
 
     def next_name(self, stream: str) -> str:
-        return str(int(self.contents.number()))
+        return str(int(self.contents.allocate_id()))
 
 
 class NamesBeforeItWrites(MemoryStateStore):
     """A record's name is allocated before the write, so records can appear out of order."""
 
     async def append(self, stream: str, data: bytes) -> str:
-        name = self.contents.number()
+        name = self.contents.allocate_id()
         for _ in range(int(name) % 3):
             await anyio.lowlevel.checkpoint()
         records = {**self.contents.streams.get(stream, {}), name: data}
@@ -217,7 +217,7 @@ class LosesConcurrentAppends(MemoryStateStore):
     async def append(self, stream: str, data: bytes) -> str:
         records = dict(self.contents.streams.get(stream, {}))
         await anyio.lowlevel.checkpoint()
-        name = self.contents.number()
+        name = self.contents.allocate_id()
         self.contents.streams[stream] = {**records, name: data}
         return name
 
@@ -319,7 +319,7 @@ class ComparesThenWrites(MemoryStateStore):
         if not self._is(document, expect):
             return None
         await anyio.lowlevel.checkpoint()
-        current = self.contents.documents[document] = Document(data, self.contents.number())
+        current = self.contents.documents[document] = Document(data, self.contents.allocate_id())
         return current
 
 

@@ -15,11 +15,11 @@ class Family(Struct, frozen=True):
 
     name: str
     kind: Kind
-    about: str
+    description: str
     labels: tuple[str, ...] = ()
 
     @property
-    def shown(self) -> str:
+    def query_name(self) -> str:
         """The metric name as used in a Prometheus query."""
         return f"{self.name}_total" if self.kind == "counter" else self.name
 
@@ -110,5 +110,5 @@ PEERS: Final = _gauge("cluster_peers", "Peers by status, where nodes poll each o
 LEADER_CHANGES: Final = _counter("cluster_leader_transitions", "How often this node gained or lost leadership.")
 QUORUM_CHANGES: Final = _counter("cluster_quorum_transitions", "How often this node gained or lost quorum.")
 
-OF_JOBS: Final = tuple(family for family in _FAMILIES if "job_name" in family.labels)
-OF_NODE: Final = tuple(family for family in _FAMILIES if "job_name" not in family.labels)
+JOB_FAMILIES: Final = tuple(family for family in _FAMILIES if "job_name" in family.labels)
+NODE_FAMILIES: Final = tuple(family for family in _FAMILIES if "job_name" not in family.labels)

@@ -127,7 +127,7 @@ class _PageRenderer:
         metrics: dict[Family, Any] = {}
         for family, labels, value in samples:
             if family not in metrics:
-                metrics[family] = types[family.kind](family.name, family.about, labels=family.labels)
+                metrics[family] = types[family.kind](family.name, family.description, labels=family.labels)
             # The library does not escape carriage returns and cannot encode lone surrogates.
             escaped = [label.replace("\r", "\\r").encode("utf-8", "replace").decode() for label in labels]
             if isinstance(value, Histogram):

@@ -20,7 +20,7 @@ from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable.builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable.builtin.web.endpoints.queries import QueryEndpoints
-from cronstable.builtin.web.server.auth import Guard, is_cross_site
+from cronstable.builtin.web.server.auth import AccessControl, is_cross_site
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.server.connection import Connection
 from cronstable.builtin.web.server.connection_limit import compute_max_connections
@@ -46,7 +46,7 @@ TOKEN_NEEDED: Final = frozenset({"/shutdown"})
 class Api:
     """The HTTP API of one host. The caller must run the background tasks of ``events`` and ``load``."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard, tls_contexts: TlsContexts) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: AccessControl, tls_contexts: TlsContexts) -> None:
         self._host = host
         self._tls_contexts = tls_contexts
         self._settings = settings
@@ -77,7 +77,7 @@ class Api:
         version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
         return respond_with_etag(request, as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens)))
 
-    def application(self) -> web.Application:
+    def create_application(self) -> web.Application:
         """Create the aiohttp application."""
         app = web.Application(middlewares=[self._serve], client_max_size=MAX_BODY)
         for route in (*self.routes, *self.pages):

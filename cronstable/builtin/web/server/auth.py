@@ -27,7 +27,7 @@ class Caller:
     secret: bytes = field(default=b"", repr=False, compare=False)
 
 
-class Guard:
+class AccessControl:
     """Authenticates and authorizes requests with the configured tokens."""
 
     def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], clock: Clock, log: logging.Logger) -> None:

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, Json, NoSuchJob, Refused
 from cronstable.builtin.web.documents.as_json import dumps
-from cronstable.builtin.web.server.auth import Caller, Guard
+from cronstable.builtin.web.server.auth import AccessControl, Caller
 from cronstable.builtin.web.server.responses import CachedBody, accepts_gzip, fail, respond_encoded
 from cronstable.builtin.web.settings import WebSettings
 
@@ -25,7 +25,7 @@ MIN_GZIP_BYTES: Final = 1024
 class ApiContext:
     """Gives handlers access to the host, the settings and the caller of a request."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: Guard) -> None:
+    def __init__(self, host: Host, settings: WebSettings, guard: AccessControl) -> None:
         self.host = host
         self.settings = settings
         self.guard = guard

@@ -9,7 +9,7 @@ from msgspec import Struct
 from cronstable.api import Damage
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
-from cronstable_etcd.layout import DIGITS, Layout, decode_name, describe_key, name_of, parse_number
+from cronstable_etcd.layout import DIGITS, Layout, decode_name, describe_key, format_record_name, parse_number
 from cronstable_etcd.wire import KeyValue
 
 
@@ -58,7 +58,9 @@ class Inspector:
             elif (parse_number(end) or 0) < stream.highest:
                 repaired = await self._set_counter(marker, end.mod, stream.highest)
                 yield Damage(
-                    describe_key(marker), f"ends before its record {name_of(stream.highest)}", repaired=repaired
+                    describe_key(marker),
+                    f"ends before its record {format_record_name(stream.highest)}",
+                    repaired=repaired,
                 )
         async for key in self._client.list_keys(self._layout.streams):
             name = key.removeprefix(self._layout.streams)

@@ -37,11 +37,11 @@ class Layout(Struct, frozen=True):
             leases=f"{prefix}/leases/",
         )
 
-    def end_of(self, stream: str) -> bytes:
+    def locate_counter(self, stream: str) -> bytes:
         """Return the key that holds a stream's last record number."""
         return self.streams + encode_name(stream)
 
-    def record(self, stream: str, name: str) -> bytes:
+    def locate_record(self, stream: str, name: str) -> bytes:
         """Return the key of a record."""
         return self.records + encode_name(stream) + b"/" + name.encode("utf-8", "surrogatepass")
 
@@ -73,7 +73,7 @@ def decode_name(key: bytes) -> str | None:
     return name if encode_name(name) == key else None
 
 
-def name_of(number: int) -> str:
+def format_record_name(number: int) -> str:
     """Return the name of record ``number``."""
     return f"{number:0{DIGITS}d}"
 

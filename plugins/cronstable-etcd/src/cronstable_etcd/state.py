@@ -23,7 +23,15 @@ from cronstable_etcd import wire
 from cronstable_etcd.client import PAGE_SIZE, Client
 from cronstable_etcd.gateway import Credentials, Gateway
 from cronstable_etcd.inspect import Inspector
-from cronstable_etcd.layout import DIGITS, Layout, decode_name, describe_key, encode_name, name_of, parse_number
+from cronstable_etcd.layout import (
+    DIGITS,
+    Layout,
+    decode_name,
+    describe_key,
+    encode_name,
+    format_record_name,
+    parse_number,
+)
 from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.settings import StateSettings
 from cronstable_etcd.tls import Tls
@@ -127,13 +135,13 @@ class EtcdStateStore:
     async def append(self, stream: str, data: bytes) -> str:
         """See ``StateStore.append``. This takes one request unless another process appends to the stream."""
         nonce, end = self._make_nonce(), self._ends.get(stream)
-        value, counter = _check_size(stream, nonce + data), self._layout.end_of(stream)
+        value, counter = _check_size(stream, nonce + data), self._layout.locate_counter(stream)
         if end is None:
             answer = await self._client.transact((), (wire.get(counter), wire.get(self._layout.dropped)))
             end = _decode_end(*answer.entries[:2])
         for _ in range(MAX_TRIES):
             number = end.last + 1
-            key = self._layout.record(stream, name_of(number))
+            key = self._layout.locate_record(stream, format_record_name(number))
             answer = await self._client.transact(
                 (*self._compare_end(counter, end), wire.compare_absent(key)),
                 (wire.put(counter, b"%d" % number), wire.put(key, value)),
@@ -141,13 +149,13 @@ class EtcdStateStore:
             )
             if answer.succeeded:
                 self._remember(stream, _StreamEnd(answer.revision, number))
-                return name_of(number)
+                return format_record_name(number)
             before, end = end, _decode_end(*answer.entries[:2])
             existing = answer.entries[2]
             if existing is not None and existing.value.startswith(nonce):
                 # An earlier try succeeded, but its answer was lost.
                 self._remember(stream, end)
-                return name_of(number)
+                return format_record_name(number)
             if existing is not None and before == end:
                 raise StoreUnavailable(f"{describe_key(counter)} is damaged: the stream has records behind {end.last}")
         raise StoreUnavailable(f"{describe_key(counter)} changes too often to append a record")
@@ -156,13 +164,13 @@ class EtcdStateStore:
         """See ``StateStore.read``. With a limit, only the newest records are fetched."""
         start, stop = self._layout.locate_records(stream)
         if after:
-            start = self._layout.record(stream, after + "\0")
+            start = self._layout.locate_record(stream, after + "\0")
         if limit is None:
             return [record async for record in self._read_records(start, stop)]
         if limit <= 0:
             return []
-        last = _require_number(await self._client.get(self._layout.end_of(stream)))
-        newest = max(start, self._layout.record(stream, name_of(max(0, last - limit + 1))))
+        last = _require_number(await self._client.get(self._layout.locate_counter(stream)))
+        newest = max(start, self._layout.locate_record(stream, format_record_name(max(0, last - limit + 1))))
         found = [record async for record in self._read_records(newest, stop)]
         if len(found) < limit and newest > start:
             # Quarantined records left gaps in the numbers, so read further back.
@@ -208,7 +216,7 @@ class EtcdStateStore:
 
     async def _drop(self, stream: str) -> None:
         """Remove a stream and its records, and make sure that its numbers are not reused."""
-        counter, records = self._layout.end_of(stream), self._layout.locate_records(stream)
+        counter, records = self._layout.locate_counter(stream), self._layout.locate_records(stream)
         self._ends.pop(stream, None)
         for _ in range(MAX_TRIES):
             answer = await self._client.transact((), (wire.get(counter), wire.get(self._layout.dropped)))
@@ -231,7 +239,7 @@ class EtcdStateStore:
         """Move a record below ``aside/``, which keeps the newest ``MAX_QUARANTINED`` records of the store."""
         if len(name) != DIGITS or not name.isdigit():
             return
-        key = self._layout.record(stream, name)
+        key = self._layout.locate_record(stream, name)
         existing = await self._client.get(key)
         if existing is None:
             return

@@ -128,7 +128,7 @@ class FilesystemStateStore:
                 f"record {name} of {stream!r} was damaged ({damage.detail}) and is in {self._layout.quarantine}"
             )
         for name, error in found.unreadable.items():
-            where = f"{disk.describe(error)} ({self._layout.stream(stream)})"
+            where = f"{disk.describe(error)} ({self._layout.locate_stream(stream)})"
             text = (
                 f"{operation}: record {name} cannot be read: {where}; `cronstable state check --repair` puts it aside"
             )

@@ -49,7 +49,7 @@ class StateLayout(Struct, frozen=True):
         """The directories that are created when the store opens."""
         return (self.records, self.documents, self.leases, self.quarantine, self.tmp)
 
-    def stream(self, name: str) -> str:
+    def locate_stream(self, name: str) -> str:
         """Return the directory of a stream."""
         return os.path.join(self.records, encode_name(name))
 

@@ -82,7 +82,7 @@ class StreamFiles:
         return f"{number:0{DIGITS}d}"
 
     def _link_next(self, attempt: Attempt, stream: str, temporary: str, file: bytes) -> int:
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         known = self._last.get(stream)
         number = (known if known is not None else self._find_highest(directory)) + 1
         created = False
@@ -127,7 +127,7 @@ class StreamFiles:
 
         ``suspect_number`` comes from a ``ReusedNumberError``. The record is removed there and gets a new number.
         """
-        directory, file = self._layout.stream(stream), add_checksum(Payload(data, mark))
+        directory, file = self._layout.locate_stream(stream), add_checksum(Payload(data, mark))
         names = self.list_records(directory)
         if (
             names
@@ -157,7 +157,7 @@ class StreamFiles:
 
     def locate_lock(self, stream: str) -> LockedPaths:
         """Return the paths needed to lock a stream."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         return LockedPaths(directory, os.path.join(directory, NAME), f"{directory}{LOCK}", self._layout.tmp, MAX_FILE)
 
     def _create_stream(self, stream: str, directory: str) -> None:
@@ -177,7 +177,7 @@ class StreamFiles:
 
     def read(self, stream: str, limit: int | None, after: str) -> ReadResult:
         """Return the newest ``limit`` records whose names sort after ``after``."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         found: list[StoredRecord] = []
         damaged: dict[str, Damaged] = {}
         unreadable: dict[str, OSError] = {}
@@ -255,13 +255,13 @@ class StreamFiles:
 
     def has_more(self, stream: str, keep: int) -> bool:
         """Return True if the stream has more than ``keep`` records."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         self._refresh(directory)
         return len(self.list_records(directory)) > max(0, keep)
 
     def trim(self, section: Section, stream: str, keep: int) -> None:
         """Drop the oldest records beyond ``keep``."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         names = self.list_records(directory)
         excess = names[: max(0, len(names) - max(0, keep))]
         if not excess:
@@ -281,13 +281,13 @@ class StreamFiles:
 
     def has(self, stream: str, name: str) -> bool:
         """Return True if the stream has a record called ``name``."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         self._refresh(directory)
         return is_name(name) and name in self.list_records(directory)
 
     def put_aside(self, section: Section, stream: str, name: str) -> None:
         """Move a record to the quarantine."""
-        directory = self._layout.stream(stream)
+        directory = self._layout.locate_stream(stream)
         names = self.list_records(directory)
         if name not in names:
             return

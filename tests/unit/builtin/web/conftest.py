@@ -40,7 +40,7 @@ from cronstable.api import (
 from cronstable.builtin.web.server import streams
 from cronstable.builtin.web.service import make
 from cronstable.builtin.web.settings import parse
-from cronstable.model.last_run import last_run
+from cronstable.model.last_run import update_last_run
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
@@ -137,7 +137,7 @@ class FakeHost:
     def set(self, **changes: Any) -> None:
         """Change the snapshot. Setting ``history`` also updates ``last_runs``."""
         if "history" in changes:
-            known = {name: last_run(None, rows) for name, rows in changes["history"].items()}
+            known = {name: update_last_run(None, rows) for name, rows in changes["history"].items()}
             changes.setdefault("last_runs", {name: last for name, last in known.items() if last is not None})
         self.state = dataclasses.replace(self.state, **changes)
 

@@ -25,34 +25,34 @@ from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules import sweep
 from cronstable.claims.rules.known_jobs import merge_known_times
 from cronstable.claims.rules.log import give_back, is_open, may_spawn, step
-from cronstable.claims.rules.sweep import Claimable, Horizon, Local, Rules
+from cronstable.claims.rules.sweep import CatchUpRules, ClaimableJob, DueOccurrences, LocalChecks
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     Alarm,
-    Answer,
     Append,
-    Began,
+    AppendAnswered,
     Claim,
     ClaimState,
     Command,
-    Ended,
     Event,
-    Found,
+    JobsLoaded,
     Ledger,
-    Loaded,
     Logged,
-    Look,
-    Looked,
     Phase,
     Read,
+    ReadSpan,
     Ready,
+    RecordReceived,
     Refused,
+    SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
+    SweepResult,
     Term,
-    Wants,
+    TermBegan,
+    TermEnded,
 )
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import Instant
@@ -68,8 +68,8 @@ FAULT_SECONDS = 40.0
 """Seconds during which faults are injected. It is shorter than the window, so no occurrence expires."""
 
 
-def make_job(name: str, order: int, text: str, *, coalesce: bool = False) -> Claimable:
-    return Claimable(name, order, Schedule.parse(text, job_name=name, zone=UTC), coalesce)
+def make_job(name: str, order: int, text: str, *, coalesce: bool = False) -> ClaimableJob:
+    return ClaimableJob(name, order, Schedule.parse(text, job_name=name, zone=UTC), coalesce)
 
 
 TICKS = (
@@ -84,7 +84,7 @@ BURST = tuple(make_job(f"burst-{n}", n, "0,30 * * * * * *") for n in range(120))
 class Options:
     """The faults to inject and the bugs to plant in the modelled driver."""
 
-    jobs: tuple[Claimable, ...] = TICKS
+    jobs: tuple[ClaimableJob, ...] = TICKS
     crashes: bool = True
     stops: bool = True
     freezes: bool = True
@@ -108,7 +108,7 @@ class Node:
 
     name: str
     state: ClaimState
-    horizon: Horizon
+    horizon: DueOccurrences
     offset: float = 0.0
     term: int = 0
     deadline: float = -1.0
@@ -145,13 +145,13 @@ class World:
     # -- nodes ---------------------------------------------------------------------------------------------------------
 
     def make_node(self, name: str) -> Node:
-        node = Node(name, ClaimState(name, f"{name}-{next(self.tokens)}", WINDOW), Horizon(WINDOW))
+        node = Node(name, ClaimState(name, f"{name}-{next(self.tokens)}", WINDOW), DueOccurrences(WINDOW))
         if self.options.clocks and self.options.pauses:
             node.offset = self.rng.uniform(-4, 4)
         if self.options.pauses and self.rng.random() < 0.3:
             node.paused = frozenset({"seven"})
         node.horizon.load(self.options.jobs, self.wall(node))
-        self.feed(node, Loaded({job.name: job.schedule.text for job in self.options.jobs}))
+        self.feed(node, JobsLoaded({job.name: job.schedule.text for job in self.options.jobs}))
         return node
 
     def wall(self, node: Node) -> float:
@@ -175,11 +175,11 @@ class World:
             self.term += 1
             self.holder, self.until = node.name, self.t + TTL
             node.term, node.deadline = self.term, self.t + TTL - MARGIN
-            self.feed(node, Began(returned, self.term))
+            self.feed(node, TermBegan(returned, self.term))
         elif node.term:
             node.term = 0
             node.horizon.forget_waiting()
-            self.feed(node, Ended())
+            self.feed(node, TermEnded())
 
     # -- the log -------------------------------------------------------------------------------------------------------
 
@@ -193,33 +193,33 @@ class World:
         self.truth = claim_records.apply(self.truth, number, claim_records.decode(data))
         return Won(self.t)
 
-    def append(self, node: Node, number: int, data: bytes) -> Answer:
+    def append(self, node: Node, number: int, data: bytes) -> AppendAnswered:
         draw = self.rng.random()
         if draw < self.options.lost / 3:
-            return Answer(Unknown("lost before the commit"))
+            return AppendAnswered(Unknown("lost before the commit"))
         if draw < 2 * self.options.lost / 3:
             self.commit(node.term, number, data)
-            return Answer(Unknown("lost after the commit"))
+            return AppendAnswered(Unknown("lost after the commit"))
         if draw < self.options.lost:
             self.late.append((node.term, number, data))
-            return Answer(Unknown("late"))
+            return AppendAnswered(Unknown("late"))
         if draw < self.options.lost + self.options.full:
             # A store may report a full log even though it already has this record.
-            return Answer(Full(self.t))
-        return Answer(self.commit(node.term, number, data))
+            return AppendAnswered(Full(self.t))
+        return AppendAnswered(self.commit(node.term, number, data))
 
-    def list_records(self) -> Looked:
+    def list_records(self) -> SpanReceived:
         last = max(self.log, default=0)
         if self.rng.random() < self.options.stale:
             last = max(0, last - self.rng.randrange(1, 6))
             last = max([last, *(n for n, at in self.written.items() if self.t - at >= STALE_SECONDS)])
-        return Looked(Span(min(1, last), last, self.t))
+        return SpanReceived(Span(min(1, last), last, self.t))
 
-    def read(self, number: int) -> Found:
+    def read(self, number: int) -> RecordReceived:
         data = self.log.get(number)
         if self.t - self.written.get(number, self.t) < STALE_SECONDS and self.rng.random() < 2 * self.options.stale:
             data = None
-        return Found(number, data)
+        return RecordReceived(number, data)
 
     # -- the driver ----------------------------------------------------------------------------------------------------
 
@@ -238,12 +238,14 @@ class World:
         for command in self.feed(node, Ready(next(self.nonces), self.wants(node))):
             self.execute(node, command)
 
-    def wants(self, node: Node) -> Wants:
+    def wants(self, node: Node) -> SweepResult:
         term = node.state.term
         if term is None or term.phase is not Phase.OPEN:
-            return Wants()
-        rules = Rules(rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset())
-        local = Local(paused=lambda job, at: job in node.paused)
+            return SweepResult()
+        rules = CatchUpRules(
+            rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset()
+        )
+        local = LocalChecks(paused=lambda job, at: job in node.paused)
         known = merge_known_times(node.state)
         wall = self.wall(node)
         wants = sweep.sweep(node.horizon, node.state.ledger, known, rules, local, wall, term.opened_at)
@@ -264,7 +266,7 @@ class World:
                 assert not early, f"claimed before its time: {early}"
                 for after in self.feed(node, self.append(node, number, data)):
                     self.execute(node, after)
-            case Look():
+            case ReadSpan():
                 self.feed(node, self.list_records())
             case Read(number):
                 self.feed(node, self.read(number))
@@ -274,7 +276,7 @@ class World:
                 self.skipped_here |= {(skip.job, skip.at) for skip in skips if skip.reason != "claimed-not-started"}
             case StandDown():
                 self.until, node.term = self.t, 0
-                self.feed(node, Ended())
+                self.feed(node, TermEnded())
             case Refused() | Alarm():
                 pass
 
@@ -333,7 +335,7 @@ class World:
         """Add a copy of ``node`` with the same memory, unless it has a pending append or claim."""
         if node.state.flight is None and not node.state.pending and not node.spawning and len(self.nodes) < 5:
             twin = copy(node)
-            twin.horizon, twin.retry, twin.spawning = Horizon(WINDOW), [], []
+            twin.horizon, twin.retry, twin.spawning = DueOccurrences(WINDOW), [], []
             node.retry.clear()
             twin.horizon.load(self.options.jobs, self.wall(twin))
             self.nodes.append(twin)
@@ -399,7 +401,7 @@ class World:
         assert sorted(self.log) == list(range(1, len(records) + 1))
         term, fence = "", 0
         for record in records:
-            if record.head.opens:
+            if record.head.is_opening:
                 assert record.head.fence > fence, "a fence did not grow"
                 term, fence = record.head.term, record.head.fence
             assert record.head.term == term, "a record of an older term, or of none, after a newer one opened"
@@ -472,14 +474,14 @@ def substitute(patch: pytest.MonkeyPatch, function: Callable[..., object], fault
 
 def ignores_the_append_result(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
-    substitute(patch, claim_log._handle_answer, lambda state, event, now: real(state, Answer(Won()), now))
+    substitute(patch, claim_log._handle_answer, lambda state, event, now: real(state, AppendAnswered(Won()), now))
     return Options()
 
 
 def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
 
-    def forgets(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+    def forgets(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown):
             return structs.replace(state, flight=None), ()
         return real(state, event, now)
@@ -491,7 +493,7 @@ def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Opt
 def skips_the_number_of_an_unknown_append(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
 
-    def gives_up(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+    def gives_up(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown) and state.flight is not None:
             return structs.replace(
                 state, flight=None, ledger=structs.replace(state.ledger, last=state.flight.number)
@@ -514,15 +516,15 @@ def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
 
 
 def claims_the_next_chunk_before_the_first_is_spawned(patch: pytest.MonkeyPatch) -> Options:
-    substitute(patch, claim_log.unspawned, lambda state: ())
+    substitute(patch, claim_log.list_unspawned, lambda state: ())
     return Options(jobs=BURST, clones=False)
 
 
 def trusts_a_fast_clock_with_the_floor(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log.next_floor
+    real = claim_log.compute_next_floor
     substitute(
         patch,
-        claim_log.next_floor,
+        claim_log.compute_next_floor,
         lambda ledger, wall, at, window, waiting: max(int(wall), real(ledger, wall, at, window, waiting)),
     )
     return Options()
@@ -532,7 +534,7 @@ def moves_the_floor_past_waiting_occurrences(patch: pytest.MonkeyPatch) -> Optio
     substitute(patch, claim_log._find_oldest_waiting, lambda state, wants, starts: None)
     substitute(
         patch,
-        claim_log.next_floor,
+        claim_log.compute_next_floor,
         lambda ledger, wall, at, window, waiting: max(
             ledger.floor, int(wall) - 4 if waiting is None else min(int(wall) - 4, waiting - 1)
         ),
@@ -541,16 +543,16 @@ def moves_the_floor_past_waiting_occurrences(patch: pytest.MonkeyPatch) -> Optio
 
 
 def sweeps_only_when_leadership_is_gained(patch: pytest.MonkeyPatch) -> Options:
-    def once(horizon: Horizon, wall: float) -> None:
+    def once(horizon: DueOccurrences, wall: float) -> None:
         """Show each occurrence to only one sweep."""
         real(horizon, wall)
         for name in horizon._due:
             horizon._due[name] = [at for at in horizon._due[name] if (name, at) not in shown.setdefault(horizon, set())]
             shown[horizon] |= {(name, at) for at in horizon._due[name]}
 
-    shown: dict[Horizon, set[tuple[str, int]]] = {}
-    real = Horizon.advance
-    patch.setattr(Horizon, "advance", once)
+    shown: dict[DueOccurrences, set[tuple[str, int]]] = {}
+    real = DueOccurrences.advance
+    patch.setattr(DueOccurrences, "advance", once)
     return Options(stops=False)
 
 
@@ -563,14 +565,14 @@ def skips_without_an_append(patch: pytest.MonkeyPatch) -> Options:
 
 
 def releases_without_giving_back(patch: pytest.MonkeyPatch) -> Options:
-    substitute(patch, claim_log._given_up, lambda state: ())
+    substitute(patch, claim_log._collect_unspawned, lambda state: ())
     return replace(MILD, jobs=BURST)
 
 
 def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
 
-    def takes_the_next_number(state: ClaimState, event: Answer, now: Instant) -> claim_log.Result:
+    def takes_the_next_number(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
         flight = state.flight
         if flight is None or not isinstance(event.appended, Taken) or event.appended.record == flight.data:
             return real(state, event, now)
@@ -597,18 +599,20 @@ def sweeps_future_occurrences(patch: pytest.MonkeyPatch) -> Options:
 
 def recognises_records_by_node_name(patch: pytest.MonkeyPatch) -> Options:
     substitute(
-        patch, claim_log.is_mine, lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node
+        patch,
+        claim_log.is_own_record,
+        lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node,
     )
     return Options(stale=0.5)
 
 
 def keeps_its_claims_through_another_term(patch: pytest.MonkeyPatch) -> Options:
-    substitute(patch, claim_log._own, lambda state, fence: state)
+    substitute(patch, claim_log._carry_over_claims, lambda state, fence: state)
     return Options(rerun=True, clones=False, crashes=False, stops=False, clocks=False, prompt=0.2)
 
 
 def carries_claims_over_with_the_old_fence(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._own
+    real = claim_log._carry_over_claims
 
     def own(state: ClaimState, fence: int) -> ClaimState:
         won_with = {claim.run_id: claim.fence for claim in state.pending}
@@ -617,15 +621,15 @@ def carries_claims_over_with_the_old_fence(patch: pytest.MonkeyPatch) -> Options
             state, pending=tuple(structs.replace(claim, fence=won_with[claim.run_id]) for claim in state.pending)
         )
 
-    substitute(patch, claim_log._own, own)
+    substitute(patch, claim_log._carry_over_claims, own)
     return Options(clones=False, crashes=False, clocks=False, prompt=0.2)
 
 
 def reuses_its_fence(patch: pytest.MonkeyPatch) -> Options:
-    real = claim_log._head
+    real = claim_log._make_head
     substitute(
         patch,
-        claim_log._head,
+        claim_log._make_head,
         lambda state, term, nonce, floor, now: real(
             state, structs.replace(term, fence=int(now.wall)), nonce, floor, now
         ),

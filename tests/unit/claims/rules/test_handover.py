@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 
-from cronstable.claims.rules.handover import ACTIVE_NOTE_INTERVAL, LOOK_EVERY, Handover
+from cronstable.claims.rules.handover import ACTIVE_NOTE_INTERVAL, NOTE_POLL_INTERVAL, Handover
 from cronstable.claims.rules.unfinished_runs import UnfinishedRuns, encode
 
 TTL = 15.0
@@ -16,8 +16,8 @@ def poll(handover: Handover, begin: float, seconds: int, stored: list[bytes]) ->
     times = []
     for tenth in range(10 * seconds):
         boot = begin + tenth / 10
-        if handover.is_look_due(boot):
-            handover.looked(stored, boot, boot)
+        if handover.is_read_due(boot):
+            handover.record_notes(stored, boot, boot)
             times.append(boot)
     return times
 
@@ -37,8 +37,8 @@ def test_a_dead_process_note_is_read_at_the_slow_interval() -> None:
     poll(handover, 100.0, int(TTL) + 1, [NOTE])
     assert handover.is_quiet(117.0)
     times = poll(handover, 117.0, 3600, [NOTE])
-    assert len(times) <= 3600 / LOOK_EVERY + 1
-    assert handover.started == {"run"}
+    assert len(times) <= 3600 / NOTE_POLL_INTERVAL + 1
+    assert handover.started_runs == {"run"}
 
 
 def test_a_changed_note_restores_the_fast_interval() -> None:
@@ -48,15 +48,15 @@ def test_a_changed_note_restores_the_fast_interval() -> None:
     assert handover.is_quiet(160.0)
     poll(handover, 160.0, 6, [NOTE.replace(b'"1"', b'"2"')])
     assert not handover.is_quiet(166.0)
-    assert handover.is_look_due(166.0 + ACTIVE_NOTE_INTERVAL)
+    assert handover.is_read_due(166.0 + ACTIVE_NOTE_INTERVAL)
 
 
 def test_a_note_counts_as_changed_until_it_is_read() -> None:
     handover = Handover("me", TTL)
     handover.begin(100.0)
-    assert handover.is_news([NOTE], 100.0)
-    handover.looked([NOTE], 100.0, 100.0)
-    assert not handover.is_news([NOTE], 101.0)
-    assert not handover.is_news([NOTE, b"nothing that can be read"], 101.0)
-    assert handover.is_news([NOTE.replace(b'"1"', b'"2"')], 102.0)
-    assert handover.is_news([], 102.0)
+    assert handover.has_changed([NOTE], 100.0)
+    handover.record_notes([NOTE], 100.0, 100.0)
+    assert not handover.has_changed([NOTE], 101.0)
+    assert not handover.has_changed([NOTE, b"nothing that can be read"], 101.0)
+    assert handover.has_changed([NOTE.replace(b'"1"', b'"2"')], 102.0)
+    assert handover.has_changed([], 102.0)

@@ -33,12 +33,12 @@ def make_session_with_old_claim() -> Session:
 
 def test_a_recent_unspawned_claim_starts_during_an_outage() -> None:
     session, now = make_session_with_old_claim(), Instant(AT + 30.0, 30.0)
-    assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == [(CACHE, AT)]
+    assert PendingClaims().take_unclaimed(session, {"cache": CACHE}, now) == [(CACHE, AT)]
 
 
 def test_an_old_unspawned_claim_does_not_start_during_an_outage() -> None:
     session, now = make_session_with_old_claim(), Instant(AT + 63_000.0, 63_000.0)
-    assert PendingClaims().left_alone(session, {"cache": CACHE}, now) == []
+    assert PendingClaims().take_unclaimed(session, {"cache": CACHE}, now) == []
 
 
 def test_growing_fence_rule_defers_a_launch_with_an_old_fence() -> None:

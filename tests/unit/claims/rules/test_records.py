@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.claims.rules.records import DamagedRecordError, apply, decode, encode, find_lowest_needed
-from cronstable.claims.rules.types import Head, Known, Ledger, MarkState, Record, Skip, Start
+from cronstable.claims.rules.types import Head, KnownSince, Ledger, MarkState, Record, Skip, Start
 from cronstable.model.decision import Reason
 from cronstable.model.lease import may_be_record
 
@@ -28,7 +28,7 @@ heads = st.builds(
     floor=numbers,
     low=numbers,
     known=st.builds(
-        Known, text, numbers, st.dictionaries(text, numbers, max_size=3).map(lambda d: MappingProxyType(dict(d)))
+        KnownSince, text, numbers, st.dictionaries(text, numbers, max_size=3).map(lambda d: MappingProxyType(dict(d)))
     ),
 )
 records = st.builds(
@@ -42,7 +42,7 @@ records = st.builds(
 
 
 def make_head(number: int, floor: int = 0, at: int = 1000) -> Head:
-    return Head(f"n{number}", "n1", 7, "node", "token", at, floor, 1, Known())
+    return Head(f"n{number}", "n1", 7, "node", "token", at, floor, 1, KnownSince())
 
 
 @given(records)
@@ -51,7 +51,7 @@ def test_a_record_survives_a_round_trip(record: Record) -> None:
 
 
 def test_the_stored_format_is_stable_and_allows_lone_surrogates() -> None:
-    known = Known("set", 5, {"b\udc80": 7, "a": 6})
+    known = KnownSince("set", 5, {"b\udc80": 7, "a": 6})
     record = Record(
         Head("n2", "n1", 7, "nöde", "token", 1000, 90, 1, known),
         (Start("b\udc80", 100, 1),),
@@ -102,8 +102,8 @@ def test_a_record_of_fifty_claims_is_small() -> None:
 
 def test_run_ids_depend_on_nonce_and_index() -> None:
     first, second = Record(make_head(1)), Record(make_head(2))
-    assert len({first.run_id(0), first.run_id(1), second.run_id(0)}) == 3
-    assert first.run_id(0) == Record(make_head(1), (Start("job", 1),)).run_id(0)
+    assert len({first.derive_run_id(0), first.derive_run_id(1), second.derive_run_id(0)}) == 3
+    assert first.derive_run_id(0) == Record(make_head(1), (Start("job", 1),)).derive_run_id(0)
 
 
 def test_a_ledger_keeps_marks_above_the_floor_and_recent_retries() -> None:
@@ -114,8 +114,8 @@ def test_a_ledger_keeps_marks_above_the_floor_and_recent_retries() -> None:
     assert find_lowest_needed(ledger, 3, 300) == 2
     assert find_lowest_needed(ledger, 3, 1000) == 3
     ledger = apply(ledger, 3, Record(make_head(3, floor=200)))
-    assert (ledger.attempt("a", 100), ledger.attempt("b", 300)) == (1, 0)
-    assert ledger.claimed("a", 150)
+    assert (ledger.get_last_attempt("a", 100), ledger.get_last_attempt("b", 300)) == (1, 0)
+    assert ledger.is_claimed("a", 150)
     ledger = apply(ledger, 4, Record(make_head(4, floor=1000)))
     assert ledger.marks == {}
     assert ledger.unstarted == {}
@@ -126,9 +126,9 @@ def test_started_ids_settle_their_claims() -> None:
     first = Record(make_head(1), (Start("a", 100), Start("b", 100)))
     ledger = apply(Ledger(), 1, first)
     assert set(ledger.unstarted.values()) == {("a", 100), ("b", 100)}
-    ledger = apply(ledger, 2, Record(make_head(2), begun=(first.run_id(1), "unknown")))
+    ledger = apply(ledger, 2, Record(make_head(2), begun=(first.derive_run_id(1), "unknown")))
     assert set(ledger.unstarted.values()) == {("a", 100)}
-    mark = ledger.mark("b", 100)
+    mark = ledger.get_mark("b", 100)
     assert mark is not None
     assert mark.state is MarkState.STARTED
 
@@ -136,7 +136,7 @@ def test_started_ids_settle_their_claims() -> None:
 def test_a_new_claim_of_the_same_attempt_replaces_the_run_id() -> None:
     first, second = Record(make_head(1), (Start("a", 100),)), Record(make_head(2), (Start("a", 100),))
     ledger = apply(apply(Ledger(), 1, first), 2, second)
-    assert set(ledger.unstarted) == {second.run_id(0)}
+    assert set(ledger.unstarted) == {second.derive_run_id(0)}
 
 
 @given(records)

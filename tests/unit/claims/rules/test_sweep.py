@@ -8,44 +8,64 @@ from types import MappingProxyType
 from cronstable.claims.rules.known_jobs import merge_known_times
 from cronstable.claims.rules.log import step
 from cronstable.claims.rules.records import apply
-from cronstable.claims.rules.sweep import Claimable, Horizon, Local, Mode, Rules, auto_window, sweep
-from cronstable.claims.rules.types import ClaimState, Head, Known, Ledger, Loaded, Record, Skip, Start, Wants
+from cronstable.claims.rules.sweep import (
+    CatchUpMode,
+    CatchUpRules,
+    ClaimableJob,
+    DueOccurrences,
+    LocalChecks,
+    compute_auto_window,
+    sweep,
+)
+from cronstable.claims.rules.types import (
+    ClaimState,
+    Head,
+    JobsLoaded,
+    KnownSince,
+    Ledger,
+    Record,
+    Skip,
+    Start,
+    SweepResult,
+)
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import Instant
 
 HOUR = 1_800_000_000
-FOREVER = Known()
+FOREVER = KnownSince()
 
 
-def make_job(name: str = "job", *, every: int = 10, coalesce: bool = False, deadline: float | None = None) -> Claimable:
+def make_job(
+    name: str = "job", *, every: int = 10, coalesce: bool = False, deadline: float | None = None
+) -> ClaimableJob:
     text = f"*/{every} * * * * * *"
-    return Claimable(name, 0, Schedule.parse(text, job_name=name, zone=UTC), coalesce, deadline)
+    return ClaimableJob(name, 0, Schedule.parse(text, job_name=name, zone=UTC), coalesce, deadline)
 
 
-def make_horizon(*jobs: Claimable, at: float = HOUR, window: float = 60.0) -> Horizon:
-    horizon = Horizon(window)
+def make_horizon(*jobs: ClaimableJob, at: float = HOUR, window: float = 60.0) -> DueOccurrences:
+    horizon = DueOccurrences(window)
     horizon.load(jobs, at)
     return horizon
 
 
 def run_sweep(
-    horizon: Horizon,
+    horizon: DueOccurrences,
     at: float,
     *,
     ledger: Ledger | None = None,
-    known: Known = FOREVER,
-    rules: Rules | None = None,
-    local: Local | None = None,
+    known: KnownSince = FOREVER,
+    rules: CatchUpRules | None = None,
+    local: LocalChecks | None = None,
     opened_at: float = 0.0,
-) -> Wants:
-    return sweep(horizon, ledger or Ledger(), known, rules or Rules(), local or Local(), at, opened_at)
+) -> SweepResult:
+    return sweep(horizon, ledger or Ledger(), known, rules or CatchUpRules(), local or LocalChecks(), at, opened_at)
 
 
-def list_starts(wants: Wants) -> list[int]:
+def list_starts(wants: SweepResult) -> list[int]:
     return [start.at - HOUR for start in wants.starts]
 
 
-def list_skips(wants: Wants) -> list[tuple[int, str]]:
+def list_skips(wants: SweepResult) -> list[tuple[int, str]]:
     return [(skip.at - HOUR, skip.reason) for skip in wants.skips]
 
 
@@ -77,8 +97,8 @@ def test_window_rule_repeats_undecided_occurrences_in_every_sweep() -> None:
 
 def test_window_rule_keeps_a_swept_occurrence_while_it_waits() -> None:
     horizon = make_horizon(make_job(every=20))
-    assert list_starts(run_sweep(horizon, HOUR + 15, rules=Rules(limit=1))) == [-40]
-    assert list_starts(run_sweep(horizon, HOUR + 75, rules=Rules(limit=1))) == [-40]
+    assert list_starts(run_sweep(horizon, HOUR + 15, rules=CatchUpRules(limit=1))) == [-40]
+    assert list_starts(run_sweep(horizon, HOUR + 75, rules=CatchUpRules(limit=1))) == [-40]
     horizon.forget_waiting()
     assert -40 not in list_starts(run_sweep(horizon, HOUR + 76))
 
@@ -91,7 +111,7 @@ def test_window_rule_expires_an_unswept_occurrence() -> None:
 
 def test_window_rule_limits_only_late_starts() -> None:
     horizon = make_horizon(make_job("b"), make_job("a", every=30))
-    wants = run_sweep(horizon, HOUR + 60, rules=Rules(limit=2))
+    wants = run_sweep(horizon, HOUR + 60, rules=CatchUpRules(limit=2))
     assert [(s.job, s.at - HOUR, s.late) for s in wants.starts] == [
         ("b", 50, False),
         ("b", 60, False),
@@ -114,8 +134,8 @@ def test_window_rule_coalesces_forbid_and_replace_jobs() -> None:
 
 
 def test_window_rule_honours_modes_last_and_none() -> None:
-    assert list_starts(run_sweep(make_horizon(make_job()), HOUR + 5, rules=Rules(Mode.LAST))) == [0]
-    wants = run_sweep(make_horizon(make_job()), HOUR + 5, rules=Rules(Mode.NONE))
+    assert list_starts(run_sweep(make_horizon(make_job()), HOUR + 5, rules=CatchUpRules(CatchUpMode.LAST))) == [0]
+    wants = run_sweep(make_horizon(make_job()), HOUR + 5, rules=CatchUpRules(CatchUpMode.NONE))
     assert list_starts(wants) == [0]
     assert {reason for _, reason in list_skips(wants)} == {"catch-up-off"}
 
@@ -127,8 +147,8 @@ def test_window_rule_honours_the_starting_deadline() -> None:
 
 
 def test_window_rule_derives_the_auto_window_from_the_worst_handover() -> None:
-    assert auto_window(7) == 60
-    assert auto_window(40) == 120
+    assert compute_auto_window(7) == 60
+    assert compute_auto_window(40) == 120
 
 
 def test_a_forward_clock_jump_catches_up_only_the_window() -> None:
@@ -148,13 +168,13 @@ def test_floor_rule_reports_the_oldest_waiting_occurrence() -> None:
 
 
 def test_known_since_rule_does_not_back_fill_a_new_job() -> None:
-    known = Known("set", HOUR - 1000, MappingProxyType({"job": HOUR - 25}))
+    known = KnownSince("set", HOUR - 1000, MappingProxyType({"job": HOUR - 25}))
     assert list_starts(run_sweep(make_horizon(make_job()), HOUR + 5, known=known)) == [0, -20, -10]
 
 
 def test_known_since_rule_forgets_a_removed_job() -> None:
     horizon = make_horizon(make_job("old"))
-    run_sweep(horizon, HOUR + 5, rules=Rules(limit=1))
+    run_sweep(horizon, HOUR + 5, rules=CatchUpRules(limit=1))
     horizon.load([make_job("new", every=30)], HOUR + 6)
     assert {start.job for start in run_sweep(horizon, HOUR + 7).starts} == {"new"}
 
@@ -162,28 +182,28 @@ def test_known_since_rule_forgets_a_removed_job() -> None:
 def test_known_since_rule_ignores_a_command_edit() -> None:
     state = ClaimState("a", "t", 60)
     for at in (100, 200):
-        state, _ = step(state, Loaded({"job": "schedule, zone, enabled"}), Instant(at, at))
+        state, _ = step(state, JobsLoaded({"job": "schedule, zone, enabled"}), Instant(at, at))
     assert merge_known_times(state).get_since("job") == 100
-    state, _ = step(state, Loaded({"job": "another schedule"}), Instant(300, 300))
+    state, _ = step(state, JobsLoaded({"job": "another schedule"}), Instant(300, 300))
     assert merge_known_times(state).get_since("job") == 300
 
 
 def test_cluster_policy_rule_skips_an_occurrence_started_unclaimed() -> None:
-    local = Local(started=lambda name, at: at == HOUR)
+    local = LocalChecks(started=lambda name, at: at == HOUR)
     wants = run_sweep(make_horizon(make_job()), HOUR + 5, local=local)
     assert list_starts(wants) == [-50, -40, -30, -20, -10]
     assert list_skips(wants) == [(0, "started-unclaimed")]
 
 
 def test_late_owner_rule_skips_occurrences_scheduled_in_a_pause() -> None:
-    local = Local(paused=lambda name, at: HOUR - 45 <= at <= HOUR - 15)
+    local = LocalChecks(paused=lambda name, at: HOUR - 45 <= at <= HOUR - 15)
     wants = run_sweep(make_horizon(make_job()), HOUR + 5, local=local)
     assert list_starts(wants) == [0, -50, -10]
     assert list_skips(wants) == [(-40, "paused"), (-30, "paused"), (-20, "paused")]
 
 
 def test_an_active_forbid_run_turns_starts_into_skips() -> None:
-    wants = run_sweep(make_horizon(make_job(coalesce=True)), HOUR + 5, local=Local(blocked=lambda name: True))
+    wants = run_sweep(make_horizon(make_job(coalesce=True)), HOUR + 5, local=LocalChecks(blocked=lambda name: True))
     assert wants.starts == ()
     assert wants.skips[-1] == Skip("job", HOUR, "concurrency-forbid")
 
@@ -202,7 +222,7 @@ def test_an_expired_occurrence_is_reported_once() -> None:
 def test_an_occurrence_decided_elsewhere_is_not_reported_as_lost() -> None:
     horizon = make_horizon(make_job())
     assert run_sweep(horizon, HOUR + 120, ledger=make_ledger(floor=HOUR + 60)).lost == ()
-    assert run_sweep(make_horizon(make_job()), HOUR + 120, known=Known("", HOUR + 60)).lost == ()
+    assert run_sweep(make_horizon(make_job()), HOUR + 120, known=KnownSince("", HOUR + 60)).lost == ()
 
 
 def test_a_long_outage_reports_only_the_oldest_occurrences() -> None:

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from cronstable.claims.rules.log import LATE_WRITE_LIMIT, give_back, step
 from cronstable.claims.rules.types import (
-    Answer,
     Append,
-    Began,
+    AppendAnswered,
     ClaimState,
     Command,
     Event,
-    Found,
-    Look,
-    Looked,
     Read,
+    ReadSpan,
     Ready,
+    RecordReceived,
     Refused,
+    SpanReceived,
     Start,
-    Wants,
+    SweepResult,
+    TermBegan,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Full, Span, Taken, Unknown, Won
 
 NOON = 1_800_000_000.0
-DUE = Wants(starts=(Start("job", int(NOON) + 60, 0, late=False),))
+DUE = SweepResult(starts=(Start("job", int(NOON) + 60, 0, late=False),))
 
 
 class Leader:
@@ -33,7 +33,7 @@ class Leader:
         self.state: ClaimState = ClaimState("a", "token", 3600.0)
         self.now = 0.0
         self.nonces = (f"{number:016x}" for number in range(1, 100))
-        self.feed(Began(()))
+        self.feed(TermBegan(()))
         opening = self.run_to_append()
         self.answer(Won(NOON))
         assert opening.number == 1
@@ -43,23 +43,23 @@ class Leader:
         self.state, commands = step(self.state, event, Instant(NOON + self.now, self.now))
         return commands
 
-    def run_to_append(self, wants: Wants = Wants()) -> Append:  # noqa: B008 - immutable
+    def run_to_append(self, wants: SweepResult = SweepResult()) -> Append:  # noqa: B008 - immutable
         """Run the state machine until it appends, and return that command."""
         for _ in range(10):
             for command in self.feed(Ready(next(self.nonces), wants)):
                 match command:
                     case Append():
                         return command
-                    case Look():
-                        self.feed(Looked(Span(0, 0)))
+                    case ReadSpan():
+                        self.feed(SpanReceived(Span(0, 0)))
                     case Read(number):
-                        self.feed(Found(number, None))
+                        self.feed(RecordReceived(number, None))
                     case _:
                         raise AssertionError(command)
         raise AssertionError("nothing is appended")
 
     def answer(self, appended: Won | Taken | Full | Unknown) -> tuple[Command, ...]:
-        return self.feed(Answer(appended))
+        return self.feed(AppendAnswered(appended))
 
 
 def test_a_full_log_refuses_the_first_try_of_an_append() -> None:
@@ -101,4 +101,4 @@ def test_a_stop_returns_the_run_ids_of_an_unanswered_append() -> None:
     flight = leader.state.flight
     assert flight is not None
     _, ids = give_back(leader.state)
-    assert ids == (flight.record.run_id(0),)
+    assert ids == (flight.record.derive_run_id(0),)

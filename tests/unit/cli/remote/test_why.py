@@ -21,7 +21,7 @@ from cronstable.cli.remote.client import create_client
 from cronstable.cli.remote.why import why_command
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Reason
-from cronstable.model.reasons import WORDS
+from cronstable.model.reasons import REASON_TEXTS
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -149,7 +149,7 @@ def why(*arguments: str, wall: float = NEW_YEAR + 43_200) -> Result:
 
 
 def test_every_reason_has_an_explanation() -> None:
-    assert sorted(WORDS) == sorted(reason.value for reason in Reason)
+    assert sorted(REASON_TEXTS) == sorted(reason.value for reason in Reason)
 
 
 def test_a_skip_shows_its_reason_evidence_and_the_node_to_ask(served: FakeNode) -> None:
@@ -201,7 +201,9 @@ def test_the_retries_of_a_run_are_reported_with_it(served: FakeNode) -> None:
 def test_active_and_waiting_runs_are_shown(served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "defer", "queued", "r2", behind="r1")]
     result = why("backup", "--url", served.url)
-    assert "  waits on node-a: an earlier run still lives, and this one waits for it to end (queued)" in result.stdout
+    assert (
+        "  waits on node-a: an earlier run is still running, and this one waits for it to end (queued)" in result.stdout
+    )
     assert "    run r2: still running, or older than the node's history" in result.stdout
     assert "    behind: r1" in result.stdout
 
@@ -211,7 +213,7 @@ def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
         "backup, asked for by hand or at boot",
-        "  ran on node-a: somebody asked for it (manual)",
+        "  ran on node-a: it was started manually (manual)",
     ]
 
 
@@ -272,9 +274,7 @@ def test_a_reason_of_a_newer_node_is_shown_as_it_is(served: FakeNode) -> None:
         decision("2026-01-01T02:30:00+00:00", "vetoed", "moon-phase", expiry=1e300, depth=0.25, why=None)
     ]
     result = why("backup", "--url", served.url)
-    assert (
-        "vetoed on node-a: for a reason that this version of cronstable has no words for (moon-phase)" in result.stdout
-    )
+    assert "vetoed on node-a: for a reason that this version of cronstable does not know (moon-phase)" in result.stdout
     assert "expiry: 1e+300, depth: 0.250, why: none" in result.stdout
 
 

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from cronstable.election.rules.lease import available, is_leader, is_quorate, step
+from cronstable.election.rules.lease import is_available, is_leader, is_quorate, step
 from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
@@ -29,7 +29,7 @@ from cronstable.election.rules.lease_state import (
     Request,
     Stop,
     Wait,
-    initial,
+    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Holder, Observation
@@ -100,7 +100,7 @@ class World:
         clock = ModelClock(0.99 + 0.02 * draw(), 1000 * draw(), 1e9 + skew * (2 * draw() - 1))
         store = self.kind(self.lease, clock=clock)
         node = Node(name, clock, store)
-        node.state = initial(Holder(name, f"token-{name}"), self.timing)
+        node.state = make_initial_state(Holder(name, f"token-{name}"), self.timing)
         return node
 
     def at(self, when: float, act: Callable[[], None]) -> None:
@@ -131,7 +131,7 @@ class World:
         )
         for node in leaders:
             assert is_quorate(node.state, node.clock.now().boot), "leading without contact"
-            assert available(node.state, node.clock.now().boot), "a leader is always available"
+            assert is_available(node.state, node.clock.now().boot), "a leader is always available"
 
     def format_trace(self) -> str:
         return "\n".join(f"{at:9.3f} {name} {event} -> {commands}" for at, name, event, commands in self.log[-40:])
@@ -230,7 +230,7 @@ def test_no_two_nodes_lead_at_one_instant_and_one_leads_once_the_faults_stop(see
 def test_nodes_with_different_ttls_never_lead_together(seed: int) -> None:
     world = World(seed, 15.0)
     for node, ttl in zip(world.nodes, (6.0, 15.0, 45.0), strict=True):
-        node.state = initial(node.state.me, LeaseTiming.for_ttl(ttl))
+        node.state = make_initial_state(node.state.me, LeaseTiming.for_ttl(ttl))
     world.run(FAULTS_END)
     assert world.fences, "no node ever led"
 

@@ -19,12 +19,12 @@ RELEASED = (OBSERVE, Answered(Vacant(6, RUN_IDS)))
 def replay(*steps: tuple[Request, Event]) -> ReturnedClaims:
     claims = ReturnedClaims()
     for request, event in steps:
-        claims = claims.note(request, event)
+        claims = claims.record_outcome(request, event)
     return claims
 
 
 def get_inherited(claims: ReturnedClaims) -> tuple[str, ...]:
-    term = claims.term(GRANT)
+    term = claims.make_term(GRANT)
     assert term is not None
     return term.returned
 

@@ -16,52 +16,52 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.retry.rules.ownership import (
-    ASK_WITHIN,
     LOCK_TTL,
-    Answered,
-    Ask,
+    REQUEST_TIMEOUT,
+    LaunchVerdict,
     Lock,
-    Locked,
-    Look,
+    LockResult,
+    ReadTail,
+    StoreAnswer,
+    StoreRequest,
     Tail,
-    Taken,
     Unlock,
     Write,
-    Written,
+    WriteResult,
     hand_over,
     take,
-    take_alone,
     take_over,
+    take_without_lock,
 )
 from cronstable.retry.rules.policy import RetryPolicy
 from cronstable.retry.rules.records import (
-    OVERDUE,
-    Claim,
-    Facts,
+    TAKEOVER_GRACE,
     Handoff,
+    JobFacts,
     Leave,
     Pending,
-    Place,
+    PlannedAttempt,
     Rearm,
     RetryRecord,
     Settled,
-    Settling,
-    at_boot,
-    in_scan,
+    SettleReason,
+    TakeOver,
+    decide_at_startup,
+    decide_in_scan,
 )
 
 START = 1_800_000_000.0
 LAST = 3
-FACTS = Facts("digest", enabled=True, reboot=False, policy=RetryPolicy(LAST))
-PLACE = Place(1, "run0", 1_799_999_940, "digest", START, START - 10)
+FACTS = JobFacts("digest", enabled=True, reboot=False, policy=RetryPolicy(LAST))
+PLACE = PlannedAttempt(1, "run0", 1_799_999_940, "digest", START, START - 10)
 OWN = Pending(PLACE, "node-a", "a1", START - 10)
-LAUNCHED = Settled(Settling.LAUNCHED, "node-a", "a2", START, 1, "run0")
-OVER = Settled(Settling.SUPERSEDED_BY_RUN, "node-b", "b2", START, 1, "run0")
+LAUNCHED = Settled(SettleReason.LAUNCHED, "node-a", "a2", START, 1, "run0")
+OVER = Settled(SettleReason.SUPERSEDED_BY_RUN, "node-b", "b2", START, 1, "run0")
 HANDOFF = Handoff(PLACE, "node-a", "a3", START)
 THEIRS = replace(OWN, host="node-b", token="b1", claimed_from="node-a")
 
 
-def drive(move: Generator[Ask, Answered, Any], *answers: Answered) -> tuple[list[Ask], Any]:
+def drive(move: Generator[StoreRequest, StoreAnswer, Any], *answers: StoreAnswer) -> tuple[list[StoreRequest], Any]:
     """Drive an operation with scripted answers. Return its requests and its result."""
     asked = [next(move)]
     for answer in answers:
@@ -72,81 +72,88 @@ def drive(move: Generator[Ask, Answered, Any], *answers: Answered) -> tuple[list
     pytest.fail(f"the move still asks: {asked[-1]}")
 
 
-TAKES: list[tuple[tuple[Answered, ...], bool, Taken]] = [
-    ((Locked.YES, Tail((OWN,)), Written.YES, None), True, Taken.GO),
-    ((Locked.BUSY,), False, Taken.LATER),
-    ((Locked.UNKNOWN,), True, Taken.LATER),
-    ((Locked.UNKNOWN, Tail((OWN,)), Written.YES), False, Taken.GO),
-    ((Locked.UNKNOWN, Tail((OWN, THEIRS))), False, Taken.GONE),
-    ((Locked.YES, None, None), True, Taken.LATER),
-    ((Locked.YES, None, None), False, Taken.GO),
-    ((Locked.YES, Tail((OWN, THEIRS)), None), False, Taken.GONE),
-    ((Locked.YES, Tail(()), None), False, Taken.GONE),
-    ((Locked.YES, Tail((OWN,)), Written.NOT_SENT, None), False, Taken.LATER),
-    ((Locked.YES, Tail((OWN,)), Written.UNKNOWN, None), True, Taken.LATER),
-    ((Locked.YES, Tail((OWN,)), Written.UNKNOWN, None), False, Taken.GO),
+TAKES: list[tuple[tuple[StoreAnswer, ...], bool, LaunchVerdict]] = [
+    ((LockResult.YES, Tail((OWN,)), WriteResult.YES, None), True, LaunchVerdict.GO),
+    ((LockResult.BUSY,), False, LaunchVerdict.LATER),
+    ((LockResult.UNKNOWN,), True, LaunchVerdict.LATER),
+    ((LockResult.UNKNOWN, Tail((OWN,)), WriteResult.YES), False, LaunchVerdict.GO),
+    ((LockResult.UNKNOWN, Tail((OWN, THEIRS))), False, LaunchVerdict.GONE),
+    ((LockResult.YES, None, None), True, LaunchVerdict.LATER),
+    ((LockResult.YES, None, None), False, LaunchVerdict.GO),
+    ((LockResult.YES, Tail((OWN, THEIRS)), None), False, LaunchVerdict.GONE),
+    ((LockResult.YES, Tail(()), None), False, LaunchVerdict.GONE),
+    ((LockResult.YES, Tail((OWN,)), WriteResult.NOT_SENT, None), False, LaunchVerdict.LATER),
+    ((LockResult.YES, Tail((OWN,)), WriteResult.UNKNOWN, None), True, LaunchVerdict.LATER),
+    ((LockResult.YES, Tail((OWN,)), WriteResult.UNKNOWN, None), False, LaunchVerdict.GO),
 ]
 
 
 @pytest.mark.parametrize(("answers", "fail_closed", "expected"), TAKES)
-def test_launch_requires_stored_ownership(answers: tuple[Answered, ...], fail_closed: bool, expected: Taken) -> None:
+def test_launch_requires_stored_ownership(
+    answers: tuple[StoreAnswer, ...], fail_closed: bool, expected: LaunchVerdict
+) -> None:
     asked, taken = drive(take(OWN, LAUNCHED, tries=(), landed=True, fail_closed=fail_closed), *answers)
     assert taken is expected
-    assert (Unlock() in asked) == (answers[0] is Locked.YES)
+    assert (Unlock() in asked) == (answers[0] is LockResult.YES)
 
 
 def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
-    def taken(*records: RetryRecord) -> Taken:
+    def taken(*records: RetryRecord) -> LaunchVerdict:
         move = take(OWN, LAUNCHED, tries=(), landed=False, fail_closed=False)
-        answers = (Locked.YES, Tail(records), Written.YES, None)
+        answers = (LockResult.YES, Tail(records), WriteResult.YES, None)
         ours = THEIRS not in records
         found = drive(move, *(answers if ours else (*answers[:2], None)))[1]
-        assert isinstance(found, Taken)
+        assert isinstance(found, LaunchVerdict)
         return found
 
-    assert taken() is Taken.GO
-    assert taken(OWN) is Taken.GO
-    assert taken(OWN, THEIRS) is Taken.GONE
+    assert taken() is LaunchVerdict.GO
+    assert taken(OWN) is LaunchVerdict.GO
+    assert taken(OWN, THEIRS) is LaunchVerdict.GONE
 
 
 @pytest.mark.parametrize(
     ("written", "fail_closed", "expected"),
     [
-        (Written.YES, True, Taken.GO),
-        (Written.UNKNOWN, True, Taken.LATER),
-        (Written.UNKNOWN, False, Taken.GO),
+        (WriteResult.YES, True, LaunchVerdict.GO),
+        (WriteResult.UNKNOWN, True, LaunchVerdict.LATER),
+        (WriteResult.UNKNOWN, False, LaunchVerdict.GO),
     ],
 )
-def test_unshared_store_needs_no_lock(written: Written, fail_closed: bool, expected: Taken) -> None:
-    asked, taken = drive(take_alone(LAUNCHED, fail_closed=fail_closed), written)
+def test_unshared_store_needs_no_lock(written: WriteResult, fail_closed: bool, expected: LaunchVerdict) -> None:
+    asked, taken = drive(take_without_lock(LAUNCHED, fail_closed=fail_closed), written)
     assert (asked, taken) == ([Write(LAUNCHED, locked=False)], expected)
 
 
 def test_takeover_requires_an_unchanged_newest_record() -> None:
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((OWN,)), Written.YES, None)[1] is Written.YES
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((OWN, LAUNCHED)), None)[1] is None
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, None, None)[1] is None
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.BUSY)[1] is None
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.UNKNOWN)[1] is None
+    assert (
+        drive(take_over(OWN, THEIRS, OVER), LockResult.YES, Tail((OWN,)), WriteResult.YES, None)[1] is WriteResult.YES
+    )
+    assert drive(take_over(OWN, THEIRS, OVER), LockResult.YES, Tail((OWN, LAUNCHED)), None)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), LockResult.YES, None, None)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), LockResult.BUSY)[1] is None
+    assert drive(take_over(OWN, THEIRS, OVER), LockResult.UNKNOWN)[1] is None
 
 
 def test_late_write_does_not_revive_a_launched_attempt() -> None:
-    asked, written = drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((LAUNCHED, OWN)), Written.YES, None)
+    asked, written = drive(take_over(OWN, THEIRS, OVER), LockResult.YES, Tail((LAUNCHED, OWN)), WriteResult.YES, None)
     assert (asked[2], written) == (Write(OVER), None)
     move = take(OWN, replace(LAUNCHED, token="a9"), tries=(), landed=False, fail_closed=False)
-    assert drive(move, Locked.YES, Tail((LAUNCHED, OWN)), None)[1] is Taken.GONE
+    assert drive(move, LockResult.YES, Tail((LAUNCHED, OWN)), None)[1] is LaunchVerdict.GONE
     again = replace(OWN, token="a8", voids=("a2",))
-    assert drive(take_over(again, THEIRS, OVER), Locked.YES, Tail((OWN, LAUNCHED, again)), Written.YES, None)[1] is (
-        Written.YES
-    )
+    assert drive(take_over(again, THEIRS, OVER), LockResult.YES, Tail((OWN, LAUNCHED, again)), WriteResult.YES, None)[
+        1
+    ] is (WriteResult.YES)
     other = replace(LAUNCHED, first_run_id="another")
-    assert drive(take_over(OWN, THEIRS, OVER), Locked.YES, Tail((other, OWN)), Written.YES, None)[1] is Written.YES
+    assert (
+        drive(take_over(OWN, THEIRS, OVER), LockResult.YES, Tail((other, OWN)), WriteResult.YES, None)[1]
+        is WriteResult.YES
+    )
 
 
 def test_only_the_owner_can_hand_over() -> None:
-    assert drive(hand_over(OWN, HANDOFF, ()), Locked.YES, Tail((OWN,)), Written.YES, None)[1] is Written.YES
-    assert drive(hand_over(OWN, HANDOFF, ()), Locked.YES, Tail((OWN, THEIRS)), None)[1] is None
-    assert drive(hand_over(OWN, HANDOFF, ()), Locked.UNKNOWN)[1] is None
+    assert drive(hand_over(OWN, HANDOFF, ()), LockResult.YES, Tail((OWN,)), WriteResult.YES, None)[1] is WriteResult.YES
+    assert drive(hand_over(OWN, HANDOFF, ()), LockResult.YES, Tail((OWN, THEIRS)), None)[1] is None
+    assert drive(hand_over(OWN, HANDOFF, ()), LockResult.UNKNOWN)[1] is None
 
 
 # -- the model --------------------------------------------------------------------------------------------------------
@@ -217,9 +224,9 @@ class Node:
         self.own, self.tries, self.unsure, self.doing, self.taken = None, (), None, None, False
         self.doing = self._boot()
 
-    def _drive(self, move: Generator[Ask, Answered, Any]) -> Generator[None, None, Any]:
+    def _drive(self, move: Generator[StoreRequest, StoreAnswer, Any]) -> Generator[None, None, Any]:
         store, me = self.world.store, object()
-        answer: Answered = None
+        answer: StoreAnswer = None
         until = 0.0
         try:
             ask = next(move)
@@ -231,17 +238,17 @@ class Node:
                         if free:
                             store.owner, store.until = me, store.now + LOCK_TTL
                         yield
-                        until, answer = sent + LOCK_TTL, Locked.YES if free else Locked.BUSY
+                        until, answer = sent + LOCK_TTL, LockResult.YES if free else LockResult.BUSY
                         if self.world.loses_answers and self.choose(5) == 0:
-                            answer = Locked.UNKNOWN
-                    case Look():
+                            answer = LockResult.UNKNOWN
+                    case ReadTail():
                         answer = Tail(tuple(store.records))
                         yield
                         if self.world.loses_answers and self.choose(5) == 0:
                             answer = None
                     case Write(record, locked):
-                        if locked and store.now + ASK_WITHIN > until:
-                            answer = Written.NOT_SENT
+                        if locked and store.now + REQUEST_TIMEOUT > until:
+                            answer = WriteResult.NOT_SENT
                         else:
                             answer = yield from self._write(record)
                     case Unlock():
@@ -253,11 +260,11 @@ class Node:
         except StopIteration as end:
             return end.value
 
-    def _write(self, record: RetryRecord) -> Generator[None, None, Written]:
+    def _write(self, record: RetryRecord) -> Generator[None, None, WriteResult]:
         """Write a record. A write that times out can take effect much later."""
         store = self.world.store
         hangs = self.world.loses_answers and self.choose(5) == 0
-        until = store.now + ASK_WITHIN
+        until = store.now + REQUEST_TIMEOUT
         one = (until + (60 if hangs else 0), record)
         store.in_transit.append(one)
         while one in store.in_transit and store.now < until:
@@ -265,13 +272,13 @@ class Node:
             if not hangs and self.choose(2) and one in store.in_transit:
                 store.land(one)
         lost = self.world.loses_answers and self.choose(4) == 0
-        return Written.UNKNOWN if lost or one in store.in_transit else Written.YES
+        return WriteResult.UNKNOWN if lost or one in store.in_transit else WriteResult.YES
 
     def _boot(self) -> Generator[None, None, None]:
         store = self.world.store
         newest = store.records[-1] if store.records else None
         yield
-        match at_boot(newest, FACTS, host=self.name, boot_id=None, now=store.now):
+        match decide_at_startup(newest, FACTS, host=self.name, boot_id=None, now=store.now):
             case Rearm(pending, delay):
                 self.own, self.landed, self.due = pending, True, store.now + delay
             case _:
@@ -287,26 +294,26 @@ class Node:
 
     def _take(self, own: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
-        launched = Settled(Settling.LAUNCHED, self.name, world.token(), store.now, own.place.attempt, "run0")
+        launched = Settled(SettleReason.LAUNCHED, self.name, world.token(), store.now, own.place.attempt, "run0")
         self.taken = True
         taken = yield from self._drive(
             take(own, launched, tries=self.tries, landed=self.landed, fail_closed=world.fail_closed)
         )
         self.tries = (*self.tries, launched)
         match taken:
-            case Taken.GO if self.choose(6) == 0:
+            case LaunchVerdict.GO if self.choose(6) == 0:
                 # The launch is blocked, so the attempt is recorded as pending again.
                 again = replace(own, token=world.token(), voids=(*own.voids, *(one.token for one in self.tries)))
                 self.own, self.tries, self.due = again, (), store.now + 1
-                self.landed = (yield from self._write(again)) is Written.YES
+                self.landed = (yield from self._write(again)) is WriteResult.YES
                 self.taken = False
-            case Taken.GO:
+            case LaunchVerdict.GO:
                 yield
                 world.launches.append((own.place.attempt, self.name))
                 yield from self._fail(own)
-            case Taken.GONE:
+            case LaunchVerdict.GONE:
                 self.own, self.tries = None, ()
-            case Taken.LATER:
+            case LaunchVerdict.LATER:
                 # Only this process can recognise its unconfirmed write.
                 self.due = store.now + 1
         self.taken = self.taken and self.own is not None and bool(self.tries)
@@ -320,23 +327,23 @@ class Node:
             place = replace(own.place, attempt=own.place.attempt + 1, not_before=store.now + 5, armed_at=store.now)
             armed = Pending(place, self.name, world.token(), store.now)
             self.own, self.due = armed, place.not_before
-            self.landed = (yield from self._write(armed)) is Written.YES
+            self.landed = (yield from self._write(armed)) is WriteResult.YES
         self.taken = False
 
     def _scan(self) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
         newest = store.records[-1] if store.records else None
         yield
-        found = in_scan(newest, FACTS, unsure=self.unsure, grace=OVERDUE, now=store.now)
-        if newest is None or not isinstance(found, Claim):
+        found = decide_in_scan(newest, FACTS, unsure=self.unsure, grace=TAKEOVER_GRACE, now=store.now)
+        if newest is None or not isinstance(found, TakeOver):
             assert isinstance(found, Leave)
             return
         record = Pending(found.place, self.name, world.token(), store.now, claimed_from=found.claimed_from)
-        over = Settled(Settling.SUPERSEDED_BY_RUN, self.name, world.token(), store.now)
+        over = Settled(SettleReason.SUPERSEDED_BY_RUN, self.name, world.token(), store.now)
         match (yield from self._drive(take_over(newest, record, over))):
-            case Written.YES:
+            case WriteResult.YES:
                 self.own, self.landed, self.due, self.tries = record, True, store.now, ()
-            case Written.UNKNOWN:
+            case WriteResult.UNKNOWN:
                 self.unsure = record
 
     def _give(self, own: Pending) -> Generator[None, None, None]:
@@ -356,7 +363,7 @@ def model(chance: Random, world: World) -> list[Node]:
     armed = Pending(PLACE, "node-a", world.token(), START - 10)
     nodes[0].own, nodes[0].due = armed, PLACE.not_before
     world.store.records.append(armed)
-    world.store.advance(chance.choice((0.0, OVERDUE)))
+    world.store.advance(chance.choice((0.0, TAKEOVER_GRACE)))
     for _ in range(120):
         match chance.randrange(12):
             case 0 if chance.randrange(4) == 0:

@@ -16,6 +16,7 @@ from cronstable.retry.rules.policy import (
     Abandon,
     Action,
     Admitted,
+    AlreadyClaimed,
     Answer,
     Arm,
     Defer,
@@ -31,11 +32,10 @@ from cronstable.retry.rules.policy import (
     RetryPolicy,
     RetrySequence,
     Settled,
-    Spent,
     Succeeded,
     Wait,
-    moved,
-    retry_policy,
+    has_job_moved,
+    read_retry_policy,
     step,
 )
 
@@ -64,38 +64,38 @@ def walk(
 @pytest.mark.parametrize("name", ["exec-retry-backoff", "extra/exec-retry-shrinking", "extra/exec-retry-constant"])
 def test_delays_match_the_case(name: str) -> None:
     case = yaml.safe_load((CASES / f"{name}.yaml").read_text())
-    policy = retry_policy({"onFailure": case["input"]["job"]["onFailure"]})
+    policy = read_retry_policy({"onFailure": case["input"]["job"]["onFailure"]})
     wanted = case["expected"]["delays_s"]
-    assert [policy.delay(n) for n in range(1, len(wanted) + 1)] == wanted
+    assert [policy.compute_delay(n) for n in range(1, len(wanted) + 1)] == wanted
     assert policy.allows(len(wanted))
     assert not policy.allows(len(wanted) + 1)
 
 
 def test_a_job_without_the_key_is_not_tried_again() -> None:
-    assert not retry_policy({}).allows(1)
-    assert not retry_policy({"onFailure": {"report": {}}}).allows(1)
+    assert not read_retry_policy({}).allows(1)
+    assert not read_retry_policy({"onFailure": {"report": {}}}).allows(1)
 
 
 def test_minus_one_is_for_ever_and_no_delay_overflows() -> None:
     policy = RetryPolicy(-1, 1.0, 300.0, 10.0)
     assert policy.allows(10**9)
     assert policy.attempts is None
-    assert policy.delay(100_000) == 300.0
+    assert policy.compute_delay(100_000) == 300.0
 
 
 @given(st.floats(0, 1e6), st.floats(0.001, 1e6), st.floats(0.001, 100, exclude_min=True), st.integers(1, 10_000))
 def test_delay_is_between_zero_and_the_cap(initial: float, cap: float, factor: float, attempt: int) -> None:
-    assert 0 <= RetryPolicy(-1, initial, cap, factor).delay(attempt) <= cap
+    assert 0 <= RetryPolicy(-1, initial, cap, factor).compute_delay(attempt) <= cap
 
 
 def test_jitter_is_bounded_and_spreads_delays() -> None:
-    policy = retry_policy({"onFailure": {"retry": {"maximumRetries": 3, "initialDelay": 10, "jitter": 0.4}}})
-    delays = [policy.delay(1, f"run{i}") for i in range(500)]
+    policy = read_retry_policy({"onFailure": {"retry": {"maximumRetries": 3, "initialDelay": 10, "jitter": 0.4}}})
+    delays = [policy.compute_delay(1, f"run{i}") for i in range(500)]
     assert 6.0 < min(delays) < 6.2
     assert 9.8 < max(delays) <= 10.0
     assert len(set(delays)) == 500
-    assert policy.delay(1, "run7") == delays[7]
-    assert replace(policy, jitter=0.0).delay(1, "run7") == 10.0
+    assert policy.compute_delay(1, "run7") == delays[7]
+    assert replace(policy, jitter=0.0).compute_delay(1, "run7") == 10.0
 
 
 def test_first_run_id_seeds_the_jitter() -> None:
@@ -107,7 +107,7 @@ def test_first_run_id_seeds_the_jitter() -> None:
         _, action = step(sequence, Failed(key), 0.0)
         assert isinstance(action, Arm)
         found.append(action.wait.delay)
-    assert found == [policy.delay(1, "a"), policy.delay(1, "b")]
+    assert found == [policy.compute_delay(1, "a"), policy.compute_delay(1, "b")]
     assert found[0] != found[1]
 
 
@@ -228,10 +228,10 @@ def test_active_sequence_wins_over_a_resumed_one() -> None:
 
 def test_already_claimed_attempt_number_is_skipped() -> None:
     sequence, _ = walk(Resumed(FIRST, THREE, 2, 0.0), Due(Answer.GO))
-    sequence, action = walk(Spent(), sequence=sequence)
+    sequence, action = walk(AlreadyClaimed(), sequence=sequence)
     assert action == Arm(Wait(3, 108.0, 8.0))
-    assert walk(Due(Answer.GO), Spent(), sequence=sequence) == (None, GiveUp())
-    assert walk(Spent()) == (None, Nothing())
+    assert walk(Due(Answer.GO), AlreadyClaimed(), sequence=sequence) == (None, GiveUp())
+    assert walk(AlreadyClaimed()) == (None, Nothing())
 
 
 def test_catch_up_run_is_not_retried() -> None:
@@ -293,8 +293,8 @@ def view(**facts: object) -> ClusterView:
     ],
 )
 def test_a_job_has_moved_only_when_that_is_certain(facts: dict[str, object], wanted: bool) -> None:
-    assert moved("job", view(**facts)) is wanted
+    assert has_job_moved("job", view(**facts)) is wanted
 
 
 def test_without_a_view_nothing_has_moved() -> None:
-    assert not moved("job", None)
+    assert not has_job_moved("job", None)

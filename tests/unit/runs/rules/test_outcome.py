@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cronstable.model.job import FailsWhen
-from cronstable.runs.rules.outcome import Produced, fail_reason, timeout_detail
+from cronstable.runs.rules.outcome import LineCounts, describe_timeout, find_fail_reason
 
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)
@@ -14,29 +14,29 @@ NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return
 @pytest.mark.parametrize(
     ("rule", "code", "produced", "expected"),
     [
-        (DEFAULT, 0, Produced(), None),
-        (DEFAULT, 0, Produced(stdout=3), None),
-        (DEFAULT, 0, Produced(stderr=1), "failsWhen=producesStderr and stderr is not empty"),
-        (DEFAULT, 3, Produced(stderr=1), "failsWhen=nonzeroReturn and retcode=3"),
-        (DEFAULT, -9, Produced(), "failsWhen=nonzeroReturn and retcode=-9"),
-        (FailsWhen(produces_stdout=True), 0, Produced(1, 1), "failsWhen=producesStdout and stdout is not empty"),
-        (FailsWhen(always=True), 0, Produced(), "failsWhen=always"),
-        (FailsWhen(always=True), 5, Produced(1, 1), "failsWhen=always"),
-        (NOTHING, 5, Produced(1, 1), None),
-        (NOTHING, -15, Produced(), None),
+        (DEFAULT, 0, LineCounts(), None),
+        (DEFAULT, 0, LineCounts(stdout=3), None),
+        (DEFAULT, 0, LineCounts(stderr=1), "failsWhen=producesStderr and stderr is not empty"),
+        (DEFAULT, 3, LineCounts(stderr=1), "failsWhen=nonzeroReturn and retcode=3"),
+        (DEFAULT, -9, LineCounts(), "failsWhen=nonzeroReturn and retcode=-9"),
+        (FailsWhen(produces_stdout=True), 0, LineCounts(1, 1), "failsWhen=producesStdout and stdout is not empty"),
+        (FailsWhen(always=True), 0, LineCounts(), "failsWhen=always"),
+        (FailsWhen(always=True), 5, LineCounts(1, 1), "failsWhen=always"),
+        (NOTHING, 5, LineCounts(1, 1), None),
+        (NOTHING, -15, LineCounts(), None),
     ],
 )
 def test_the_first_rule_that_matches_names_the_reason(
-    rule: FailsWhen, code: int, produced: Produced, expected: str | None
+    rule: FailsWhen, code: int, produced: LineCounts, expected: str | None
 ) -> None:
-    assert fail_reason(rule, code, produced) == expected
+    assert find_fail_reason(rule, code, produced) == expected
 
 
 def test_a_detail_follows_the_rule_in_parentheses() -> None:
-    assert fail_reason(DEFAULT, -100, Produced(), timeout_detail(2.0)) == (
+    assert find_fail_reason(DEFAULT, -100, LineCounts(), describe_timeout(2.0)) == (
         "failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 2 s expired)"
     )
 
 
 def test_launch_failure_fails_under_every_rule() -> None:
-    assert fail_reason(NOTHING, 127, Produced(), "launch failed: no such user") == "launch failed: no such user"
+    assert find_fail_reason(NOTHING, 127, LineCounts(), "launch failed: no such user") == "launch failed: no such user"

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from cronstable.scheduler.rules.reboot import Marker, Start, after_marking, boot_id, decide_start
+from cronstable.scheduler.rules.reboot import Marker, RebootDecision, decide_after_marking, decide_start, parse_boot_id
 
 MARK = Marker("node-a", "b1", "digest", 5.0)
 
 
-def decide(records: Any = (), **changes: Any) -> Start:
+def decide(records: Any = (), **changes: Any) -> RebootDecision:
     facts: dict[str, Any] = {
         "host": "node-a",
         "boot": "b1",
@@ -23,7 +23,7 @@ def decide(records: Any = (), **changes: Any) -> Start:
 
 
 def test_a_job_that_ran_in_this_boot_does_not_run_again() -> None:
-    assert decide([MARK.encode()]) is Start.RAN
+    assert decide([MARK.encode()]) is RebootDecision.RAN
 
 
 @pytest.mark.parametrize(
@@ -31,28 +31,30 @@ def test_a_job_that_ran_in_this_boot_does_not_run_again() -> None:
     [Marker("node-b", "b1", "digest", 5.0), Marker("node-a", "b0", "digest", 5.0), Marker("node-a", "b1", "old", 5.0)],
 )
 def test_a_marker_counts_for_its_host_its_boot_and_its_definition_alone(other: Marker) -> None:
-    assert decide([other.encode()]) is Start.RUN
-    assert decide([MARK.encode(), other.encode()]) is Start.RAN
+    assert decide([other.encode()]) is RebootDecision.RUN
+    assert decide([MARK.encode(), other.encode()]) is RebootDecision.RAN
 
 
-@pytest.mark.parametrize(("fail_closed", "expected"), [(False, Start.RUN_UNMARKED), (True, Start.UNKNOWN)])
-def test_unverifiable_marker_follows_the_failure_policy(fail_closed: bool, expected: Start) -> None:
+@pytest.mark.parametrize(
+    ("fail_closed", "expected"), [(False, RebootDecision.RUN_UNMARKED), (True, RebootDecision.UNKNOWN)]
+)
+def test_unverifiable_marker_follows_the_failure_policy(fail_closed: bool, expected: RebootDecision) -> None:
     assert decide(None, fail_closed=fail_closed) is expected
     assert decide([MARK.encode()], boot=None, fail_closed=fail_closed) is expected
-    assert after_marking(False, fail_closed=fail_closed) is expected
-    assert after_marking(True, fail_closed=fail_closed) is Start.RUN
+    assert decide_after_marking(False, fail_closed=fail_closed) is expected
+    assert decide_after_marking(True, fail_closed=fail_closed) is RebootDecision.RUN
 
 
 def test_surviving_process_counts_as_this_boots_run() -> None:
     for records in (None, [], [MARK.encode()]):
-        assert decide(records, survives=True, fail_closed=True) is Start.SURVIVES
+        assert decide(records, survives=True, fail_closed=True) is RebootDecision.SURVIVES
 
 
 def test_survivor_marker_is_flagged_and_counts() -> None:
     survivor = Marker("node-a", "b1", "digest", 5.0, survived=True).encode()
     assert survivor["survived"] is True
     assert "survived" not in MARK.encode()
-    assert decide([survivor]) is Start.RAN
+    assert decide([survivor]) is RebootDecision.RAN
 
 
 @pytest.mark.parametrize(
@@ -68,8 +70,8 @@ def test_survivor_marker_is_flagged_and_counts() -> None:
     ],
 )
 def test_boot_id_validation(text: str | None, expected: str | None) -> None:
-    assert boot_id(text) == expected
+    assert parse_boot_id(text) == expected
 
 
 def test_foreign_record_is_ignored() -> None:
-    assert decide([{}, {"host": "node-a"}, {"host": 1, "bootId": [], "jobDigest": {}}]) is Start.RUN
+    assert decide([{}, {"host": "node-a"}, {"host": 1, "bootId": [], "jobDigest": {}}]) is RebootDecision.RUN

@@ -9,35 +9,35 @@ from typing import Any
 
 import pytest
 
-from cronstable.election.rules.lease_state import Standing
+from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 from cronstable.state.rules.slots import (
+    Acquire,
+    Acquired,
     Adopt,
     Answer,
-    AskToEnd,
-    Entered,
-    Kept,
     Lost,
     NoAnswer,
     Occupied,
-    Patience,
     Regained,
-    Rest,
+    RequestCancel,
+    Sleep,
     Slot,
-    SlotAsk,
-    Try,
-    asked_to_end,
-    cancel_record,
-    enter,
-    entering,
-    leave,
-    renewed,
+    SlotRequest,
+    Unchanged,
+    WhenOccupied,
+    acquire_slot,
+    add_run,
+    apply_renewal,
+    encode_cancel,
+    find_canceller,
+    remove_run,
 )
 
 TTL = 30.0
 WALL = 1_800_000_000.0
-FORBID, REPLACE = Patience.NONE, Patience.END_IT
+FORBID, REPLACE = WhenOccupied.GIVE_UP, WhenOccupied.CANCEL_HOLDER
 ME, OTHER = Holder("node-a", "ta"), Holder("node-b", "tb")
 MINE = Grant(ME, 7, "n1", TTL)
 
@@ -55,24 +55,24 @@ class ScriptedStore:
 
     def __init__(self, *answers: tuple[float, Observation | None], wrote: frozenset[str] = frozenset()) -> None:
         self.answers = answers
-        self.asked: list[SlotAsk] = []
+        self.asked: list[SlotRequest] = []
         self.boot = 0.0
         self.wrote = wrote
 
-    def enter(self, policy: Patience, standing: Standing | None = None) -> Any:
-        move = entering(policy, TTL, standing, self.wrote, at(0))
+    def enter(self, policy: WhenOccupied, standing: ObservedRecord | None = None) -> Any:
+        move = acquire_slot(policy, TTL, standing, self.wrote, at(0))
         ask = next(move)
         while True:
             self.asked.append(ask)
             observation = None
             match ask:
-                case Rest(seconds):
+                case Sleep(seconds):
                     self.boot += seconds
-                case Try(over):
+                case Acquire(over):
                     observation = self._now(over)
                 case Adopt(grant):
                     observation = Held(grant)
-                case AskToEnd():
+                case RequestCancel():
                     pass
             try:
                 ask = move.send(Answer(observation, self.boot, at(self.boot)))
@@ -86,20 +86,20 @@ class ScriptedStore:
 
 
 def test_free_slot_is_held_for_its_ttl_from_the_request() -> None:
-    assert ScriptedStore((0, Held(MINE))).enter(FORBID) == Entered(MINE, TTL)
+    assert ScriptedStore((0, Held(MINE))).enter(FORBID) == Acquired(MINE, TTL)
 
 
 def test_forbid_gives_up_at_once_before_a_living_holder_and_names_it() -> None:
     store = ScriptedStore((0, Seen(record())))
     assert store.enter(FORBID) == Occupied("node-b")
     assert store.boot == 0
-    assert store.asked == [Try()]
+    assert store.asked == [Acquire()]
 
 
 def test_forbid_takes_over_an_expired_record_that_stays_unchanged() -> None:
     store = ScriptedStore((0, Seen(record(expires=-5))))
     entered = store.enter(FORBID)
-    assert isinstance(entered, Entered)
+    assert isinstance(entered, Acquired)
     assert entered.grant.fence == 4
     assert TTL <= store.boot <= TTL + 1
 
@@ -107,7 +107,7 @@ def test_forbid_takes_over_an_expired_record_that_stays_unchanged() -> None:
 def test_earlier_observation_counts_towards_takeover() -> None:
     dead = record(expires=-100)
     store = ScriptedStore((0, Seen(dead)))
-    assert isinstance(store.enter(FORBID, Standing(dead, -60.0)), Entered)
+    assert isinstance(store.enter(FORBID, ObservedRecord(dead, -60.0)), Acquired)
     assert store.boot == 0
 
 
@@ -115,19 +115,19 @@ def test_forbid_gives_up_when_the_holder_turns_out_to_live() -> None:
     store = ScriptedStore((0, Seen(record(expires=-5))), (10, Seen(record(expires=40, nonce="x2"))))
     assert store.enter(FORBID) == Occupied("node-b")
     assert store.boot == 10
-    assert store.standing == Standing(record(expires=40, nonce="x2"), 10.0)
+    assert store.standing == ObservedRecord(record(expires=40, nonce="x2"), 10.0)
 
 
 def test_replace_cancels_the_current_fence_and_then_acquires() -> None:
     store = ScriptedStore((0, Seen(record())), (10, Seen(record(nonce="x2", expires=40))), (12, Held(MINE)))
-    assert store.enter(REPLACE) == Entered(MINE, 12 + TTL)
-    assert [ask for ask in store.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3)]
+    assert store.enter(REPLACE) == Acquired(MINE, 12 + TTL)
+    assert [ask for ask in store.asked if isinstance(ask, RequestCancel)] == [RequestCancel(3)]
 
 
 def test_replace_cancels_again_for_a_new_holder() -> None:
     store = ScriptedStore((0, Seen(record())), (10, Seen(record(fence=4, nonce="y1", expires=40))), (12, Held(MINE)))
-    assert isinstance(store.enter(REPLACE), Entered)
-    assert [ask for ask in store.asked if isinstance(ask, AskToEnd)] == [AskToEnd(3), AskToEnd(4)]
+    assert isinstance(store.enter(REPLACE), Acquired)
+    assert [ask for ask in store.asked if isinstance(ask, RequestCancel)] == [RequestCancel(3), RequestCancel(4)]
 
 
 def test_replace_gives_up_after_twice_the_ttl() -> None:
@@ -139,27 +139,27 @@ def test_replace_gives_up_after_twice_the_ttl() -> None:
 
 @pytest.mark.parametrize("policy", [FORBID, REPLACE])
 @pytest.mark.parametrize("observation", [None, Unreadable("torn")])
-def test_unavailable_store_neither_grants_nor_denies(policy: Patience, observation: Observation | None) -> None:
+def test_unavailable_store_neither_grants_nor_denies(policy: WhenOccupied, observation: Observation | None) -> None:
     assert ScriptedStore((0, observation)).enter(policy) == NoAnswer()
 
 
 def test_survivor_waits_for_its_old_slot_without_cancelling() -> None:
     store = ScriptedStore((0, Seen(record())))
-    entered = store.enter(Patience.WAIT)
-    assert isinstance(entered, Entered)
+    entered = store.enter(WhenOccupied.WAIT)
+    assert isinstance(entered, Acquired)
     assert TTL <= store.boot <= TTL + 2
-    assert not any(isinstance(ask, AskToEnd) for ask in store.asked)
+    assert not any(isinstance(ask, RequestCancel) for ask in store.asked)
 
 
 def test_just_released_slot_is_tried_again() -> None:
     store = ScriptedStore((0, Vacant(3)), (1, Held(MINE)))
-    assert isinstance(store.enter(FORBID), Entered)
+    assert isinstance(store.enter(FORBID), Acquired)
     assert store.boot == 1
 
 
 def test_lost_answer_is_recovered_by_nonce_only() -> None:
     own = LeaseRecord(ME, 7, "n1", TTL, WALL + TTL)
-    assert ScriptedStore((0, Seen(own)), wrote=frozenset({"n1"})).enter(FORBID) == Entered(
+    assert ScriptedStore((0, Seen(own)), wrote=frozenset({"n1"})).enter(FORBID) == Acquired(
         Grant(ME, 7, "n1", TTL, WALL + TTL), TTL
     )
     assert ScriptedStore((0, Seen(own))).enter(FORBID) == Occupied("node-a")
@@ -169,48 +169,48 @@ def test_lost_answer_is_recovered_by_nonce_only() -> None:
 
 
 def test_slot_is_released_with_the_last_local_run() -> None:
-    slot = enter(Slot(), Entered(MINE, 30.0))
-    slot = enter(slot, None)
-    slot, released = leave(slot)
+    slot = add_run(Slot(), Acquired(MINE, 30.0))
+    slot = add_run(slot, None)
+    slot, released = remove_run(slot)
     assert (slot.refs, released) == (1, None)
-    assert leave(slot) == (Slot(), MINE)
+    assert remove_run(slot) == (Slot(), MINE)
 
 
 def test_a_renewal_counts_from_before_it_was_sent() -> None:
-    held, result = renewed(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
-    assert (held.until, result) == (40.0, Kept())
+    held, result = apply_renewal(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
+    assert (held.until, result) == (40.0, Unchanged())
 
 
 def test_lost_slot_is_reported_once_and_runs_continue() -> None:
-    slot, result = renewed(Slot(1, MINE, 30.0), Seen(record()), TTL, 10.0, 10.0)
+    slot, result = apply_renewal(Slot(1, MINE, 30.0), Seen(record()), TTL, 10.0, 10.0)
     assert result == Lost("node-b")
     assert (slot.refs, slot.grant, slot.lost, slot.holder) == (1, None, True, "node-b")
-    assert leave(slot)[1] is None
+    assert remove_run(slot)[1] is None
 
 
 def test_unanswered_renewal_loses_the_slot_after_the_ttl_and_can_recover() -> None:
     slot = Slot(1, MINE, 30.0)
     for boot in (10.0, 20.0, 29.9):
-        slot, result = renewed(slot, None, TTL, boot, boot)
-        assert result == Kept()
-    slot, result = renewed(slot, None, TTL, 30.0, 30.0)
+        slot, result = apply_renewal(slot, None, TTL, boot, boot)
+        assert result == Unchanged()
+    slot, result = apply_renewal(slot, None, TTL, 30.0, 30.0)
     assert result == Lost(None)
-    slot, result = renewed(slot, None, TTL, 40.0, 40.0)
-    assert result == Kept()
-    slot, result = renewed(slot, Held(MINE), TTL, 50.0, 50.0)
+    slot, result = apply_renewal(slot, None, TTL, 40.0, 40.0)
+    assert result == Unchanged()
+    slot, result = apply_renewal(slot, Held(MINE), TTL, 50.0, 50.0)
     assert (result, slot.lost, slot.until) == (Regained(), False, 80.0)
 
 
 def test_a_vanished_slot_is_lost() -> None:
-    assert renewed(Slot(1, MINE, 30.0), Vacant(9), TTL, 10.0, 10.0)[1] == Lost(None)
+    assert apply_renewal(Slot(1, MINE, 30.0), Vacant(9), TTL, 10.0, 10.0)[1] == Lost(None)
 
 
 def test_only_the_holder_of_the_named_fence_is_asked_to_end() -> None:
-    wanted = cancel_record(3, "node-a", WALL)
-    assert asked_to_end(wanted, 3) == "node-a"
-    assert asked_to_end(wanted, 4) is None
-    assert asked_to_end(None, 3) is None
-    assert asked_to_end({"kind": "other", "fence": 3}, 3) is None
+    wanted = encode_cancel(3, "node-a", WALL)
+    assert find_canceller(wanted, 3) == "node-a"
+    assert find_canceller(wanted, 4) is None
+    assert find_canceller(None, 3) is None
+    assert find_canceller({"kind": "other", "fence": 3}, 3) is None
 
 
 # -- the model
@@ -258,7 +258,7 @@ class Node:
     skew: float
     boot: float = 0.0
     slot: Slot = field(default_factory=Slot)
-    standing: Standing | None = None
+    standing: ObservedRecord | None = None
     wrote: set[str] = field(default_factory=set)
     doing: Generator[None, None, None] | None = None
 
@@ -293,34 +293,34 @@ class Node:
             found = self._lossy(self.lease.renew(grant, self._nonce(), WALL + self.skew + self.boot))
             if isinstance(found, Held) or found is None:
                 yield
-            self.slot, _ = renewed(self.slot, found, TTL, sent, self.boot)
+            self.slot, _ = apply_renewal(self.slot, found, TTL, sent, self.boot)
         else:
-            self.slot, grant_now = leave(self.slot)
+            self.slot, grant_now = remove_run(self.slot)
             if grant_now is not None:
                 self.lease.release(grant_now)
             yield
 
     def _enter(self) -> Generator[None, None, None]:
-        policy = self.chance.choice(tuple(Patience))
-        move = entering(policy, TTL, self.standing, self.wrote, self._now())
+        policy = self.chance.choice(tuple(WhenOccupied))
+        move = acquire_slot(policy, TTL, self.standing, self.wrote, self._now())
         ask = next(move)
         while True:
             sent, found = self.boot, None
             match ask:
-                case Try(over):
+                case Acquire(over):
                     me = Holder(self.name, self.name)
                     found = self._lossy(self.lease.try_for(me, self._nonce(), over, self._now().wall))
                 case Adopt(grant):
                     found = self._lossy(self.lease.renew(grant, self._nonce(), self._now().wall))
-                case Rest() | AskToEnd():
+                case Sleep() | RequestCancel():
                     pass
             yield
             try:
                 ask = move.send(Answer(found, sent, self._now()))
             except StopIteration as end:
                 entry, self.standing = end.value
-                if isinstance(entry, Entered):
-                    self.slot = enter(self.slot, entry)
+                if isinstance(entry, Acquired):
+                    self.slot = add_run(self.slot, entry)
                 return
 
     def _now(self) -> Instant:

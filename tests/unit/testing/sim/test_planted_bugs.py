@@ -40,7 +40,7 @@ def seeds_for(bug: Bug) -> range:
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None:
-    with bug.planted():
+    with bug.plant():
         found = next(
             (result for seed in seeds_for(bug) if (result := simulate(bug.configure(make_setup(seed)))).violations),
             None,
@@ -51,11 +51,11 @@ def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None
 
 
 def test_planting_restores_the_real_functions(make_setup: Callable[..., Setup]) -> None:
-    before = lease.step, lease.is_leader, claim_log.step, claim_log._looked
+    before = lease.step, lease.is_leader, claim_log.step, claim_log._handle_span
     for bug in BUGS:
-        with bug.planted():
+        with bug.plant():
             pass
-    assert (lease.step, lease.is_leader, claim_log.step, claim_log._looked) == before
+    assert (lease.step, lease.is_leader, claim_log.step, claim_log._handle_span) == before
 
 
 def test_there_are_twenty_bugs_with_unique_names() -> None:

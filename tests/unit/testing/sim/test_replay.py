@@ -42,7 +42,7 @@ def test_another_seed_gives_another_log(make_setup: Callable[..., Setup]) -> Non
 
 def test_shrink_keeps_only_the_necessary_faults(make_setup: Callable[..., Setup]) -> None:
     bug = next(bug for bug in BUGS if bug.name == "takeover-by-own-ttl")
-    with bug.planted():
+    with bug.plant():
         found = next(r for seed in range(50) if (r := simulate(bug.configure(make_setup(seed)))).violations)
         least = shrink(found)
         again = simulate(least.setup)

@@ -16,7 +16,6 @@ from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
-    Cut,
     Event,
     Failed,
     LeaseState,
@@ -27,7 +26,8 @@ from cronstable.election.rules.lease_state import (
     Renew,
     Resign,
     Stop,
-    initial,
+    WatchCancelled,
+    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
@@ -204,7 +204,7 @@ def _answer(draw: Callable[[st.SearchStrategy[str]], str], state: LeaseState, wa
         fence = request.grant.fence if isinstance(request, Renew) else (state.fence or 0) + 1
         return Answered(Held(Grant(state.me, fence, request.nonce, 15.0, expires)))
     if kind == "cut" and isinstance(request, Observe):
-        return Cut()
+        return WatchCancelled()
     if kind == "vacant":
         return Answered(Vacant(7 if draw(st.sampled_from(["7", "none"])) == "7" else None))
     mark = draw(st.sampled_from(["", "m1", "m2"]))
@@ -214,7 +214,7 @@ def _answer(draw: Callable[[st.SearchStrategy[str]], str], state: LeaseState, wa
 @given(st.data(), st.booleans(), st.integers(1, 2**30))
 def test_shifted_lease_state_behaves_the_same(data: st.DataObject, expires_itself: bool, whole: int) -> None:
     by = whole / 1024
-    state = initial(ME, LeaseTiming.for_ttl(15.0), expires_itself=expires_itself)
+    state = make_initial_state(ME, LeaseTiming.for_ttl(15.0), expires_itself=expires_itself)
     moved, passed = shift_state(state, by), 0.0
     for number in range(data.draw(st.integers(1, 12))):
         passed += data.draw(st.integers(0, 40)) / 4

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable.builtin.web.documents.metric_families import OF_JOBS, OF_NODE
+from cronstable.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 
 NAME = re.compile(r"cronstable_\w+")
 SELECTOR = re.compile(r"(cronstable_\w+)\{([^}]*)\}")
@@ -24,9 +24,9 @@ SCRAPE_LABELS = {"instance", "job", "le"}
 def list_series() -> dict[str, set[str]]:
     """Return the labels of each series name."""
     found: dict[str, set[str]] = {}
-    for family in (*OF_JOBS, *OF_NODE):
+    for family in (*JOB_FAMILIES, *NODE_FAMILIES):
         suffixes = ("_bucket", "_sum", "_count") if family.kind == "histogram" else ("",)
-        found |= {family.shown + suffix: set(family.labels) for suffix in suffixes}
+        found |= {family.query_name + suffix: set(family.labels) for suffix in suffixes}
     return found
 
 
@@ -108,7 +108,9 @@ def test_panels_have_unique_ids_and_fit_the_grid_without_overlap(repo: Path) -> 
     assert len(cells) == len(set(cells))
 
 
-@pytest.mark.parametrize("family", [*OF_JOBS, *OF_NODE], ids=lambda family: family.name)
+@pytest.mark.parametrize("family", [*JOB_FAMILIES, *NODE_FAMILIES], ids=lambda family: family.name)
 def test_every_metric_is_documented(family: Any, repo: Path) -> None:
-    rows = [line for line in (repo / "docs/metrics.md").read_text("utf-8").splitlines() if f"`{family.shown}`" in line]
-    assert any(family.about in line and ", ".join(family.labels) in line for line in rows), "run: make docs"
+    rows = [
+        line for line in (repo / "docs/metrics.md").read_text("utf-8").splitlines() if f"`{family.query_name}`" in line
+    ]
+    assert any(family.description in line and ", ".join(family.labels) in line for line in rows), "run: make docs"

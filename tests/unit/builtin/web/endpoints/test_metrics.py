@@ -123,10 +123,12 @@ async def test_both_formats_have_every_family_under_its_kind_and_labels(serve: A
     assert opened.body.endswith(b"# EOF\n")
     # This parser has no annotations.
     read = {family.name: family for family in cast("Any", parse_open)(opened.body.decode())}
-    wanted = {family.name: family for family in (*metric_families.OF_NODE, *metric_families.OF_JOBS)}
+    wanted = {family.name: family for family in (*metric_families.NODE_FAMILIES, *metric_families.JOB_FAMILIES)}
     assert set(read) == set(wanted) - {"cronstable_certificate_expiry_timestamp_seconds"}
     assert {name: family.type for name, family in read.items()} == {name: wanted[name].kind for name in read}
-    assert {name: family.documentation for name, family in read.items()} == {name: wanted[name].about for name in read}
+    assert {name: family.documentation for name, family in read.items()} == {
+        name: wanted[name].description for name in read
+    }
     for name, family in read.items():
         labels = {frozenset(sample.labels) - {"le"} for sample in family.samples}
         assert labels == {frozenset(wanted[name].labels)}, name

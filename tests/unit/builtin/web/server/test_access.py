@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.api import Shutdown, StartRun
 from cronstable.builtin.web.server import app, context
-from cronstable.builtin.web.server.auth import Caller, Guard, is_cross_site
+from cronstable.builtin.web.server.auth import AccessControl, Caller, is_cross_site
 from cronstable.builtin.web.settings import ALL_SCOPES, Token
 
 pytestmark = pytest.mark.anyio
@@ -144,7 +144,7 @@ def test_a_wildcard_allows_any_origin() -> None:
 
 async def test_wrong_tokens_are_logged_rarely_and_never_quoted(host: Any, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
-    guard = Guard([Token("t", ALL_SCOPES, b"right")], frozenset(), host.clock, host.log)
+    guard = AccessControl([Token("t", ALL_SCOPES, b"right")], frozenset(), host.clock, host.log)
     for number in range(10_000):
         assert guard.identify(f"Bearer guess-{number}", "10.0.0.9") is None
     host.clock.advance(61)
