@@ -130,7 +130,7 @@ class Node:
 def encode_sample_run(name: str, number: int) -> bytes:
     """Encode the record of a successful run in minute ``number``."""
     key = RunKey(f"{name}-{number}", name, number * 60)
-    return encode(encode_sample_run(RunRecord(key, Outcome.SUCCESS, 0, number * 60.0, number * 60.0 + 1, 1.0), "node"))
+    return encode(encode_run(RunRecord(key, Outcome.SUCCESS, 0, number * 60.0, number * 60.0 + 1, 1.0), "node"))
 
 
 class Directory:

@@ -191,7 +191,7 @@ def test_the_claim_log_keeps_its_fences_skips_and_run_ids():
     assert [claim.head.fence for claim in claims] == [1798162376] * 3 + [LAST_FENCE] * 5
     skips = [(skip.job, skip.at, skip.reason) for claim in claims for skip in claim.skips]
     assert skips == [("paused", at, "paused") for at in range(FIRST_TICK, LAST_TICK + 1, 2)]
-    run_ids = {start.at: claim.run_id(index) for claim in claims for index, start in enumerate(claim.starts)}
+    run_ids = {start.at: claim.derive_run_id(index) for claim in claims for index, start in enumerate(claim.starts)}
     assert run_ids == {row["scheduledAt"]: row["runId"] for row in read_stream("runs/tick")}
 
 

@@ -305,7 +305,7 @@ def test_an_occurrence_is_claimed_before_it_starts_and_knows_its_fence() -> None
             assert (start.at - START, start.attempt, start.trigger) == (0, 0, Trigger.SCHEDULE)
             assert start.when - start.at < 0.05
             opened, claimed, *_ = f.records()
-            assert opened.head.opens
+            assert opened.head.is_opening
             assert start.fence == str(opened.head.fence)
             assert claimed.run_id(0) == start.run_id
             assert f.nodes[0].decision("minutely", START) == (Verdict.RUN, Reason.LEADER)
