@@ -12,7 +12,6 @@ import shutil
 import sqlite3
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -226,7 +225,7 @@ def test_an_etcd_refuses_an_older_fence(run: Run, etcd: int) -> None:
         first = run("etcd.sh", 999, "a", **env)
         if first.returncode == 0:
             break
-        time.sleep(0.1)
+        threading.Event().wait(0.1)  # poll until etcd accepts requests
     assert first.returncode == 0, first.stderr
     for fence, occurrence in ((999, "b"), (1000, "c")):
         assert run("etcd.sh", fence, occurrence, **env).returncode == 0

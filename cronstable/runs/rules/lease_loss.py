@@ -25,7 +25,7 @@ class OnLeaseLost(StrEnum):
 
 
 class TerminationTimes(Struct, frozen=True):
-    """The boot times for a run's first signal (``signal_at``) and SIGKILL (``kill_at``), unless the lease is renewed."""
+    """Boot times of a run's first signal (``signal_at``) and SIGKILL (``kill_at``), unless the lease is renewed."""
 
     signal_at: float
     kill_at: float

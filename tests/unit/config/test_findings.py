@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from jsonschema import Draft202012Validator
+from msgspec import structs
 
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.config.schema import compose
@@ -160,7 +161,7 @@ def test_text_findings_have_place_path_words_and_owner() -> None:
     )
     nowhere = Finding("gone.yaml", 0, 0, (), "cannot be read: No such file or directory")
     assert format_findings([nowhere]) == "gone.yaml  cannot be read: No such file or directory  [cronstable]"
-    advisory = replace(nowhere, severity=Severity.ADVISORY)
+    advisory = structs.replace(nowhere, severity=Severity.ADVISORY)
     assert "advisory: cannot" in format_findings([advisory])
 
 

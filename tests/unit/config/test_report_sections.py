@@ -158,7 +158,7 @@ def test_a_webhook_with_its_plugin_is_checked_by_it(tmp_path: Path) -> None:
     assert "sesame" not in text
     path.write_text(path.read_text().replace(", timeout: 601", ""))
     text = format_findings(load(str(path), plugins=load_plugins({}), environ={}, hostname="h").findings)
-    assert "headers.X Y  is not the name of a header" in text
+    assert "headers.X Y  is not a valid header name" in text
     assert "body  the template is not valid" in text
     assert "[cronstable-notify-webhook]" in text
     assert "sesame" not in text

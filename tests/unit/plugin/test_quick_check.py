@@ -120,8 +120,8 @@ def test_a_valid_configuration_does_not_import_jsonschema(tmp_path: Path) -> Non
     path = tmp_path / "cronstable.yaml"
     path.write_text("jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n", encoding="utf-8")
     program = (
-        "import sys\nfrom cronstable.cli.loading import loader, plugins_with_warnings\n"
-        "assert loader(sys.argv[1], plugins_with_warnings(print))().config is not None\n"
+        "import sys\nfrom cronstable.cli.loading import create_loader, load_plugins_and_warn\n"
+        "assert create_loader(sys.argv[1], load_plugins_and_warn(print))().config is not None\n"
         "assert 'jsonschema' not in sys.modules\n"
     )
     done = subprocess.run([sys.executable, "-c", program, str(path)], capture_output=True, text=True, timeout=60)
