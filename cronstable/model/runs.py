@@ -12,6 +12,8 @@ LAUNCH_FAILED = 127
 """The exit code recorded for a command that could not be started."""
 EXECUTION_TIMEOUT = -100
 """The exit code recorded for a run ended by ``executionTimeout``."""
+INTERRUPTED = "interrupted"
+"""The ``fail_reason`` of a run whose node was lost before it recorded a result. Details may follow a colon."""
 
 
 class Outcome(StrEnum):
@@ -108,6 +110,11 @@ class RunRecord:
     stderr: str | None = None
     resources: Resources | None = None
     node: str | None = None
+
+    @property
+    def interrupted(self) -> bool:
+        """True if the run's node was lost before it recorded a result. ``started_at`` is None if no start is known."""
+        return self.outcome is Outcome.UNKNOWN and (self.fail_reason or "").partition(":")[0] == INTERRUPTED
 
 
 @dataclass(frozen=True, slots=True)
