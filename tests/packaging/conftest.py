@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import subprocess
 import sys
@@ -40,14 +39,15 @@ def projects(repo: Path) -> Mapping[str, Path]:
 
 @pytest.fixture(scope="session")
 def wheels(projects: Mapping[str, Path], tmp_path_factory: pytest.TempPathFactory) -> Wheels:
-    """One wheel of each distribution, built from the checkout as it is."""
-    # If hatchling is not installed, pip fetches it into an isolated build environment.
-    isolation = ["--no-build-isolation"] if importlib.util.find_spec("hatchling") else []
+    """One wheel of each distribution, built from its source archive."""
     built = {}
     for name, project in projects.items():
         out = tmp_path_factory.mktemp(name)
-        pip: list[str | Path] = [sys.executable, "-m", "pip", "wheel", "--quiet", "--disable-pip-version-check"]
-        succeed([*pip, *isolation, "--no-deps", "--wheel-dir", out, project], cwd=out)
+        build = [sys.executable, "-m", "hatchling", "build", "--directory", out, "--target"]
+        succeed([*build, "sdist"], cwd=project)
+        (archive,) = out.glob("*.tar.gz")
+        succeed(["tar", "-xzf", archive], cwd=out)
+        succeed([*build, "wheel"], cwd=out / archive.name.removesuffix(".tar.gz"))
         (built[name],) = out.glob("*.whl")
     return built
 

@@ -14,6 +14,8 @@ from typing import Any
 
 import pytest
 
+from cronstable import __version__
+
 pytestmark = pytest.mark.integration
 
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
@@ -31,7 +33,7 @@ def test_the_installed_package_is_this_project(run: Run, environment: Path, repo
     code = "import cronstable, cronstable.api as a; print(cronstable.__file__, cronstable.__version__, a.__file__)"
     done = run("python", "-c", code)
     file, version, api = done.stdout.split()
-    assert version == "2.0.0"
+    assert version == __version__
     assert environment in Path(file).parents
     assert repo not in Path(file).parents
     ours = hashlib.sha256((repo / "cronstable" / "api.py").read_bytes()).digest()
@@ -47,7 +49,7 @@ def test_the_version_is_printed_without_a_plugin_or_a_framework(
     run: Run, environment: Path, projects: Mapping[str, Path]
 ) -> None:
     done = run("python", "-X", "importtime", str(environment / "bin" / "cronstable"), "--version")
-    assert (done.returncode, done.stdout) == (0, "2.0.0\n")
+    assert (done.returncode, done.stdout) == (0, f"{__version__}\n")
     loaded = {line.rsplit("|", 1)[1].strip().split(".")[0] for line in done.stderr.splitlines() if "|" in line}
     assert "cronstable" in loaded
     frameworks = {"pluggy", "stevedore", "aiohttp", "click", "rich", "httpx", "anyio", "asyncio", "jinja2"}
@@ -68,7 +70,7 @@ def build_expected_listing(project: Path) -> dict[str, Any]:
     return {
         "name": name,
         "distribution": about["name"],
-        "version": about["version"],
+        "version": __version__,
         "module": module,
         "builtin": False,
         "ok": True,
@@ -96,8 +98,8 @@ def test_the_plugins_are_listed_with_their_distributions(run: Run, projects: Map
 def test_the_default_listing_is_a_table(run: Run) -> None:
     done = run("cronstable", "plugins", COLUMNS="200")
     assert done.returncode == 0, done.stderr
-    assert "cronstable-fs 2.0.0" in done.stdout
-    assert "cronstable-etcd 2.0.0" in done.stdout
+    assert f"cronstable-fs {__version__}" in done.stdout
+    assert f"cronstable-etcd {__version__}" in done.stdout
 
 
 def test_a_broken_plugin_is_listed_and_the_listing_succeeds(run: Run, tmp_path: Path) -> None:
@@ -140,10 +142,10 @@ def test_a_backend_whose_plugin_is_disabled_is_explained(run: Run, tmp_path: Pat
     path = write(tmp_path / "good.yaml", JOB + CLUSTER.format(path=tmp_path / "mount"))
     done = run("cronstable", "--validate-config", "-c", path, CRONSTABLE_DISABLED_PLUGINS="fs")
     assert done.returncode == 1
-    assert "fs (cronstable-fs 2.0.0)" in done.stdout + done.stderr
+    assert f"fs (cronstable-fs {__version__})" in done.stdout + done.stderr
 
 
 def test_the_trace_goes_to_stderr_and_leaves_stdout_alone(run: Run) -> None:
     done = run("cronstable", "plugins", "--json", CRONSTABLE_TRACE_PLUGINS="1")
     assert json.loads(done.stdout)
-    assert "cronstable plugins: fs (cronstable-fs 2.0.0): imported cronstable_fs in " in done.stderr
+    assert f"cronstable plugins: fs (cronstable-fs {__version__}): imported cronstable_fs in " in done.stderr

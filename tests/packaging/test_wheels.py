@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from cronstable import __version__
+
 pytestmark = pytest.mark.integration
 
 Wheels = Mapping[str, Path]
@@ -20,16 +22,18 @@ def list_members(wheel: Path) -> set[str]:
         return set(archive.namelist())
 
 
-def test_every_distribution_is_2_0_0_for_python_3_11(metadata: Mapping[str, Message]) -> None:
+def test_all_distributions_share_one_version_and_name_no_licence(metadata: Mapping[str, Message]) -> None:
     assert len(metadata) > 1
     for name, data in metadata.items():
-        assert (data["Name"], data["Version"], data["Requires-Python"]) == (name, "2.0.0", ">=3.11")
+        assert (data["Name"], data["Version"], data["Requires-Python"]) == (name, __version__, ">=3.11")
+        assert "Development Status :: 4 - Beta" in data.get_all("Classifier", []), name
+        assert [key for key in data if key.startswith("License")] == [], name
 
 
 def test_a_plugin_pins_the_host_and_no_other_plugin(metadata: Mapping[str, Message]) -> None:
     for name, data in metadata.items():
         ours = [text.replace(" ", "") for text in data.get_all("Requires-Dist", []) if text.startswith("cronstable")]
-        assert ours == ([] if name == "cronstable" else ["cronstable<3,>=2.0"]), name
+        assert ours == ([] if name == "cronstable" else ["cronstable<3,>=2.1"]), name
 
 
 def test_no_extra_of_the_host_names_a_plugin(metadata: Mapping[str, Message]) -> None:

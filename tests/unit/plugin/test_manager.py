@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cronstable import __version__
 from cronstable.api import PluginError, Problem
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
@@ -231,8 +232,8 @@ def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in
     own = install("acme-own", backend("redis"), name="unlisted")
     install("acme-thief", backend("redis"), name="thief")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
-    assert plugins.election_backends["redis"].plugin == PluginInfo(own, "cronstable", "2.0.0", own, builtin=True)
-    assert f"is provided by {own} (cronstable 2.0.0) and thief (acme-thief 1.0)" in error(plugins, "thief")
+    assert plugins.election_backends["redis"].plugin == PluginInfo(own, "cronstable", __version__, own, builtin=True)
+    assert f"is provided by {own} (cronstable {__version__}) and thief (acme-thief 1.0)" in error(plugins, "thief")
 
 
 def test_builtins_are_read_before_any_third_party_is_imported(install: Install) -> None:

@@ -23,7 +23,6 @@ def build_document(routes: Iterable[Route], version: str, *, tokens: bool) -> di
             "title": "cronstable",
             "version": version,
             "description": "Inspect and control one cronstable node.",
-            "license": {"name": "MIT", "identifier": "MIT"},
         },
         "security": security,
         "paths": {path: {**operations} for path, operations in paths.items()},
