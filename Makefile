@@ -74,15 +74,25 @@ endurance: $(READY) ## ten faults of each kind on real daemons, thousands of sim
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/unit/testing/sim
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
 
-# Debian's kube-apiserver, built once into ~/.cache (a few minutes); with KUBECONFIG set that cluster serves instead, and
-# Leases named contract-* and test-* come and go in the namespace of its context.
-test-kubernetes: $(READY) ## the tests that need a real apiserver; KUBECONFIG=... names one of your own
+# The directory whose bin/ holds kube-apiserver, kube-controller-manager, kubectl and helm. It is filled on first use.
+KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/cronstable/kubernetes
+CONDA ?= micromamba
+
+$(KUBERNETES)/bin/kube-apiserver:
+	@command -v $(CONDA) >/dev/null || { echo "$(CONDA) is not installed: install it, or use CONDA=conda"; exit 1; }
+	$(CONDA) create --yes --quiet --prefix $(KUBERNETES) --override-channels --channel conda-forge \
+	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm
+
+# With KUBECONFIG set, the tests use that cluster. They create and delete Leases named contract-* and test-*.
+test-kubernetes: $(READY) ## run the tests that need a real apiserver; KUBECONFIG=... selects your own
 ifdef KUBECONFIG
 	CRONSTABLE_KUBECONFIG="$(KUBECONFIG)" $(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS)
 else
-	server=$$(sh plugins/cronstable-k8s/tests/servers/build-apiserver.sh) && \
-	CRONSTABLE_KUBE_APISERVER=$$server $(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
-	CRONSTABLE_KUBE_APISERVER=$$server $(BIN)/python -m pytest tests/live/test_kubernetes.py $(PYTEST_ARGS)
+	@command -v etcd >/dev/null || { echo "etcd is not installed: apt-get install etcd-server"; exit 1; }
+	$(MAKE) $(KUBERNETES)/bin/kube-apiserver
+	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
+	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
+	$(BIN)/python -m pytest tests/live/test_kubernetes.py $(PYTEST_ARGS)
 endif
 
 snapshot: $(READY) ## update the snapshot of the public API after an intended change
