@@ -22,6 +22,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.hooks import select_hooks
 from cronstable.model.job import Job, Json
+from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Message, Notifier, QuorumLoss, Report
@@ -215,6 +216,9 @@ class Reports:
     def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
         if len(target.queue) >= QUEUE_LIMIT:
             self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others wait")
+        if isinstance(report := entry.message, Report):
+            waiting = (other.message.record for other in target.queue if isinstance(other.message, Report))
+            entry.message = replace(report, record=fit_into_queue(report.record, waiting))
         target.queue.append(entry)
         self._chains.setdefault(entry.chain, deque()).append(entry)
         target.wake.set()

@@ -9,11 +9,9 @@ from types import MappingProxyType
 from typing import Final
 
 from cronstable.model.job import Job, Json
+from cronstable.model.output import truncate_output
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
-
-OUTPUT_TAIL: Final = 16 * 1024
-"""The number of bytes that a message keeps from the end of each output stream."""
 
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 
@@ -171,15 +169,6 @@ def _format_details(job: Job, record: RunRecord, reason: str, host: str) -> str:
         lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
         lines += [("attempt", attempt), ("run", record.key.run_id)]
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
-
-
-def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
-    """Return the last ``limit`` UTF-8 bytes of ``text`` after a truncation notice, and whether it was truncated."""
-    data = (text or "").encode("utf-8", "replace")
-    if len(data) <= limit:
-        return text, False
-    kept = data[-limit:].decode("utf-8", "ignore")
-    return f"[... {len(data) - limit} bytes cut ...]\n{kept}", True
 
 
 def _format_time(at: float | None) -> str | None:

@@ -14,6 +14,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
 from cronstable.retry.persistence import SavedRetries
 from cronstable.retry.rules.policy import (
@@ -156,7 +157,7 @@ class Retries(RunObserver):
         match record.outcome:
             case Outcome.FAILURE:
                 if isinstance(self._step(job.name, Failed(record.key)), Arm):
-                    self._failed[job.name] = (job, record)
+                    self._failed[job.name] = (job, fit_into_queue(record, (run for _, run in self._failed.values())))
             case Outcome.SUCCESS:
                 self._step(job.name, Succeeded(record.key))
             case _:

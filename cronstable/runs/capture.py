@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
 
 from cronstable.model.runs import Line, RunKey
+
+SAVED_CHARACTERS = 1 << 20
+"""The most characters saved per stream of a run."""
 
 
 class LineBatch(Struct, frozen=True):
@@ -54,6 +56,63 @@ def format_prefix(template: str, job_name: str, stream_name: str) -> str:
         return template
 
 
+class _SavedLines:
+    """The first and last lines of a stream, up to ``limit`` lines and ``SAVED_CHARACTERS``.
+
+    Only the oldest of the last lines is ever cut. The cut may split a secret, so it lies before the part of the output
+    that is archived.
+    """
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._head: list[str] = []
+        self._head_size = 0
+        self._tail: list[str] = []
+        self._added_since_trim = 0
+        self.count = 0
+
+    def add(self, lines: list[str], size: int) -> None:
+        """Add lines that have ``size`` characters in total."""
+        taken = 0
+        if self.count == len(self._head):
+            for line in lines[: self._limit // 2 - self.count]:
+                if self._head_size + len(line) + 1 > SAVED_CHARACTERS // 2:
+                    break
+                self._head_size += len(line) + 1
+                taken += 1
+            self._head += lines[:taken]
+        self.count += len(lines)
+        self._tail += lines[taken:]
+        self._added_since_trim += size
+        if len(self._tail) > self._limit or self._added_since_trim > SAVED_CHARACTERS:
+            self._trim()
+
+    def join(self, *, open_end: bool) -> str:
+        """Return the lines, with a marker where something was dropped. ``open_end`` omits the last line ending."""
+        if not self.count:
+            return ""
+        excess = self._trim()
+        tail = self._tail.copy()
+        if excess > 0:
+            tail[0] = f"[.... {excess} characters discarded ...] {tail[0][excess:]}"
+        dropped = self.count - len(self._head) - len(tail)
+        marker = [f"[.... {dropped} lines discarded ...]"] if dropped else []
+        return "\n".join([*self._head, *marker, *tail]) + ("" if open_end and self._limit else "\n")
+
+    def _trim(self) -> int:
+        """Drop the lines that lie wholly outside the limits. Return how many characters are still too many."""
+        tail = self._tail
+        del tail[: max(0, len(self._head) + len(tail) - self._limit)]
+        excess = self._head_size + sum(map(len, tail)) + len(tail) - SAVED_CHARACTERS
+        first = 0
+        while excess > 0 and excess > len(tail[first]):
+            excess -= len(tail[first]) + 1
+            first += 1
+        del tail[:first]
+        self._added_since_trim = 0
+        return excess
+
+
 class StreamCapture:
     """Splits one stream into lines, and keeps the first and last lines up to ``saveLimit``.
 
@@ -62,21 +121,18 @@ class StreamCapture:
     """
 
     def __init__(self, save_limit: int, max_line_length: int) -> None:
-        self._head_limit = save_limit // 2
-        self._head: list[str] = []
-        self._tail: deque[str] = deque(maxlen=save_limit - save_limit // 2)
+        self._saved = _SavedLines(save_limit)
         self._max = max_line_length
         self._partial: list[bytes] = []
         self._partial_size = 0
         self._outgrown = False
         self._open_end = False
-        self._split = 0
         self.overlong = 0
 
     @property
     def produced(self) -> int:
         """The number of lines so far, including dropped ones."""
-        return self._split + self.overlong
+        return self._saved.count + self.overlong
 
     def feed(self, data: bytes) -> list[str]:
         """Add bytes, and return the lines that they complete."""
@@ -105,13 +161,7 @@ class StreamCapture:
 
     def text(self) -> str:
         """Return the kept lines, with a marker where lines were dropped."""
-        dropped = self._split - len(self._head) - len(self._tail)
-        marker = [f"[.... {dropped} lines discarded ...]"] if dropped else []
-        kept = [*self._head, *marker, *self._tail]
-        if not kept:
-            return ""
-        ends_open = self._open_end and (self._head or self._tail)
-        return "\n".join(kept) + ("" if ends_open else "\n")
+        return self._saved.join(open_end=self._open_end)
 
     def _hold(self, data: bytes) -> None:
         if self._outgrown or not data:
@@ -146,8 +196,7 @@ class StreamCapture:
             text = text.replace("\r\n", "\n")
         lines = text.split("\n")
         lines.pop()
-        self._split += len(lines)
-        self._keep(lines)
+        self._saved.add(lines, len(text))
         return lines
 
     def _without_overlong(self, block: bytes) -> bytes:
@@ -156,11 +205,3 @@ class StreamCapture:
         short = [line for line in lines if len(line.removesuffix(b"\r")) <= self._max]
         self.overlong += len(lines) - len(short)
         return b"".join(line + b"\n" for line in short)
-
-    def _keep(self, lines: list[str]) -> None:
-        room = self._head_limit - len(self._head)
-        if room > 0:
-            self._head.extend(lines[:room])
-            lines = lines[room:]
-        if lines and self._tail.maxlen:
-            self._tail.extend(lines[-self._tail.maxlen :])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
@@ -18,18 +17,17 @@ from cronstable.model.daily_counts import Day
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.events import Decided, RunFinished, RunStarted
 from cronstable.model.job import Job
-from cronstable.model.last_run import LastRun, update_last_run
-from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger, identify_row, merge_rows
+from cronstable.model.last_run import LastRun
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
+from cronstable.runs.recent_runs import RecentRuns
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap
 from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.system.event_bus import EventBus
 
-HISTORY_LENGTH = 20
-"""The number of finished runs and skips that are kept in memory per job."""
 REPLACE_GRACE: Seconds = 5.0
 """How much longer than ``killTimeout`` a new run waits for the runs that it replaces."""
 
@@ -149,10 +147,7 @@ class Launcher:
         self._node = node
         self._tasks = tasks
         self._active: dict[str, list[ActiveRun]] = {}
-        self._history: dict[str, tuple[RunRecord, ...]] = {}
-        self._last: dict[str, LastRun] = {}
-        self._days: dict[str, Day] = {}
-        self._counted_since = clock.now()
+        self._recent = RecentRuns(clock, node)
         self.decisions = decisions
         self._observers = observers
         self._slots = slots
@@ -162,9 +157,6 @@ class Launcher:
         """Finished runs that are not recorded yet. Flush a job's entries before deciding anything about that job."""
         self.stopping = False
         self._live_view: Mapping[str, tuple[LiveRun, ...]] | None = None
-        self._history_view: Mapping[str, tuple[RunRecord, ...]] | None = None
-        self._last_view: Mapping[str, LastRun] | None = None
-        self._days_view: Mapping[str, Day] | None = None
 
     @property
     def node(self) -> str:
@@ -189,21 +181,15 @@ class Launcher:
 
     def get_history(self) -> Mapping[str, tuple[RunRecord, ...]]:
         """Return the finished runs and skips by job, oldest first."""
-        if self._history_view is None:
-            self._history_view = MappingProxyType(self._history.copy())
-        return self._history_view
+        return self._recent.get_history()
 
     def get_last_runs(self) -> Mapping[str, LastRun]:
         """Return the last run of each job that has run."""
-        if self._last_view is None:
-            self._last_view = MappingProxyType(self._last.copy())
-        return self._last_view
+        return self._recent.get_last_runs()
 
     def get_daily_counts(self) -> Mapping[str, Day]:
         """Return each job's outcome counts on this node for the last 24 hours."""
-        if self._days_view is None:
-            self._days_view = MappingProxyType(self._days.copy())
-        return self._days_view
+        return self._recent.get_daily_counts()
 
     @property
     def queued(self) -> frozenset[str]:
@@ -265,49 +251,16 @@ class Launcher:
 
     def add_row(self, record: RunRecord) -> None:
         """Add a row to the history of its job."""
-        job = record.key.job
-        self._history[job] = (*self._history.get(job, ())[1 - HISTORY_LENGTH :], record)
-        self._history_view = None
-        now = self._clock.now()
-        self._update_last_run(job, [record], now.wall)
-        if self._is_own(record):
-            self._days[job] = (self._days.get(job) or Day(self._counted_since)).counting(record, now)
-            self._days_view = None
-        self._notify(job, lambda observer: observer.on_recorded(record))
+        self._recent.add(record)
+        self._notify(record.key.job, lambda observer: observer.on_recorded(record))
 
     def merge_history(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
-        local = self._history.get(job, ())
-        day = self._days.get(job) or Day(self._counted_since)
-        if day.recalled is None:
-            counted = {identify_row(record) for record in local}
-            own = [row for row in merge_rows(len(rows), rows) if self._is_own(row) and identify_row(row) not in counted]
-            if own:
-                self._days[job] = day.recalling(own, self._clock.now())
-                self._days_view = None
-        self._history[job] = merge_rows(HISTORY_LENGTH, local, rows)
-        self._history_view = None
-        self._update_last_run(job, rows)
-
-    def _is_own(self, record: RunRecord) -> bool:
-        return record.node is None or record.node == self.node
-
-    def _update_last_run(self, job: str, rows: Sequence[RunRecord], now: float = math.inf) -> None:
-        before = self._last.get(job)
-        last = update_last_run(before, rows, now)
-        if last is not None and last is not before:
-            self._last[job] = last
-            self._last_view = None
+        self._recent.merge(job, rows)
 
     def forget(self, keep: Mapping[str, Job]) -> None:
         """Drop the history of jobs that are neither configured nor running."""
-        for name in [n for n in self._history if n not in keep and n not in self._active]:
-            del self._history[name]
-            self._last.pop(name, None)
-            if self._days.pop(name, None) is not None:
-                # If the job is added again, its daily counts are complete only from now on.
-                self._counted_since = self._clock.now()
-        self._history_view = self._last_view = self._days_view = None
+        self._recent.forget({*keep, *self._active})
 
     # -- starting and ending ------------------------------------------------------------------------------------------
 

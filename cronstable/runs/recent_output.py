@@ -18,7 +18,9 @@ CHARACTERS_PER_RUN = 1 << 20
 LONGEST_LINE = 1 << 16
 """The most characters of a line in the live log. A longer line is truncated with a note."""
 FINISHED_RUNS = 256
-CHARACTERS_OF_FINISHED = 16 << 20
+BYTES_OF_FINISHED = 16 << 20
+LINE_OVERHEAD = 100
+"""The bytes of memory that a line takes beside its text."""
 READ_AT_ONCE = 128
 """The most lines that a reader copies at once, so that a slow reader does not keep evicted lines in memory."""
 
@@ -40,6 +42,9 @@ class _Buffer:
         while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
             self.size -= len(self.lines.popleft().text)
         self.notify()
+
+    def measure_memory(self) -> int:
+        return sum(line.text.__sizeof__() + LINE_OVERHEAD for line in self.lines)
 
     def notify(self) -> None:
         waiting, self.waiting = self.waiting, []
@@ -74,11 +79,11 @@ class RecentOutput:
         buffer = self._finished[run_id] = self._active.pop(run_id)
         buffer.done = True
         buffer.notify()
-        self._finished_size += buffer.size
+        self._finished_size += buffer.measure_memory()
         while len(self._finished) > FINISHED_RUNS or (
-            len(self._finished) > 1 and self._finished_size > CHARACTERS_OF_FINISHED
+            len(self._finished) > 1 and self._finished_size > BYTES_OF_FINISHED
         ):
-            self._finished_size -= self._finished.popitem(last=False)[1].size
+            self._finished_size -= self._finished.popitem(last=False)[1].measure_memory()
 
     async def read(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
         """Yield the lines after line ``after`` until the run ends. An unknown run yields nothing."""

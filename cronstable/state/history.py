@@ -13,8 +13,9 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
-from cronstable.runs.launcher import HISTORY_LENGTH, Launcher
+from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
+from cronstable.runs.recent_runs import HISTORY_LENGTH
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, decode_run, encode_run, make_stream_name
 

@@ -12,6 +12,7 @@ from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
 from cronstable.config.envfile import parse_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
+from cronstable.model.output import measure_output
 from cronstable.model.redaction import find_secret_sources, is_secret_variable, redact
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
@@ -59,7 +60,7 @@ class Archive(RunObserver):
         """Queue the captured output for archiving."""
         captured = record.stdout is not None or record.stderr is not None
         if captured and self._state.configured and job.options.raw.get("archiveOutput"):
-            self._queue.submit(job.name, lambda: self._store(job, record))
+            self._queue.submit(job.name, lambda: self._store(job, record), measure_output(record))
         else:
             self._secrets_at_start.pop(record.key.run_id, None)
 

@@ -12,6 +12,8 @@ from cronstable.state.rules.records import WriteKind
 
 LIMIT: Final = 8192
 """The most writes that may be queued."""
+MAX_BYTES_FOR_OUTPUT: Final = 64 << 20
+"""Archived output is refused while this many bytes are queued. Other records are small, and still accepted."""
 
 
 class Write(Struct, eq=False):
@@ -36,15 +38,17 @@ class WriteQueue:
         self._arrived = anyio.Event()
         self._emptied = anyio.Event()
         self._size = 0
+        self._bytes = 0
 
     def __len__(self) -> int:
         return self._size
 
     def add(self, write: Write, *, urgent: bool = False) -> bool:
         """Queue a write, or return False if the queue is full. An ``urgent`` write's stream is served next."""
-        if self._size >= self._limit:
+        if self._size >= self._limit or (write.kind is WriteKind.LOG and self._bytes >= MAX_BYTES_FOR_OUTPUT):
             return False
         self._size += 1
+        self._bytes += len(write.data)
         waiting = self._streams.get(write.stream)
         if waiting is None:
             self._streams[write.stream] = deque([write])
@@ -73,6 +77,7 @@ class WriteQueue:
         write.landed = landed
         write.over.set()
         self._size -= 1
+        self._bytes -= len(write.data)
         waiting = self._streams[write.stream]
         waiting.popleft()
         if waiting:

@@ -13,6 +13,8 @@ from cronstable.model.clock import Seconds
 
 QUEUE_LIMIT = 2000
 """The most deliveries that may wait, over all jobs. Further ones are dropped and counted."""
+MAX_QUEUED_BYTES = 64 << 20
+"""The most bytes that waiting deliveries may hold."""
 MAX_CONCURRENT = 50
 """The most deliveries in progress at once. It is below the HTTP client's connection limit."""
 
@@ -37,16 +39,17 @@ class DeliveryQueue:
         self._deadline = deadline
         self._limit = limit
         self._tasks = tasks
-        self._queues: dict[str, deque[Delivery]] = {}
+        self._queues: dict[str, deque[tuple[Delivery, int]]] = {}
+        self._bytes = 0
         self._waiting = 0
         self._failing: set[str] = set()
         self._idle = anyio.Event()
         self._concurrency = anyio.Semaphore(MAX_CONCURRENT)
         self.dropped = 0
 
-    def submit(self, key: str, delivery: Delivery) -> None:
-        """Queue a delivery for ``key`` without waiting."""
-        if self._waiting >= self._limit:
+    def submit(self, key: str, delivery: Delivery, size: int = 0) -> None:
+        """Queue a delivery for ``key`` without waiting. ``size`` is the bytes that it holds, if they are many."""
+        if self._waiting >= self._limit or self._bytes + size > MAX_QUEUED_BYTES:
             self.dropped += 1
             if self.dropped == 1 or self.dropped % QUEUE_LIMIT == 0:
                 self._log.warning("%s: %d dropped, %d wait already", self._label, self.dropped, self._waiting)
@@ -54,11 +57,12 @@ class DeliveryQueue:
         if self._waiting == 0:
             self._idle = anyio.Event()
         self._waiting += 1
+        self._bytes += size
         queue = self._queues.get(key)
         if queue is not None:
-            queue.append(delivery)
+            queue.append((delivery, size))
             return
-        self._queues[key] = deque((delivery,))
+        self._queues[key] = deque([(delivery, size)])
         self._tasks.start_soon(self._work, key)
 
     async def finish(self, within: Seconds = FINISH_TIMEOUT) -> None:
@@ -70,7 +74,7 @@ class DeliveryQueue:
     async def _work(self, key: str) -> None:
         queue = self._queues[key]
         while queue:
-            delivery = queue.popleft()
+            delivery, size = queue.popleft()
             try:
                 async with self._concurrency:
                     with anyio.fail_after(self._deadline):
@@ -79,6 +83,7 @@ class DeliveryQueue:
             except Exception as error:  # noqa: BLE001 - a failed delivery must not affect runs
                 self._log_failure(key, error)
             self._waiting -= 1
+            self._bytes -= size
         del self._queues[key]
         if self._waiting == 0:
             self._idle.set()

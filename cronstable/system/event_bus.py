@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator, Callable
 
 import anyio
 
-from cronstable.model.events import Event
+from cronstable.model.events import Event, RunFinished
+from cronstable.model.output import fit_into_queue
 
 SUBSCRIBER_QUEUE_LIMIT = 1_000
 
@@ -24,6 +25,9 @@ class _Subscriber:
         if len(self.queue) >= SUBSCRIBER_QUEUE_LIMIT:
             self.queue.popleft()
             self.dropped += 1
+        if isinstance(event, RunFinished):
+            waiting = (other.record for other in self.queue if isinstance(other, RunFinished))
+            event = RunFinished(fit_into_queue(event.record, waiting))
         if not self.queue:
             self.wake.set()
         self.queue.append(event)

@@ -11,9 +11,10 @@ from hypothesis import strategies as st
 from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
+from cronstable.model.output import OUTPUT_TAIL, truncate_output
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
-from cronstable.plugin.variables import OUTPUT_TAIL, template_variables, truncate_output
+from cronstable.plugin.variables import template_variables
 
 WALL = 1_767_225_600.0
 

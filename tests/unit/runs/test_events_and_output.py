@@ -11,7 +11,7 @@ from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.runs import Line, RunKey
 from cronstable.runs.capture import LineBatch
 from cronstable.runs.recent_output import (
-    CHARACTERS_OF_FINISHED,
+    BYTES_OF_FINISHED,
     CHARACTERS_PER_RUN,
     FINISHED_RUNS,
     LONGEST_LINE,
@@ -134,7 +134,7 @@ async def test_the_total_size_limit_evicts_the_oldest_finished_runs() -> None:
     hub = RecentOutput()
     hub.open("lives")
     hub.extend("lives", batch("lives", 1, "here"))
-    runs = [f"r{n}" for n in range(CHARACTERS_OF_FINISHED // CHARACTERS_PER_RUN + 3)]
+    runs = [f"r{n}" for n in range(BYTES_OF_FINISHED // CHARACTERS_PER_RUN + 3)]
     for run in runs:
         hub.open(run)
         for number in range(1, 21):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from itertools import islice
 from typing import Final
 
@@ -70,7 +71,7 @@ class EventLog:
     async def run(self) -> None:
         """Record the host's events until cancelled."""
         async for event in self._host.events():
-            self._add(_name_event(event), event)
+            self._add(_name_event(event), _strip_output(event))
 
     async def watch_cluster(self) -> None:
         """Record a ``cluster`` event when the cluster view changes. Polls only while a client is waiting."""
@@ -176,6 +177,13 @@ class EventReader:
     def _encode_reset(self, reason: str) -> bytes:
         """Return a ``reset_reason`` event, which tells the client to fetch its state again."""
         return encode_event("reset", {"reason": reason}, self._log.format_id(self._after))
+
+
+def _strip_output(event: Event) -> Event:
+    """Return the event without a run's output, which the stream never sends."""
+    if isinstance(event, RunFinished) and (event.record.stdout or event.record.stderr):
+        return RunFinished(replace(event.record, stdout=None, stderr=None))
+    return event
 
 
 def _describe_cluster_state(state: ClusterState) -> dict[str, Json]:
