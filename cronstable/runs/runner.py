@@ -389,6 +389,8 @@ class _Run:
     def _record(self, outcome: Outcome, exit_code: int | None, reason: str | None) -> RunRecord:
         started, ended = self._started, self._ended or self._tools.clock.now()
         captured = {stream: capture.text() for stream, capture in self._captures.items()}
+        # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
+        self._captures.clear()
         return RunRecord(
             key=self._request.key,
             outcome=outcome,
