@@ -20,6 +20,7 @@ COMMANDS: Final = MappingProxyType(
         "diff": ("compare a node's jobs with a configuration", "remote.diff:diff_command"),
         "duplicates": ("list jobs that run the same command", "remote.plan:duplicates_command"),
         "explain": ("explain a cron expression in plain words", "schedule_tools:explain_command"),
+        "health": ("check that a node is ready, for probes and scripts", "remote.health:health_command"),
         "import": ("convert a classic crontab to YAML", "import_crontab:import_command"),
         "init": ("write a commented starter configuration", "init:init_command"),
         "list": ("list the jobs of a running node", "remote.list_status:list_command"),
