@@ -16,7 +16,7 @@ from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_f
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.model import StateConfig
 from cronstable.daemon.assembly import assemble
-from cronstable.daemon.components import Dependencies
+from cronstable.daemon.components import Dependencies, Supervisor
 from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
 from cronstable.daemon.run_factory import make_execute
@@ -34,7 +34,7 @@ from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
 from cronstable.runs.capture import LineBatch
-from cronstable.system.clock import SystemClock, SystemIds, SystemRng
+from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_monotonic
 from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
@@ -72,6 +72,7 @@ def serve(options: DaemonOptions) -> int:
 
 
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: RunSpans | None) -> int:
+    supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
     load = create_loader(options.path, plugins)
     first = load()
@@ -115,9 +116,30 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
         shutdown_grace=options.grace,
         environ=dict(os.environ),
         pid=os.getpid(),
+        supervisor=supervisor,
     )
     _tune_garbage_collector()
     return anyio.run(_run, first, first.config, deps)
+
+
+def _connect_to_systemd(log: logging.Logger) -> Supervisor | None:
+    """Return a notifier if systemd expects one. Call this before the environment is copied for jobs."""
+    if not os.environ.get("NOTIFY_SOCKET"):
+        return None
+    import faulthandler
+
+    from cronstable.daemon.systemd import SystemdNotifier, send_datagram, take_settings
+
+    # The watchdog aborts a hung daemon. The traceback then shows where it hung.
+    faulthandler.enable(2)
+    address, watchdog = take_settings(os.environ, os.getpid())
+    return SystemdNotifier(
+        send=lambda text: send_datagram(address, text),
+        watchdog=watchdog,
+        clock=SystemClock(),
+        read_monotonic=read_monotonic,
+        log=log,
+    )
 
 
 def _tune_garbage_collector() -> None:

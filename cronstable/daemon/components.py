@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import TypeAlias
+from typing import Literal, Protocol, TypeAlias
 
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
@@ -35,6 +35,17 @@ from cronstable.state.slots import Slots
 from cronstable.system.event_bus import EventBus
 
 Step: TypeAlias = Callable[[], Coroutine[object, object, object]]
+Phase: TypeAlias = Literal["starting", "ready", "reloading", "stopping"]
+
+
+class Supervisor(Protocol):
+    """The link to a service manager that watches the daemon."""
+
+    def enter(self, phase: Phase, parts: Components) -> None:
+        """Report the daemon's phase. It must neither block nor raise."""
+
+    async def run(self, parts: Components) -> None:
+        """Report that the daemon is alive, until cancelled."""
 
 
 class Dependencies(Struct, frozen=True):
@@ -58,6 +69,7 @@ class Dependencies(Struct, frozen=True):
     environ: Mapping[str, str] = field(default_factory=dict)
     table: ProcessTable = field(default_factory=ProcTable)
     pid: int = 0
+    supervisor: Supervisor | None = None
 
 
 class Components(Struct, frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ from anyio.abc import TaskGroup
 
 from cronstable import __version__
 from cronstable.config import Config, LoadResult
-from cronstable.daemon.components import Components, Dependencies
+from cronstable.daemon.components import Components, Dependencies, Phase
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.finding import Severity
@@ -66,6 +66,8 @@ class Daemon:
                 services.start_soon(loop)
             if self._deps.reaper is not None:
                 services.start_soon(self._deps.reaper.run_where_needed)
+            if self._deps.supervisor is not None:
+                services.start_soon(self._deps.supervisor.run, parts)
             await parts.services.reconcile(self.config.settings)
             async with parts.run_tasks as runs:
                 async with anyio.create_task_group() as handover:
@@ -107,6 +109,10 @@ class Daemon:
             await parts.scheduler.run()
             tasks.cancel_scope.cancel()
 
+    def _announce(self, phase: Phase) -> None:
+        if self._deps.supervisor is not None:
+            self._deps.supervisor.enter(phase, self.parts)
+
     async def _wait_for_state(self) -> None:
         with anyio.move_on_after(RESTORE_TIMEOUT):
             if await self.parts.state.wait_first_open(RESTORE_TIMEOUT):
@@ -136,6 +142,7 @@ class Daemon:
         self._log.info("stopping: no new runs, %d to finish", self.parts.launcher.active_count)
         self._stop_asked_at = self._clock.now().boot
         self.parts.launcher.stopping = True
+        self._announce("stopping")
         self.parts.retries.stop()
         self.parts.in_flight.release_adopted(self.parts.guard.must_end_before_release)
         self._stop.set()
@@ -177,6 +184,7 @@ class Daemon:
             async for number in received:
                 if number == signal.SIGHUP:
                     self._log.info("SIGHUP: reading the configuration again")
+                    self._announce("reloading")
                     self.parts.reloader.force()
                 else:
                     self.request_stop()
@@ -186,6 +194,7 @@ class Daemon:
     async def _reload(self) -> None:
         """Check for a changed configuration once a minute and on SIGHUP."""
         while True:
+            self._announce("ready")  # after the start, and after each reload even if it failed
             result = await self.parts.reloader.wait_and_check()
             if result is not None and result.config is not None:
                 await self._apply(result, result.config)
@@ -196,6 +205,7 @@ class Daemon:
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""
+        self._announce("reloading")
         before = self.config
         self._set_config(config)
         for finding in result.findings:

@@ -26,6 +26,11 @@ class SystemClock:
         await asyncio.sleep(seconds if seconds > 0 else 0)  # NaN counts as 0: it would corrupt the timer heap.
 
 
+def read_monotonic() -> Seconds:
+    """Read CLOCK_MONOTONIC, which systemd uses for its timestamps."""
+    return time.monotonic()
+
+
 class SystemRng:
     """Randomness for jitter."""
 
