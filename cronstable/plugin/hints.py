@@ -55,8 +55,3 @@ def find_provider(kind: str, name: str) -> str | None:
 def find_path_provider(path: str) -> str | None:
     """Return the distribution that owns the dotted key ``path``, or None if it is unknown."""
     return PATHS.get(path)
-
-
-def format_install_command(distribution: str) -> str:
-    """Return the pip command for a plugin. It names the host too, so that pip resolves both together."""
-    return f"pip install cronstable {distribution}"

@@ -11,6 +11,7 @@ import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from importlib.metadata import distributions
 from types import MappingProxyType
 from typing import Generic, TextIO, TypeVar
 
@@ -143,7 +144,10 @@ class Plugins:
             if plugin.distribution == known:
                 return f"plugin {plugin} provides it but is disabled by {DISABLED_VARIABLE}"
         if known is not None:
-            return f"{known} provides it; install it with: {hints.format_install_command(known)}"
+            from cronstable.plugin.install_command import format_install_command
+
+            host = next(iter(distributions(name="cronstable")), None)
+            return f"{known} provides it; install it with: {format_install_command(known, host, sys.executable)}"
         # A plugin that failed before it yielded anything could be the provider.
         silent = [f"{health.plugin}: {health.error}" for health in broken if not health.provides]
         if silent:

@@ -18,7 +18,7 @@ expected:
     key_path: cluster.backend
     line: 2
   says:
-  - pip install cronstable cronstable-etcd
+  - /plugins/cronstable-etcd
   never_says:
   - unknown key
 why: The error names the missing plugin instead of an unknown key.

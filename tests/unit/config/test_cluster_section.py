@@ -51,10 +51,10 @@ def test_no_section_means_no_cluster(load_files: Any) -> None:
     [
         ("", 1, "cluster", "`gossip` (the default)"),
         ("  {}\n", 1, "cluster", "`gossip` (the default)"),
-        ("  backend: gossip\n", 2, "cluster.backend", "pip install cronstable cronstable-gossip"),
+        ("  backend: gossip\n", 2, "cluster.backend", "/plugins/cronstable-gossip"),
         ("  listen: 'a:1'\n  peers: []\n  interval: x\n", 1, "cluster", "`gossip` (the default)"),
-        ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "cluster.backend", "pip install cronstable cronstable-etcd"),
-        ("  backend: kubernetes\n", 2, "cluster.backend", "pip install cronstable cronstable-k8s"),
+        ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "cluster.backend", "/plugins/cronstable-etcd"),
+        ("  backend: kubernetes\n", 2, "cluster.backend", "/plugins/cronstable-k8s"),
         ("  backend: shelve\n", 2, "cluster.backend", "did you mean `shelf`?"),
         ("  backend: shelf\n  shelf: {place: x}\n  etcd: {}\n", 4, "cluster.etcd", "belongs to `backend: etcd`"),
         ("  backend: shelf\n  shelf: {}\n", 3, "cluster.shelf", "`place` is missing"),

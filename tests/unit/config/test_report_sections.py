@@ -141,10 +141,8 @@ def test_a_webhook_without_its_plugin_explains_what_to_install(builtins: Plugins
     path.write_text(f"{JOB}{place}        webhook:\n          url: {{value: https://sesame}}\n")
     findings: tuple[Finding, ...] = load(str(path), plugins=without, environ={}, hostname="h").findings
     text = format_findings(findings)
-    assert (
-        "cronstable-notify-webhook provides it; install it with: pip install cronstable cronstable-notify-webhook"
-        in text
-    )
+    assert "cronstable-notify-webhook provides it; install it with: " in text
+    assert "/plugins/cronstable-notify-webhook" in text
     assert "sesame" not in text
     assert len(findings) == 1
 

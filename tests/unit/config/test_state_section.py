@@ -78,7 +78,7 @@ def test_no_section_means_no_state(load_files: Any) -> None:
         ("  backend: vault\n  vault: {place: x}\n  path: /x\n", 4, "state.path", "belongs to the store `filesystem`"),
         ("  path: /x\n  vault: {place: x}\n", 3, "state.vault", "set `backend: vault`"),
         ("  path: /x\n  etcd: {}\n", 3, "state.etcd", "belongs to the store `etcd`"),
-        ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "state.backend", "pip install cronstable cronstable-etcd"),
+        ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "state.backend", "/plugins/cronstable-etcd"),
         ("  backend: vaults\n", 2, "state.backend", "did you mean `vault`?"),
         ("  path: /x\n  gcGraceSeconds: 86399\n", 3, "state.gcGraceSeconds", "less than a day"),
         ("  path: /x\n  slotTtlSeconds: 4\n", 3, "state.slotTtlSeconds", "5"),
@@ -104,7 +104,7 @@ def test_a_path_without_the_plugin_explains_what_to_install(tmp_path: Path, buil
     text = format_findings(result.findings)
     assert result.config is None
     assert "there is no state store `filesystem` (the default)" in text
-    assert "pip install cronstable cronstable-fs" in text
+    assert "/plugins/cronstable-fs" in text
     assert "unknown key" not in text
 
 

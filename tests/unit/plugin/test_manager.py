@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,6 +15,8 @@ from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
 
 Install = Callable[..., str]
+
+INSTALL_KV = re.compile(r"cronstable-kv provides it; install it with: .*pip install .*/plugins/cronstable-kv'?")
 
 BACKEND = """
     from cronstable.api import Capability, ElectionBackend, hookimpl
@@ -349,15 +352,13 @@ def test_a_known_backend_is_explained_by_its_broken_distribution(install: Instal
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_backend_that_is_not_installed_is_explained_by_an_install_line(install: Install) -> None:
     install("acme-redis", "import acme_absent")
-    assert load().explain_missing("election backend", "kv") == (
-        "cronstable-kv provides it; install it with: pip install cronstable cronstable-kv"
-    )
+    assert INSTALL_KV.fullmatch(load().explain_missing("election backend", "kv"))
 
 
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_key_that_is_not_installed_is_explained_by_an_install_line() -> None:
     explained = load().explain_missing(KEY, "cluster.kvKey")
-    assert explained == "cronstable-kv provides it; install it with: pip install cronstable cronstable-kv"
+    assert INSTALL_KV.fullmatch(explained)
 
 
 @pytest.mark.usefixtures("known_kv")

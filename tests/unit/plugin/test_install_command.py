@@ -1,0 +1,46 @@
+"""The install command in error messages follows the host's origin and installer."""
+
+import json
+from importlib.metadata import Distribution
+
+import pytest
+
+from cronstable import __version__
+from cronstable.plugin.install_command import format_install_command
+
+WHEEL = f"cronstable_kv-{__version__}-py3-none-any.whl"
+FALLBACK = f"dist/{WHEEL} ('make dist' in a checkout builds that file)"
+
+
+@pytest.mark.parametrize(
+    ("origin", "source"),
+    [
+        ({"url": "file://TMP/my%20tree", "dir_info": {}}, "'TMP/my tree/plugins/cronstable-kv'"),
+        ({"url": "file://TMP/cronstable.whl", "archive_info": {}}, f"TMP/{WHEEL}"),
+        (
+            {"url": "https://git.example/c.git", "vcs_info": {"vcs": "git", "commit_id": "abc"}},
+            "'git+https://git.example/c.git@abc#subdirectory=plugins/cronstable-kv'",
+        ),
+        ({"url": "file://TMP/deleted", "dir_info": {}}, FALLBACK),
+        ({"url": "https://files.example/cronstable.whl", "archive_info": {}}, FALLBACK),
+        ({}, FALLBACK),
+        (None, FALLBACK),
+    ],
+)
+def test_the_plugin_comes_from_the_same_place_as_the_host(tmp_path, origin, source):
+    (tmp_path / "my tree" / "plugins").mkdir(parents=True)
+    (tmp_path / "direct_url.json").write_text(json.dumps(origin).replace("TMP", str(tmp_path)))
+    command = format_install_command("cronstable-kv", Distribution.at(tmp_path), "/env/bin/python")
+    assert command == f"/env/bin/python -m pip install {source}".replace("TMP", str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "installer"),
+    [("INSTALLER", "uv", "uv pip install --python {}"), ("pipx_metadata.json", "{}", "pipx inject cronstable")],
+)
+def test_environments_without_pip_get_their_own_installer(tmp_path, file, text, installer):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / file).write_text(text)
+    python = str(tmp_path / "bin" / "python")
+    command = format_install_command("cronstable-kv", Distribution.at(tmp_path), python)
+    assert command == f"{installer.format(python)} {FALLBACK}"
