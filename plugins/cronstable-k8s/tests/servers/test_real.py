@@ -219,4 +219,6 @@ async def test_official_client_raises_only_transport_errors(own: Any, real: Any,
     with pytest.raises(StoreUnavailable, match="the client library"):
         await client.store("test-library", transport=transport, timeout=3.0).observe()
     with pytest.raises(PluginError, match="found no credentials"):
+        await official_client.connect(client.host, parse({"kubeconfig": str(own.directory / "tokens.csv")}))
+    with pytest.raises(PluginError, match="/nowhere/kubeconfig cannot be read"):
         await official_client.connect(client.host, parse({"kubeconfig": "/nowhere/kubeconfig"}))
