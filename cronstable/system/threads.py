@@ -26,6 +26,11 @@ SINGLE_WORKER_LANES: Final = frozenset({"definitions"})
 """Lanes with one worker, for slow calls that API clients can trigger repeatedly."""
 RARELY_USED_LANES: Final = frozenset({"config"})
 """Lanes that are used once a minute. Their threads exit at once instead of waiting for more work."""
+FIXED_LANES: Final = frozenset({"config", "definitions", "web"})
+"""Lanes that never replace a thread. Their slow calls compute, so more threads would only add load."""
+PROMPT_REPLACEMENTS = 16
+"""Hung threads per lane that are replaced at once. After that, the n-th replacement waits n seconds."""
+MAX_REPLACEMENTS = 256
 
 
 class _Call(Struct, eq=False):
@@ -35,32 +40,51 @@ class _Call(Struct, eq=False):
 
 
 class _Lane:
-    """A few daemon threads serving one queue. They end after a while without work."""
+    """A few daemon threads serving one queue. They end after a while without work.
 
-    def __init__(self, workers: int, linger: Seconds) -> None:
+    A thread whose call was abandoned may hang forever, for example on a dead connection, so it is replaced.
+    """
+
+    def __init__(self, workers: int, linger: Seconds, max_replaced: int) -> None:
         self._workers = workers
         self._linger = linger
+        self._max_replaced = max_replaced
         self._calls: queue.SimpleQueue[_Call] = queue.SimpleQueue()
         self._lock = threading.Lock()
-        self._alive = 0
+        self._alive = 0  # without replaced threads
         self._idle = 0
+        self._running: set[_Call] = set()
+        self._replaced: set[_Call] = set()
+        self._replaced_at = 0.0
 
-    def submit(self, call: _Call) -> None:
+    def submit(self, call: _Call, now: float) -> None:
         """Queue a call. Raise ``TimeoutError`` if the lane has no thread and none can be started."""
         with self._lock:
             self._calls.put(call)
-            if self._idle < self._calls.qsize() and self._alive < self._workers:
+            if self._idle < self._calls.qsize() and (self._alive < self._workers or self._retire_hung_thread(now)):
                 # Unlike ``threading``, this does not block until the thread runs. The thread is never joined.
                 try:
                     start_new_thread(self._work, ())
                 except RuntimeError as error:
-                    # The system's thread limit is reached. An existing worker will take the call. Without one, this is
-                    # the only queued call, because workers exit only when the queue is empty.
+                    # The system's thread limit is reached. An existing worker will take the call.
                     if not self._alive:
-                        self._calls.get_nowait()
+                        call.run = None
                         raise TimeoutError(str(error)) from error
                 else:
                     self._alive += 1
+
+    def _retire_hung_thread(self, now: float) -> bool:
+        """Make room for a new thread, if one hangs and the limits allow it."""
+        hung = next((call for call in self._running if call.run is None), None)
+        count = len(self._replaced)
+        too_soon = count >= PROMPT_REPLACEMENTS and now < self._replaced_at + count
+        if hung is None or too_soon or count >= self._max_replaced:
+            return False
+        self._running.remove(hung)
+        self._replaced.add(hung)
+        self._replaced_at = now
+        self._alive -= 1
+        return True
 
     def _work(self) -> None:
         while True:
@@ -77,9 +101,15 @@ class _Lane:
                         continue
                     self._alive -= 1
                     return
+                self._running.add(call)
             run = call.run
             if run is not None:
                 run()
+            with self._lock:
+                if call in self._replaced:
+                    self._replaced.remove(call)
+                    return
+                self._running.remove(call)
             # Free the call's memory before waiting for the next one.
             del call, run
 
@@ -110,14 +140,18 @@ class ThreadLanes:
         entry = _Call(work)
         if lane not in self._lanes:
             self._lanes[lane] = _Lane(
-                1 if lane in SINGLE_WORKER_LANES else WORKERS_PER_LANE, 0.0 if lane in RARELY_USED_LANES else IDLE_EXIT
+                1 if lane in SINGLE_WORKER_LANES else WORKERS_PER_LANE,
+                0.0 if lane in RARELY_USED_LANES else IDLE_EXIT,
+                0 if lane in FIXED_LANES else MAX_REPLACEMENTS,
             )
-        self._lanes[lane].submit(entry)
+        self._lanes[lane].submit(entry, anyio.current_time())
         try:
             with anyio.fail_after(timeout):
                 return await future
         finally:
-            entry.run = None
+            # A call that has returned is not abandoned, so its thread is not replaced.
+            if not future.done() or future.cancelled():
+                entry.run = None
 
 
 def _deliver(

@@ -10,7 +10,8 @@ from functools import partial
 import anyio
 import pytest
 
-from cronstable.system.threads import IDLE_EXIT, ThreadLanes
+from cronstable.system.threads import IDLE_EXIT, PROMPT_REPLACEMENTS, WORKERS_PER_LANE, ThreadLanes
+from cronstable.testing.clock import until
 
 pytestmark = pytest.mark.anyio
 
@@ -46,11 +47,36 @@ async def test_a_hung_call_times_out_and_the_loop_goes_on_meanwhile() -> None:
     assert ticks > 1
 
 
+async def hang_calls(lanes, release, count=WORKERS_PER_LANE + PROMPT_REPLACEMENTS, lane="mount"):
+    """Abandon ``count`` calls, each after it has started."""
+    for _ in range(count):
+        begun = threading.Event()
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(partial(lanes.run, lambda e=begun: e.set() or release.wait(60), timeout=30, lane=lane))
+            await until(begun.is_set, within=30, every=0.001)
+            tasks.cancel_scope.cancel()
+
+
+async def test_hung_threads_are_replaced_at_once_and_then_slowly(monkeypatch) -> None:
+    lanes, release = ThreadLanes(), threading.Event()
+    await hang_calls(lanes, release)
+    later = anyio.current_time() + PROMPT_REPLACEMENTS
+    monkeypatch.setattr(anyio, "current_time", lambda: later)
+    assert await lanes.run(lambda: "a new thread", timeout=10, lane="mount") == "a new thread"
+    release.set()
+
+
+async def test_abandoned_requests_add_no_threads_to_a_computing_lane() -> None:
+    lanes, release = ThreadLanes(), threading.Event()
+    await hang_calls(lanes, release, 1, "definitions")
+    with pytest.raises(TimeoutError):
+        await lanes.run(int, timeout=0.05, lane="definitions")
+    release.set()
+
+
 async def test_a_lane_full_of_hung_calls_refuses_by_timeout_and_never_starts_the_call() -> None:
     lanes, release, started = ThreadLanes(), threading.Event(), threading.Event()
-    for _ in range(2):
-        with pytest.raises(TimeoutError):
-            await lanes.run(lambda: release.wait(30), timeout=0.01, lane="mount")
+    await hang_calls(lanes, release)
     with pytest.raises(TimeoutError):
         await lanes.run(started.set, timeout=0.01, lane="mount")
     release.set()
@@ -163,9 +189,7 @@ async def test_a_queued_call_is_freed_when_its_caller_times_out() -> None:
         pass
 
     lanes, release = ThreadLanes(), threading.Event()
-    for _ in range(2):
-        with pytest.raises(TimeoutError):
-            await lanes.run(lambda: release.wait(30), timeout=0.01, lane="mount")
+    await hang_calls(lanes, release)
     held = []
     for _ in range(5):
         payload = Payload()
