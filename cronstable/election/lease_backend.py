@@ -45,7 +45,7 @@ from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks
+from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks, SupportsClose
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
 
@@ -55,6 +55,7 @@ SHORTEST_WAIT: Seconds = 0.001
 """Minimum seconds to sleep, which prevents a busy loop."""
 HURRIED_RELEASE_TIMEOUT: Seconds = 1.0
 """Seconds left for the release after ``hurry`` is called."""
+CLOSE_TIMEOUT: Seconds = 1.0
 LOG_INTERVAL: Seconds = 60.0
 """Seconds between repeated log messages of the same kind."""
 
@@ -199,7 +200,7 @@ class LeaseBackend:
     # -- the task -----------------------------------------------------------------------------------------------------
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Run the election until cancelled, then release the lease within a deadline. Call this only once."""
+        """Run the election until cancelled, then release the lease and close the store. Call this only once."""
         if self._state.phase is not Phase.RUNNING:
             raise RuntimeError("a LeaseBackend runs once: build a new one")
         try:
@@ -218,6 +219,17 @@ class LeaseBackend:
                     shutdown.cancel_scope.cancel()
             if self._state.in_flight is not None:
                 self._step(Failed("there was no time left"))
+            await self._close_store()
+
+    async def _close_store(self) -> None:
+        if not isinstance(self._store, SupportsClose):
+            return
+        try:
+            with anyio.fail_after(CLOSE_TIMEOUT, shield=True):
+                await self._store.aclose()
+        except Exception as error:  # noqa: BLE001 - a store's failure must not stop a reload or a shutdown
+            reason = str(error) or type(error).__name__
+            self._host.log.warning("cluster: the %s store was not closed: %s", self._context.backend, reason)
 
     async def _run_first_round(self) -> None:
         """Read the lease and acquire it if it is free, so that the first view reflects the store."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TypeAlias
 
@@ -49,6 +49,10 @@ class LeaseTiming:
         deadline = max(1.0, ttl - renew - 1)
         op_timeout = min(connect_timeout, max(0.5, deadline / 4))
         return cls(ttl=ttl, renew_every=renew, round_deadline=deadline, op_timeout=op_timeout)
+
+    def with_watch(self) -> LeaseTiming:
+        """Return this timing for a store that waits for changes. A watch outlasts the time between two renewals."""
+        return replace(self, watch=1.25 * self.renew_every, poll=0.05)
 
 
 # -- events -----------------------------------------------------------------------------------------------------------

@@ -90,7 +90,7 @@ class SupportsPreflight(Protocol):
     """An ``Election`` that can check its files, such as certificates, before it starts."""
 
     async def rehearse(self) -> None:
-        """Load the files that a start needs. Must not open a port, take a lease or send a request.
+        """Load the files that a start needs. May read from the store, but must not listen or take a lease.
 
         After a configuration edit, the host calls this on the new election, with a timeout, before it stops the old
         one. If it raises, the old election continues, the operator sees the message, and the host retries each minute.

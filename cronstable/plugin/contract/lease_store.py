@@ -44,6 +44,18 @@ class LeaseStore(Protocol):
 
 
 @runtime_checkable
+class SupportsClose(Protocol):
+    """A ``LeaseStore`` that holds connections."""
+
+    async def aclose(self) -> None:
+        """Close all connections within one second. The host calls this after the release, when the election ends.
+
+        It must also work on a store that was never used or is already closed.
+        """
+        ...
+
+
+@runtime_checkable
 class ClaimLog(Protocol):
     """A ``LeaseStore`` with a numbered log that only the holder can append to (capability OCCURRENCE_CLAIMS).
 
@@ -55,6 +67,7 @@ class ClaimLog(Protocol):
         """Create record ``number`` atomically, if it is absent and the term of ``grant`` is current.
 
         Identify the term by holder and fence, because renewals change the nonce. Trimmed numbers are ``Taken``.
+        Check the term first: an ended term gets ``Fenced`` even if the record exists.
         """
         ...
 
@@ -75,7 +88,10 @@ class ClaimLog(Protocol):
         ...
 
     async def entries(self) -> Sequence[bytes]:
-        """Return the entries that all processes have stored with ``put_entry``."""
+        """Return the entries that all processes have stored with ``put_entry``.
+
+        The store removes the entry of a dead process, between one ttl and one week after its last write.
+        """
         ...
 
 
