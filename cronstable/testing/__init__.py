@@ -14,5 +14,6 @@ Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_
 ``state_contract``. ``levels`` checks that a backend runs the suites for its capabilities.
 
 Tools that do not import pytest: ``clock`` (virtual time), ``host`` (a fake host), ``memory`` (the reference store),
-``faults`` and ``http_faults`` (fault injection), ``planted`` (stores with deliberate bugs) and ``sim`` (the simulator).
+``cas`` (ready-made harnesses), ``faults``, ``http_faults`` and ``proxy`` (fault injection), ``races`` (real threads),
+``planted`` (stores with deliberate bugs) and ``sim`` (the simulator).
 """

@@ -2,17 +2,28 @@
 
 from __future__ import annotations
 
+from typing import Protocol, runtime_checkable
+
 import anyio
 import pytest
 
 from cronstable.model.clock import Seconds
-from cronstable.model.lease import Appended, Fenced, Grant, Seen, StoreUnavailable, Taken, Won
+from cronstable.model.lease import Appended, Fenced, Grant, Held, Seen, StoreUnavailable, Taken, Won
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
 from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held
+from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held, take_lease
+from cronstable.testing.races import Races
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
+
+
+@runtime_checkable
+class AgingHarness(Protocol):
+    """A harness that can make stored data older."""
+
+    async def pass_time(self, seconds: Seconds) -> None:
+        """Make the store and all handles behave as if ``seconds`` had passed."""
 
 
 def log_of(store: LeaseStore) -> ClaimLog:
@@ -96,6 +107,40 @@ class ClaimLogContract(AsyncContractKit, suite=True):
         assert await log.append(old, 2, OTHER) == Fenced()
         assert await successor.read(2) is None
         assert isinstance(await successor.append(grant, 2, RECORD), Won)
+
+    async def test_an_ended_term_is_fenced_even_at_a_used_number(self, door: LeaseHarness) -> None:
+        """``Fenced`` is answered before ``Taken``, so that a replaced leader learns that its term has ended."""
+        _, log, old = await self.leading(door)
+        await log.append(old, 1, RECORD)
+        successor, grant = await self.succeeded(door)
+        await successor.append(grant, 2, OTHER)
+        assert await log.append(old, 2, RECORD) == Fenced()
+        assert await log.append(old, 1, OTHER) == Fenced()
+
+    async def test_appends_in_two_threads_never_both_win(self, door: LeaseHarness) -> None:
+        """An append checks its number and writes the record in one atomic step."""
+        _, log, grant = await self.leading(door)
+        clone = log_of(door.store())
+        for _ in (races := Races(log)):
+            number = (await log.span()).last + 1
+            answers = await races.run(log.append(grant, number, RECORD), clone.append(grant, number, OTHER))
+            assert not all(isinstance(answer, Won) for answer in answers), "two records won the same number"
+
+    async def test_an_append_in_another_thread_never_lands_after_a_takeover(self, door: LeaseHarness) -> None:
+        """An append checks the term and writes the record in one atomic step."""
+        one, two = door.store(), door.store()
+
+        async def take_over_and_miss(seen: Seen, number: int, nonce: str) -> bool:
+            taken = await two.acquire(B, self.ttl, nonce=nonce, over=seen)
+            return isinstance(taken, Held) and await log_of(two).read(number) is None
+
+        for turn in (races := Races(one)):
+            grant = await take_lease(one, self.ttl, f"a{turn}")
+            seen, number = await observe_held(two), (await log_of(one).span()).last + 1
+            answer, missed = await races.run(
+                log_of(one).append(grant, number, RECORD), take_over_and_miss(seen, number, f"b{turn}")
+            )
+            assert not (missed and isinstance(answer, Won)), "a record was written after the successor read the log"
 
     async def test_a_term_that_was_released_appends_nothing(self, door: LeaseHarness) -> None:
         """An append after a release returns ``Fenced``."""
@@ -197,6 +242,23 @@ class ClaimLogContract(AsyncContractKit, suite=True):
         assert sorted(await two.entries()) == [b"one again", b"two"]
         await two.put_entry(b"")
         assert list(await one.entries()) == [b"one again"]
+
+    async def test_the_entry_of_a_dead_process_is_removed_within_a_week(self, door: LeaseHarness) -> None:
+        """The store removes an entry that is no longer refreshed, and keeps the others."""
+        if not isinstance(door, AgingHarness):
+            return
+        dead, store = door.store(), door.store()
+        log = log_of(store)
+        await log_of(dead).put_entry(b"dead")
+        assert list(await log.entries()) == [b"dead"]
+        for number in (1, 2):
+            await door.pass_time(3.6 * 86400)
+            # A store may clean up in any of these calls.
+            grant = await take_lease(store, self.ttl, f"n{number}")
+            await log.append(grant, number, RECORD)
+            await log.trim(grant, number)
+            await log.put_entry(b"alive")
+        assert list(await log.entries()) == [b"alive"]
 
     async def test_entries_need_no_lease_and_outlive_it(self, door: LeaseHarness) -> None:
         """A process can write its entry after it has released the lease."""

@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import heapq
 import selectors
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
+from weakref import WeakSet
 
 import anyio
 
 from cronstable.model.clock import Instant, Seconds
 
 T = TypeVar("T")
+
+_CLOCKS: WeakSet[VirtualClock] = WeakSet()
 
 
 class Deadlock(AssertionError):
@@ -23,9 +27,10 @@ class _SkippingSelector(selectors.DefaultSelector):
     """A selector that advances ``now`` by the timeout instead of blocking."""
 
     now = 0.0
+    real_waits = 0  # open `real_time` blocks
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        ready = super().select(0)
+        ready = super().select(timeout if self.real_waits else 0)
         if not ready:
             if timeout is None:
                 raise Deadlock("all tasks wait and no timer is set")
@@ -36,7 +41,7 @@ class _SkippingSelector(selectors.DefaultSelector):
 class VirtualLoop(asyncio.SelectorEventLoop):
     """An event loop that jumps to the next timer whenever no task can run.
 
-    It does not wait for threads, so the code under test must not use them. ``FakeHost`` runs blocking calls inline.
+    It waits for threads and sockets only inside ``real_time``. ``FakeHost`` runs blocking calls inline.
     """
 
     def __init__(self) -> None:
@@ -46,6 +51,33 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         """Return the virtual seconds since the loop was created."""
         return self._skipping.now
+
+
+@contextmanager
+def real_time() -> Iterator[None]:
+    """Keep a ``VirtualLoop`` from skipping its waits, so that a thread or a server has time to answer."""
+    loop = asyncio.get_running_loop()
+    if not isinstance(loop, VirtualLoop):
+        yield
+        return
+    loop._skipping.real_waits += 1
+    try:
+        yield
+    finally:
+        loop._skipping.real_waits -= 1
+
+
+@contextmanager
+def step_all_clocks(seconds: Seconds) -> Iterator[None]:
+    """Step the wall reading of every ``VirtualClock``, including that of a simulated server, until the block ends."""
+    clocks = list(_CLOCKS)
+    for clock in clocks:
+        clock.step_wall(seconds)
+    try:
+        yield
+    finally:
+        for clock in clocks:
+            clock.step_wall(-seconds)
 
 
 def run_virtual(function: Callable[[], Awaitable[T]]) -> T:
@@ -73,6 +105,7 @@ class VirtualClock:
         self._frozen: float | None = None
         self._sleepers: list[tuple[float, int, anyio.Event]] = []
         self._serial = 0
+        _CLOCKS.add(self)
 
     @classmethod
     def of_loop(cls, *, wall: float = 1_800_000_000.0, boot: float = 1000.0) -> VirtualClock:

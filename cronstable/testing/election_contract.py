@@ -7,14 +7,15 @@
             return lambda: LeaseWorld(lambda host: MemoryLeaseStore(lease, clock=host.clock))
 
 The factory is called inside the virtual loop. A backend without a lease implements its own ``ElectionWorld``.
-A world must not use threads or real sockets.
+A world must not use threads or real sockets, except through ``LeaseWorld(real_io=True)``.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from typing import Protocol
+from contextlib import aclosing, asynccontextmanager
+from typing import Protocol, TypeVar
 
 import anyio
 import anyio.lowlevel
@@ -26,10 +27,14 @@ from cronstable.plugin.contract.election import Election, Observable
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
-from cronstable.testing.clock import VirtualClock, always, run_virtual, until
-from cronstable.testing.faults import FaultyStore, Hang
-from cronstable.testing.host import FakeHost
+from cronstable.testing.clock import VirtualClock, always, real_time, run_virtual, until
+from cronstable.testing.faults import Fault, FaultyStore, Hang
+from cronstable.testing.history import record_event
+from cronstable.testing.host import FakeHost, RealHttp
 from cronstable.testing.kit import ContractKit
+from cronstable.testing.lease_contract import expect_no_expiry, stepped_clocks
+
+T = TypeVar("T")
 
 
 class ElectionWorld(Protocol):
@@ -49,8 +54,35 @@ class ElectionWorld(Protocol):
         """Reconnect a node after ``cut``."""
 
 
+class _ServerStore(FaultyStore):
+    """A store on a real server. Virtual time does not skip ahead during its calls."""
+
+    async def _apply(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
+        async def call_in_real_time() -> T:
+            with real_time():
+                return await call()
+
+        return await super()._apply(fault, call_in_real_time)
+
+    async def aclose(self) -> None:
+        with real_time():
+            await super().aclose()
+
+
+def _record_node_event(name: str, text: str) -> None:
+    record_event(f"{anyio.current_time():.2f} s, node {name}: {text}")
+
+
+class _HistoryHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        _record_node_event(record.name.removeprefix("cronstable.testing."), record.getMessage())
+
+
 class LeaseWorld:
-    """The ``ElectionWorld`` of a lease backend. ``make_store`` returns a node's handle on the shared lease."""
+    """The ``ElectionWorld`` of a lease backend. ``make_store`` returns a node's handle on the shared lease.
+
+    Set ``real_io`` if an async driver or ``host.http`` talks to a real server. The store must then poll, not watch.
+    """
 
     def __init__(
         self,
@@ -58,7 +90,9 @@ class LeaseWorld:
         *,
         ttl: Seconds = 15.0,
         capabilities: frozenset[Capability] = frozenset(),
+        real_io: bool = False,
     ) -> None:
+        self._real_io = real_io
         self.timing = LeaseTiming.for_ttl(ttl)
         self._make_store = make_store
         self._capabilities = capabilities
@@ -71,7 +105,9 @@ class LeaseWorld:
 
     def election(self, host: FakeHost) -> Election:
         """Return the host's lease driver on top of the store under test."""
-        store = FaultyStore(self._make_store(host), {}, host.clock)
+        if self._real_io:
+            host.http = RealHttp()
+        store = (_ServerStore if self._real_io else FaultyStore)(self._make_store(host), {}, host.clock)
         self.stores[host.name] = store
         context = host.context("under-test")
         return LeaseBackend(store, context, host, timing=self.timing, capabilities=self._capabilities)
@@ -93,6 +129,7 @@ class Member:
     def __init__(self, world: ElectionWorld, name: str) -> None:
         self.clock = VirtualClock.of_loop()
         self.host = FakeHost(self.clock, name)
+        self.host.log.addHandler(_HistoryHandler())
         self.election = world.election(self.host)
         self.scope = anyio.CancelScope()
         self.ended = anyio.Event()
@@ -277,6 +314,29 @@ class ElectionContract(ContractKit, suite=True):
                     await always(lambda: fleet.leaders() == [first.host.name], during=fleet.world.bound)
 
         in_virtual_time(make_world, "a", "b", "c", story=story)
+
+    def test_a_step_of_the_stores_clock_elects_no_second_leader(self, make_world: MakeWorld) -> None:
+        """There is at most one leader when the store's wall clock steps."""
+
+        async def story(fleet: Fleet) -> None:
+            await fleet.leader()
+            async with stepped_clocks(fleet.world, 3600.0):
+                await always(lambda: len(fleet.leaders()) <= 1, during=fleet.world.bound, what="'at most one leader'")
+
+        in_virtual_time(make_world, "a", "b", "c", story=story)
+
+    def test_real_time_ends_no_lease(self, make_world: MakeWorld) -> None:
+        """Without EXPIRES_ITSELF, only the host decides that a holder is dead."""
+
+        async def story(fleet: Fleet) -> None:
+            world = fleet.world
+            if isinstance(world, LeaseWorld) and Capability.EXPIRES_ITSELF not in world._capabilities:
+                for name in "ab":
+                    Member(world, name)
+                async with aclosing(world.stores["a"]) as holder, aclosing(world.stores["b"]) as rival:
+                    await expect_no_expiry(holder, rival)
+
+        in_virtual_time(make_world, story=story)
 
     def test_a_leader_that_was_suspended_does_not_lead_on_waking(self, make_world: MakeWorld) -> None:
         async def story(fleet: Fleet) -> None:

@@ -25,6 +25,7 @@ from cronstable.testing.lease_contract import (
     B,
     LeaseHarness,
     expect_held,
+    expect_no_expiry,
     expect_seen,
     observe_held,
     read_record,
@@ -202,6 +203,11 @@ class LeaseFaultContract(_FaultContract, suite=True):
         expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
         for number in range(3):
             assert not isinstance(await door.store().acquire(B, self.ttl, nonce=f"b{number}"), Held)
+
+    async def test_a_lease_outlasts_its_ttl_in_real_time(self, door: LeaseHarness) -> None:
+        """Without EXPIRES_ITSELF, only the host decides that a holder is dead."""
+        if not self.expires_itself:
+            await expect_no_expiry(door.store(), door.store())
 
     async def test_a_store_that_was_rolled_back_gives_the_term_of_then_to_nobody_else(self, door: LeaseHarness) -> None:
         """After a rollback, neither the undone term nor a grant with a wrong nonce can renew."""

@@ -10,7 +10,7 @@ import anyio
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Holder, Observation, Seen, StoreUnavailable
-from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
 from cronstable.plugin.contract.state_store import Document, StateStore, StoredRecord, StoreInfo
 
 T = TypeVar("T")
@@ -145,6 +145,11 @@ class FaultyStore(Faulty):
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
         await self._call("release", lambda: self.store.release(grant, returned))
+
+    async def aclose(self) -> None:
+        """Close the wrapped store, if it can be closed. No fault applies to this call."""
+        if isinstance(self.store, SupportsClose):
+            await self.store.aclose()
 
 
 class FaultyStateStore(Faulty):

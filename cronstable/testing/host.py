@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextvars import ContextVar
 from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, TypeVar
@@ -16,12 +17,16 @@ from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Done
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot, ReloadHealth
-from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes
+from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes, Threads
+from cronstable.system.http import HttpxClient
 
 if TYPE_CHECKING:
     import ssl
 
 T = TypeVar("T")
+
+THREADS_OVERRIDE: ContextVar[Threads | None] = ContextVar("threads", default=None)
+"""The threads that replace all ``InlineThreads`` in the current task. See ``races.real_threads``."""
 
 
 class SeededRng:
@@ -62,6 +67,8 @@ class InlineThreads:
         if lane in self.hang:
             await self._clock.sleep(timeout)
             raise TimeoutError(f"a call on lane {lane} hangs")
+        if (threads := THREADS_OVERRIDE.get()) is not None:
+            return await threads.run(call, timeout=timeout, lane=lane)
         return call()
 
 
@@ -79,6 +86,26 @@ class NoHttp:
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
         raise ConnectionRefusedError(f"{method} {url}: this FakeHost has no http")
+
+
+class RealHttp:
+    """The daemon's ``Http``, for tests with a real server. It keeps no connection open, so it needs no cleanup."""
+
+    def __init__(self) -> None:
+        self._client = HttpxClient()
+
+    async def request(
+        self,
+        method: str,
+        url: str,
+        *,
+        headers: Mapping[str, str] = MappingProxyType({}),
+        content: bytes = b"",
+        timeout: Seconds,
+        tls: ssl.SSLContext | None = None,
+    ) -> HttpResponse:
+        headers = {**headers, "connection": "close"}
+        return await self._client.request(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
 
 
 class NoProcesses:

@@ -10,6 +10,7 @@ from typing import ClassVar
 import pytest
 
 from cronstable.testing.clock import run_virtual
+from cronstable.testing.history import explain_failures
 
 SKIP_MARKS = frozenset({"skip", "skipif", "xfail"})
 
@@ -22,7 +23,9 @@ class ContractKit:
     def __init_subclass__(cls, *, suite: bool = False, **kwargs: object) -> None:
         super().__init_subclass__(**kwargs)
         if suite:
-            own = {name: value for name, value in vars(cls).items() if name.startswith("test_")}
+            own = {name: explain_failures(test) for name, test in vars(cls).items() if name.startswith("test_")}
+            for name, test in own.items():
+                setattr(cls, name, test)
             cls._kit_tests = {**cls._kit_tests, **own}
             return
         overridden = find_overridden(cls)
@@ -73,7 +76,7 @@ def find_skip_marks(suite: type[ContractKit]) -> list[str]:
 def violations(suite: type[ContractKit], fixture: Callable[[], object]) -> dict[str, str]:
     """Run each test of ``suite`` in virtual time with a new ``fixture()``. Return the errors by test name.
 
-    This needs no pytest session. The fixture must not use threads.
+    This needs no pytest session. The fixture must use no threads except those of a ``FakeHost``.
     """
     failed: dict[str, str] = {}
     for name in suite.kit_tests():
@@ -85,7 +88,7 @@ def violations(suite: type[ContractKit], fixture: Callable[[], object]) -> dict[
             else:
                 test(harness)
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - a planted bug may raise anything
-            failed[name] = f"{type(error).__name__}: {error}"
+            failed[name] = "\n".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
     return failed
 
 

@@ -10,18 +10,25 @@ Each test runs on a new, empty lease and on the real event loop.
 
 from __future__ import annotations
 
+import inspect
 import itertools
-from contextlib import AbstractAsyncContextManager
+import threading
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 import anyio
 import pytest
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
-from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
+from cronstable.system.clock import SystemClock
+from cronstable.testing.clock import step_all_clocks, until
+from cronstable.testing.history import record_event
 from cronstable.testing.kit import AsyncContractKit
+from cronstable.testing.races import Races, real_threads
 
 TTL: Seconds = 15.0
 A = Holder("node-a", "aaaaaaaaaaaa")
@@ -45,6 +52,69 @@ class LeaseHarness(Protocol):
 
     def outage(self) -> AbstractAsyncContextManager[None]:
         """Return a context manager inside which the store is unavailable to all handles."""
+
+
+@runtime_checkable
+class ClockHarness(Protocol):
+    """A harness or ``ElectionWorld`` that can step the clock of its server."""
+
+    def step_clock(self, seconds: Seconds) -> Awaitable[None] | None:
+        """Step the store's wall clock forward or back. No time passes. This may be a coroutine."""
+
+
+@runtime_checkable
+class SilenceHarness(Protocol):
+    """A harness whose server can go silent. ``TcpProxy`` does this for any server."""
+
+    def silence(self) -> AbstractAsyncContextManager[None]:
+        """Return a context manager inside which no request is answered. Afterwards, only new connections work."""
+
+
+@runtime_checkable
+class ConnectionHarness(Protocol):
+    """A harness that can count connections."""
+
+    def connections(self) -> int:
+        """Return the number of connections that the handles hold open."""
+
+
+@asynccontextmanager
+async def stepped_clocks(harness: object, seconds: Seconds) -> AsyncIterator[None]:
+    """Step all virtual wall clocks, and the server's clock if ``harness`` can, until the block ends."""
+
+    async def step_server(by: Seconds) -> None:
+        if isinstance(harness, ClockHarness) and inspect.isawaitable(stepping := harness.step_clock(by)):
+            await stepping
+
+    record_event(f"the wall clocks step by {seconds:+g} s")
+    await step_server(seconds)
+    try:
+        with step_all_clocks(seconds):
+            yield
+    finally:
+        await step_server(-seconds)
+
+
+async def expect_no_expiry(holder: LeaseStore, rival: LeaseStore) -> None:
+    """Assert that a lease outlasts its ttl in real time. This exposes a server clock that no test can step."""
+    try:
+        answer = await holder.acquire(A, 0.05, nonce="n1")
+    except (StoreUnavailable, ValueError):
+        # The host never asks for so short a lease, so a store may refuse it.
+        return
+    if isinstance(answer, Held):
+        # Blocking works on a virtual loop too. Some clocks count whole seconds.
+        threading.Event().wait(1.1)
+        record_event("1.1 s pass after node-a acquired a lease of 0.05 s")
+        problem = "the store ended a lease by its own clock, so a step of that clock elects a second leader"
+        assert not isinstance(await rival.observe(), Vacant), problem
+        assert not isinstance(await rival.acquire(B, TTL, nonce="n2"), Held), problem
+
+
+async def take_lease(store: LeaseStore, ttl: Seconds, nonce: str) -> Grant:
+    """Start a new term of node A, whether or not the lease is held."""
+    current = await store.observe()
+    return expect_held(await store.acquire(A, ttl, nonce=nonce, over=current if isinstance(current, Seen) else None))
 
 
 def expect_held(answer: Observation) -> Grant:
@@ -309,6 +379,40 @@ class LeaseStoreContract(AsyncContractKit, suite=True):
                 tasks.start_soon(challenge, number)
         assert sum(isinstance(answer, Held) for answer in answers) == 1
 
+    # -- races --------------------------------------------------------------------------------------------------------
+
+    async def test_acquisitions_in_two_threads_never_both_win(self, door: LeaseHarness) -> None:
+        """An acquisition checks and writes the lease in one atomic step."""
+        one, two = door.store(), door.store()
+        for turn in (races := Races(one)):
+            answers = await races.run(
+                one.acquire(A, self.ttl, nonce=f"a{turn}"), two.acquire(B, self.ttl, nonce=f"b{turn}")
+            )
+            assert not all(isinstance(answer, Held) for answer in answers), "two nodes hold the lease"
+            await one.release(await take_lease(one, self.ttl, f"n{turn}"), ())
+
+    async def test_a_renewal_and_a_takeover_in_two_threads_never_both_win(self, door: LeaseHarness) -> None:
+        """A renewal and a takeover each check and write the lease in one atomic step."""
+        one, two = door.store(), door.store()
+        for order in (1, -1):
+            for turn in (races := Races(one)):
+                grant = await take_lease(one, self.ttl, f"n{order * turn}")
+                seen = await observe_held(two)
+                renewal = one.renew(grant, nonce=f"a{order * turn}")
+                takeover = two.acquire(B, self.ttl, nonce=f"b{order * turn}", over=seen)
+                answers = await races.run(*[renewal, takeover][::order])
+                assert not all(isinstance(answer, Held) for answer in answers), "two nodes hold the lease"
+
+    async def test_a_release_in_another_thread_never_undoes_a_takeover(self, door: LeaseHarness) -> None:
+        """A release checks and writes the lease in one atomic step."""
+        one, two = door.store(), door.store()
+        for turn in (races := Races(one)):
+            grant = await take_lease(one, self.ttl, f"n{turn}")
+            seen = await observe_held(two)
+            _, taken = await races.run(one.release(grant, ()), two.acquire(B, self.ttl, nonce=f"b{turn}", over=seen))
+            if isinstance(taken, Held):
+                assert (await read_record(door)).holder == B
+
     # -- fences -------------------------------------------------------------------------------------------------------
 
     async def test_the_fence_grows_with_every_term_however_the_last_one_ended(self, door: LeaseHarness) -> None:
@@ -369,6 +473,49 @@ class LeaseStoreContract(AsyncContractKit, suite=True):
                 await store.renew(grant, nonce="n2")
         unsure = replace(grant, tried=("n2",))
         assert expect_held(await store.renew(unsure, nonce="n3")).nonce == "n3"
+
+    async def test_a_step_of_the_stores_clock_frees_no_lease(self, door: LeaseHarness) -> None:
+        """A lease stays with its holder when the store's wall clock steps."""
+        holder, rival = door.store(), door.store()
+        expect_held(await holder.acquire(A, self.ttl, nonce="n1"))
+        for step in (3600.0, -3600.0):
+            async with stepped_clocks(door, step):
+                await observe_held(rival)
+                expect_seen(await rival.acquire(B, self.ttl, nonce=f"b{step:g}"))
+
+    async def test_a_handle_recovers_from_a_silent_server(self, door: LeaseHarness) -> None:
+        """A handle works again within one ttl after a silent server returns on new connections."""
+        if not isinstance(door, SilenceHarness):
+            return
+        store = door.store()
+        with real_threads():
+            expect_held(await store.acquire(A, self.ttl, nonce="n1"))
+            async with door.silence():
+                # More calls than a lane has threads.
+                for _ in range(3):
+                    start = anyio.current_time()
+                    with anyio.move_on_after(0.1), suppress(StoreUnavailable):
+                        await store.observe()
+                    assert anyio.current_time() - start < TTL / 3, "a call ignored its cancellation"
+            with anyio.move_on_after(self.ttl):
+                while True:
+                    with anyio.move_on_after(self.ttl / 6), suppress(StoreUnavailable):
+                        await store.observe()
+                        return
+                    await SystemClock().sleep(self.ttl / 30)
+        pytest.fail("the handle did not recover: discard a connection whose call was cancelled or timed out")
+
+    async def test_a_closed_handle_leaves_no_connection_open(self, door: LeaseHarness) -> None:
+        """A store that keeps connections closes them in ``aclose``, which may be called twice or before any use."""
+        if not isinstance(door, ConnectionHarness):
+            return
+        before = door.connections()
+        store = door.store()
+        await store.release(expect_held(await store.acquire(A, self.ttl, nonce="n1")), ())
+        for handle in (store, store, door.store()):
+            if isinstance(handle, SupportsClose):
+                await handle.aclose()
+        await until(lambda: door.connections() <= before, within=self.ttl, what="'all connections are closed'")
 
 
 # Earlier public names.

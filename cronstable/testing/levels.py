@@ -16,7 +16,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from types import ModuleType
 from typing import Final
@@ -56,16 +56,23 @@ SUITES_BY_CAPABILITY: Final[dict[Capability, tuple[type[ContractKit], ...]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The level that a test module reaches, the names of its contract suites and their number of tests."""
+    """The level that a test module reaches, the names of its contract suites and their number of tests.
+
+    ``missing`` names the capabilities and suites that the next level needs.
+    """
 
     level: Level
     suites: tuple[str, ...]
     tests: int
+    missing: tuple[str, ...] = field(default=(), compare=False)
 
     def __str__(self) -> str:
-        return (
+        text = (
             f"level {self.level.name.lower()}: {', '.join(self.suites) or 'no suite'} ({self.tests} tests of the kit)"
         )
+        if self.missing:
+            text += f"; level {Level(self.level + 1).name.lower()} needs {' and '.join(self.missing)}"
+        return text
 
 
 class NotCertified(AssertionError):
@@ -109,7 +116,19 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
     known: list[type[ContractKit]] = [kit for kits in SUITES_BY_LEVEL.values() for kit in kits]
     known.append(RebootMarksContract)
     present = [kit for kit in known if _has_suite(suites, kit)]
-    return Certificate(level, tuple(kit.__name__ for kit in present), sum(len(kit.kit_tests()) for kit in present))
+    tests = sum(len(kit.kit_tests()) for kit in present)
+    return Certificate(level, tuple(kit.__name__ for kit in present), tests, _list_missing(level, present, declared))
+
+
+def _list_missing(level: Level, present: list[type[ContractKit]], declared: frozenset[Capability]) -> tuple[str, ...]:
+    if level is Level.FAULTS:
+        return ()
+    absent = [kit for kit in SUITES_BY_LEVEL[Level(level + 1)] if kit not in present]
+    needed = [capability for capability, kits in SUITES_BY_CAPABILITY.items() if set(kits) & set(absent)]
+    return (
+        *(f"the capability {capability.name}" for capability in needed if capability not in declared),
+        *(f"the suite {kit.__name__}" for kit in absent),
+    )
 
 
 def _has_suite(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:

@@ -10,6 +10,7 @@ from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore, RebootMarks
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held
+from cronstable.testing.races import Races
 
 
 def marks_of(store: LeaseStore) -> RebootMarks:
@@ -93,6 +94,17 @@ class RebootMarksContract(AsyncContractKit, suite=True):
             for number in range(5):
                 tasks.start_soon(mark, number)
         assert results.count(True) == 1
+
+    async def test_marks_in_two_threads_never_both_win(self, door: LeaseHarness) -> None:
+        """A mark is checked and written in one atomic step."""
+        store, grant = await self.leading(door)
+        clone = marks_of(door.store())
+        for turn in (races := Races(store)):
+            job = f"job-{turn}"
+            made = await races.run(
+                store.mark_reboot(grant, "set", job, nonce="m1"), clone.mark_reboot(grant, "set", job, nonce="m2")
+            )
+            assert not all(made), "one job was marked twice"
 
     async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
         """Calls during an outage raise ``StoreUnavailable``."""

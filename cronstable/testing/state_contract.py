@@ -24,6 +24,7 @@ from cronstable.model.lease import Held, StoreUnavailable, Vacant
 from cronstable.plugin.contract.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, expect_held
+from cronstable.testing.races import Races
 
 ODD_NAMES: Final = (
     "runs/a",
@@ -325,6 +326,18 @@ class StateStoreContract(AsyncContractKit, suite=True):
             assert len(done) == 1
             assert await stores[0].get("d") == done[0]
             version = done[0].version
+
+    async def test_writes_in_two_threads_never_both_replace_one_version(self, door: StateHarness) -> None:
+        """``put`` checks the version and writes the document in one atomic step."""
+        one, two = await open_store(door), await open_store(door)
+        await one.put("d", b"first", None)
+        for turn in (races := Races(one)):
+            current = await one.get("d")
+            assert current is not None
+            written = await races.run(
+                one.put("d", b"a%d" % turn, current.version), two.put("d", b"b%d" % turn, current.version)
+            )
+            assert None in written, "two writes replaced the same version"
 
     async def test_a_counter_that_many_raise_loses_nothing(self, door: StateHarness) -> None:
         """Concurrent compare-and-swap increments lose no update."""

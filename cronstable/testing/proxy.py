@@ -1,0 +1,95 @@
+"""A TCP proxy that makes a real server fail or go silent."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
+from typing import Literal, Self, TypeAlias
+
+from anyio.from_thread import start_blocking_portal
+
+Mode: TypeAlias = Literal["up", "down", "silent"]
+
+
+class TcpProxy:
+    """Forwards ``127.0.0.1:port`` to a server, inside a ``with`` block.
+
+    It has its own thread, so it serves blocking drivers, async drivers and other processes.
+    """
+
+    def __init__(self, server_port: int, server_host: str = "127.0.0.1") -> None:
+        self._server = (server_host, server_port)
+        self._mode: Mode = "up"
+        self._clients: dict[asyncio.StreamWriter, asyncio.Task[object] | None] = {}
+        self._silenced: set[asyncio.StreamWriter] = set()
+        self._stack = ExitStack()
+
+    def __enter__(self) -> Self:
+        self._portal = self._stack.enter_context(start_blocking_portal())
+        self.port: int = self._stack.enter_context(self._portal.wrap_async_context_manager(self._listen()))
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._stack.close()
+
+    def connections(self) -> int:
+        """Return the number of connections that clients hold open."""
+        return len(self._clients)
+
+    def outage(self) -> AbstractAsyncContextManager[None]:
+        """Close all connections, and each new one, until the block ends."""
+        return self._enter_mode("down")
+
+    def silence(self) -> AbstractAsyncContextManager[None]:
+        """Drop all traffic. Only connections that are opened after the block work again."""
+        return self._enter_mode("silent")
+
+    @asynccontextmanager
+    async def _enter_mode(self, mode: Mode) -> AsyncIterator[None]:
+        self._portal.call(self._set_mode, mode)
+        try:
+            yield
+        finally:
+            self._portal.call(self._set_mode, "up")
+
+    def _set_mode(self, mode: Mode) -> None:
+        self._mode = mode
+        for client in self._clients:
+            self._apply_mode(client)
+
+    def _apply_mode(self, client: asyncio.StreamWriter) -> None:
+        if self._mode != "up":
+            self._silenced.add(client)
+        if self._mode == "down":
+            client.transport.abort()
+
+    @asynccontextmanager
+    async def _listen(self) -> AsyncIterator[int]:
+        async with await asyncio.start_server(self._serve, "127.0.0.1", 0) as listener:
+            yield listener.sockets[0].getsockname()[1]
+            listener.close()
+            self._set_mode("down")
+            await asyncio.gather(*filter(None, self._clients.values()))
+
+    async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        async def forward(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+            with suppress(OSError):
+                while data := await source.read(65536):
+                    if client not in self._silenced:
+                        target.write(data)
+                        await target.drain()
+            # A silenced client must not learn that the server has hung up.
+            if target is not client or client not in self._silenced:
+                target.close()
+
+        self._clients[client] = asyncio.current_task()
+        self._apply_mode(client)
+        try:
+            with suppress(OSError):
+                answers, server = await asyncio.open_connection(*self._server)
+                await asyncio.gather(forward(requests, server), forward(answers, client))
+        finally:
+            client.close()
+            del self._clients[client]
+            self._silenced.discard(client)
