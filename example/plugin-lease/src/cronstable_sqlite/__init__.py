@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from cronstable.api import Capability, ElectionBackend, hookimpl
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED})
+CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.OCCURRENCE_CLAIMS, Capability.REBOOT_MARKS})
 SCHEMA = {
     "$id": "https://example.org/cronstable-sqlite/cluster.sqlite.json",
     "type": "object",
