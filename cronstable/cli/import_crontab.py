@@ -12,8 +12,11 @@ from typing import BinaryIO
 import click
 
 from cronstable.config.crontab import CronLine, CrontabReader
+from cronstable.config.shell_text import uses_relative_path
+from cronstable.config.zones import find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Severity
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream
 
 _HEAD = """\
 # As in cron, schedules use the host's time zone unless CRON_TZ was set, and output does not fail a run.
@@ -47,18 +50,29 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
     def report(number: int, message: str, hint: str | None, severity: Severity) -> None:
         nonlocal failed
         failed = failed or severity is Severity.ERROR
-        remark = f"; {hint}" if hint and severity is Severity.ERROR else ""
+        remark = f"; {hint}" if hint else ""
         print(f"{file.name}:{number}: {message}{remark}", file=sys.stderr)
 
+    try:
+        text = read_stream(file, MAX_CONFIG_BYTES)
+    except OSError as error:
+        raise click.ClickException(f"{file.name} cannot be read: {error.strerror}") from None
     entries: list[CronLine] = []
-    for entry in CrontabReader(report, system=system).parse(file.read()):
+    for entry in CrontabReader(report, system=system, strict=True).parse(text):
         try:
             Schedule.parse(entry.when, job_name="", zone=UTC)
         except ScheduleError as error:
             report(entry.number, str(error), error.hint, Severity.ERROR)
             continue
+        if entry.zone is not None and find_zone(entry.zone) is None:
+            report(entry.number, f"unknown timezone `{entry.zone}`", "correct CRON_TZ", Severity.ERROR)
+            continue
+        if system and not entry.variables.get("HOME") and uses_relative_path(entry.command):
+            message = "a relative path starts in the daemon's working directory"
+            report(entry.number, message, f"set `workingDirectory` to the home of {entry.user}", Severity.ADVISORY)
         entries.append(entry)
-    sys.stdout.write(format_yaml(entries))
+    # YAML is UTF-8 in any locale.
+    click.echo(format_yaml(entries).encode(), nl=False)
     return 1 if failed else 0
 
 
@@ -66,14 +80,15 @@ def format_yaml(entries: list[CronLine]) -> str:
     """Format crontab entries as a complete YAML configuration."""
     if not entries:
         return "jobs: []\n"
-    names: set[str] = set()
+    names: dict[str, int] = {}
     mailto: str | None = None
     lines = ["jobs:\n"]
     for entry in entries:
         if entry.mailto != mailto:
             mailto = entry.mailto
             if mailto:
-                lines.append(f"  # MAILTO={mailto}: cron mailed all output there; see onFailure.report.mail\n")
+                shown = mailto if mailto.isprintable() else _quote(mailto)
+                lines.append(f"  # MAILTO={shown}: cron mailed all output there; see onFailure.report.mail\n")
         lines += _format_job(entry, _choose_name(entry, names))
     # In a system crontab, the home directory depends on the user and is known only on the target host.
     home = _HOME if entries[0].user is None else ""
@@ -87,7 +102,9 @@ def _format_job(entry: CronLine, name: str) -> Iterator[str]:
         yield from (f"      {line}\n" if line else "\n" for line in entry.command.removesuffix("\n").split("\n"))
     else:
         yield f"    command: {_quote(entry.command)}\n"
-    yield f"    schedule: {_quote(' '.join(entry.when.split()))}\n"
+    when, delayed = " ".join(entry.when.split()), " ".join(entry.delayed.split())
+    note = "" if delayed == when else f"  # {when}, moved by RANDOM_DELAY"
+    yield f"    schedule: {_quote(delayed)}{note}\n"
     if entry.zone is not None:
         yield f"    timezone: {_quote(entry.zone)}\n"
     if entry.user is not None:
@@ -107,16 +124,16 @@ def _quote_literal(value: str) -> str:
     return _quote(value.replace("$", "$$"))
 
 
-def _choose_name(entry: CronLine, taken: set[str]) -> str:
-    """Name a job after its program. Add a number if the name is taken."""
+def _choose_name(entry: CronLine, taken: dict[str, int]) -> str:
+    """Name a job after its program. Add a number if the name is in ``taken``, which keeps each name's last number."""
     words = re.sub(r"^\{ ", "", entry.command).split()
     program = next((word for word in words if "=" not in word), "job").rpartition("/")[2]
     base = re.sub(r"[^A-Za-z0-9._-]+", "-", program).strip("-.") or "job"
-    name, n = base, 1
+    name = base
     while name in taken:
-        n += 1
-        name = f"{base}-{n}"
-    taken.add(name)
+        taken[base] += 1
+        name = f"{base}-{taken[base]}"
+    taken[name] = 1
     return name
 
 

@@ -1,30 +1,45 @@
 """Parses classic crontabs, as described in crontab(5).
 
-A variable applies to the lines below it. ``CRON_TZ`` sets their time zone (UTC by default) and ``SHELL`` their shell.
-Only a line feed ends a line. The first unescaped ``%`` ends the command. The rest is its standard input, in which each
-further ``%`` is a line break.
+A variable applies to the lines below it. ``CRON_TZ`` sets their time zone and ``SHELL`` their shell. The first
+unescaped ``%`` ends the command. The rest is its standard input, in which each further ``%`` is a line break.
 """
 
 from __future__ import annotations
 
 import re
 import shutil
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from os.path import basename
 from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.job_options import FileDefaults, OptionsBuilder, account_exists
-from cronstable.config.model import Findings
-from cronstable.cron.expression import Schedule, ScheduleError
-from cronstable.model.finding import Finding, Severity
-from cronstable.model.job import Job, Json
+from cronstable.config.accounts import find_account
+from cronstable.config.limits import MAX_JOBS, TOO_MANY_JOBS
+from cronstable.config.pasted import check_command, check_line_end, check_value
+from cronstable.config.shell_text import is_builtin, remove_quoted
+from cronstable.cron.delay import delay_expression
+from cronstable.model.finding import Severity
+from cronstable.plugin.text_files import has_bad_bytes, split_lines
 
-_VARIABLE: Final = re.compile(r"""\s*(["']?)([A-Za-z_][A-Za-z0-9_]*)\1\s*=\s*(.*?)\s*""", re.DOTALL)
-_ENTRY: Final = re.compile(r"[ \t]*(@[A-Za-z]+|(?:\S+[ \t]+){4}\S+)(?:[ \t]+(.*))?", re.DOTALL)
-_FIRST_COLUMN: Final = re.compile(r"[ \t]*(?:@[A-Za-z]+|[0-9*H][-0-9*,/()H]*)[ \t]")
+LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
+"""The variable that selects cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""
+
+_VARIABLE: Final = re.compile(r"""\s*(["']?)([A-Za-z_][A-Za-z0-9_]*)\1\s*=(.*)""", re.DOTALL)
+# cronie does not log an entry that starts with a minus.
+_ENTRY: Final = re.compile(r"\s*-?(@[A-Za-z]+|(?:\S+\s+){4}\S+)(?:\s+(.*))?", re.DOTALL)
+_FIRST_COLUMN: Final = re.compile(r"\s*-?(?:@[A-Za-z]+|[0-9*H~][-0-9*,/()H~]*)\s")
 _PERCENT: Final = re.compile(r"(?<!\\)%")
+_DAYS: Final = "mon|tue|wed|thu|fri|sat|sun"
+_EXTRA_COLUMN: Final = rf"(?i)(?:[0-9*?]|{_DAYS})(?:[-0-9*,/#L]|{_DAYS})*"
+_ENTRY_IN_VALUE: Final = r"""(?:[^\s"'*@\d]\S*|\d|"[^"]*"|'[^']*')\s+(?:@[a-z]+|(?:[-0-9*,/~H]+\s+){3}\S+\s+\S+)\s+\S"""
+_USER_NAME: Final = r"[A-Za-z_][\w.@-]*"
+_SYSTEM_HINT: Final = (
+    "a user crontab has no user column; remove the column, or convert the file to YAML with "
+    "`cronstable import crontab --system`"
+)
+_MAX_DELAY: Final = 24 * 60
 
 
 def is_crontab(path: str) -> bool:
@@ -35,7 +50,7 @@ def is_crontab(path: str) -> bool:
 
 def looks_like_crontab(text: str) -> bool:
     """Return True if the first line that is not blank or a comment looks like a crontab line."""
-    for line in text.split("\n"):
+    for line in split_lines(text):
         if line.strip() and not line.lstrip().startswith("#"):
             return bool(_FIRST_COLUMN.match(line) or _VARIABLE.fullmatch(line))
     return False
@@ -46,7 +61,10 @@ _SHELLS: Final = frozenset({"", "sh", "ash", "bash", "dash", "ksh", "mksh", "zsh
 
 
 class CronLine(Struct, frozen=True):
-    """One crontab entry with the variables set above it. Only system crontabs have a ``user``."""
+    """One crontab entry with the variables set above it. Only system crontabs have a ``user``.
+
+    ``delay``: the minutes drawn for ``RANDOM_DELAY``, if it is set.
+    """
 
     number: int
     when: str
@@ -56,6 +74,12 @@ class CronLine(Struct, frozen=True):
     shell: str | None = None
     mailto: str | None = None
     user: str | None = None
+    delay: int | None = None
+
+    @property
+    def delayed(self) -> str:
+        """The schedule with ``delay`` applied."""
+        return delay_expression(self.when, self.delay) if self.delay else self.when
 
 
 ProblemCallback = Callable[[int, str, str | None, Severity], None]
@@ -66,74 +90,187 @@ class CrontabReader(Struct):
     """Parses one crontab. It reports each bad line and continues with the next.
 
     ``system`` selects the format of /etc/crontab, whose sixth column is a user. ``path`` is the PATH used to tell a
-    program from a user name.
+    program from a user name. ``strict`` rejects a line that cron accepts but that cannot work. Without it, such a line
+    is an advisory, so that it does not stop the file's other jobs.
+
+    After parsing, ``switch`` holds the line number and value of ``LIKE_CRON``, if the file sets it.
     """
 
     report: ProblemCallback
     system: bool = False
     path: str | None = None
+    strict: bool = False
+    switch: tuple[int, str] | None = None
     _variables: dict[str, str] = field(default_factory=dict)
     _zone: str | None = None
     _shell: str | None = None
     _mailto: str | None = None
+    _max_delay: int = 0
+    _seed: int | None = None
+    _unchecked_tz: int | None = None
+    _programs: dict[str, bool] = field(default_factory=dict)
 
-    def parse(self, data: bytes) -> Iterator[CronLine]:
+    def parse(self, text: str) -> Iterator[CronLine]:
         """Yield the valid entries in order."""
-        for number, raw in enumerate(data.split(b"\n"), start=1):
-            try:
-                line = raw.decode("utf-8-sig" if number == 1 else "utf-8").removesuffix("\r")
-            except UnicodeDecodeError:
-                self._report_error(number, "not UTF-8")
-                continue
+        lines = split_lines(text)
+        if len(lines) > MAX_JOBS and sum(1 for line in lines if line and _FIRST_COLUMN.match(line)) > MAX_JOBS:
+            self._report_error(1, TOO_MANY_JOBS)
+            return
+        for number, line in enumerate(lines, start=1):
+            if remark := check_line_end(line):
+                self._advise(number, remark)
             if not line.strip() or line.lstrip().startswith("#"):
                 continue
-            variable = _VARIABLE.fullmatch(line)
-            if variable is not None and not _FIRST_COLUMN.match(line):
-                self._set_variable(number, variable[2], variable[3])
-            else:
-                yield from self._parse_entry(number, line)
+            if has_bad_bytes(line):
+                self._report_error(number, "not UTF-8", "save the file as UTF-8")
+            elif (variable := _VARIABLE.fullmatch(line)) and not _FIRST_COLUMN.match(line):
+                self._check_variable(number, variable[2], variable[3].strip())
+                self._set_variable(number, variable[2], variable[3].strip())
+            elif entry := self._parse_entry(number, line):
+                yield entry
+
+    def _check_variable(self, number: int, name: str, value: str) -> None:
+        if re.match(_ENTRY_IN_VALUE, value):
+            setting = f"CRON_TZ={value.split()[0]}" if name in ("TZ", "CRON_TZ") else f"{name}=..."
+            message = f"the whole line is the value of {name}, so it defines no job"
+            self._report_broken(number, message, f"write {setting} on a line of its own, above the schedule")
+        elif remark := check_value(value):
+            self._advise(number, f"the value of {name} {remark}")
+        elif re.search(r"\s#", value) and not _is_quoted(value):
+            self._advise(number, f"the text after ` #` is part of the value of {name}", "give a comment its own line")
+        elif any(used in ("PATH", "HOME", name, *self._variables) for used in re.findall(r"\$\{?(\w+)", value)):
+            self._advise(number, f"variables in the value of {name} are not expanded", "write the whole value")
 
     def _set_variable(self, number: int, name: str, value: str) -> None:
-        if len(value) >= 2 and value[0] == value[-1] and value[0] in "'\"":
+        if _is_quoted(value):
             value = value[1:-1]
         if name == "CRON_TZ":
             self._zone = value or None
         elif name == "SHELL":
             self._shell = value
+        elif name == LIKE_CRON:
+            self.switch = (number, value)
         elif name == "MAILTO":
             self._mailto = value
-            message = "`MAILTO` has no effect; reports are configured in YAML"
-            self.report(number, message, None, Severity.ADVISORY)
+            hint = "set onFailure.report.mail in the output of `cronstable import crontab`" if value else "remove it"
+            self._advise(number, "`MAILTO` has no effect; reports are configured in YAML", hint)
         else:
-            self._variables[name] = value
+            # Earlier entries share the old mapping.
+            self._variables = {**self._variables, name: value}
+        if name == "TZ":
+            self._unchecked_tz = number if len(value.split()) == 1 else None
+        elif name == "PATH":
+            self._programs.clear()
+        elif name == "RANDOM_DELAY":
+            is_valid = re.fullmatch("[0-9]{1,4}", value) and int(value) <= _MAX_DELAY
+            self._max_delay = int(value) if is_valid else 0
+            if value and not is_valid:
+                self._advise(number, "`RANDOM_DELAY` delays no job", f"write a number of minutes, 0 to {_MAX_DELAY}")
 
-    def _parse_entry(self, number: int, line: str) -> Iterator[CronLine]:
+    def _parse_entry(self, number: int, line: str) -> CronLine | None:
         entry = _ENTRY.fullmatch(line)
         if entry is None:
+            hint = "remove `export`" if line.split()[0] == "export" else None
             self._report_error(
-                number, "not a line of a crontab", "five columns and a command, a nickname, or NAME=value"
+                number, "not a line of a crontab", hint or "five columns and a command, a nickname, or NAME=value"
             )
-            return
+            return None
         when, command = entry[1], (entry[2] or "").strip()
+        if not self._check_columns(number, when, command):
+            return None
         user: str | None = None
         if self.system:
             user, command = [*command.split(None, 1), "", ""][:2]
+        # These options of cronie and the BSDs turn off mail and logging.
+        command = re.sub(r"^(?:-[nq]+\s+)+", "", command)
         if not command:
             self._report_error(number, f"there is no command after the {'user' if user else 'schedule'}")
-            return
-        if not self.system and self._starts_with_user(command):
-            hint = (
-                "a user crontab has no user column; remove the column, or convert the file to YAML with "
-                "`cronstable import crontab --system`"
-            )
-            message = f"the sixth column `{command.split()[0]}` looks like a user name, not a command"
-            self._report_error(number, message, hint)
-            return
+            return None
+        if not (self._check_user(number, user, command) and self._check_command(number, command)):
+            return None
         script = self._attach_input(number, command)
-        if script is not None:
-            variables = dict(self._variables)
-            nickname = "@daily" if when.lower() == "@midnight" else when
-            yield CronLine(number, nickname, script, variables, self._zone, self._shell, self._mailto, user)
+        if script is None:
+            return None
+        self._check_tz()
+        when = "@daily" if when.lower() == "@midnight" else when
+        delay = self._draw_delay(command)
+        return CronLine(number, when, script, self._variables, self._zone, self._shell, self._mailto, user, delay)
+
+    def _draw_delay(self, command: str) -> int | None:
+        """Derive the delay from the first delayed command. As in cronie, entries share it and so keep their order."""
+        if not self._max_delay:
+            return None
+        if self._seed is None:
+            self._seed = zlib.crc32(command.encode())
+        return self._seed * (self._max_delay + 1) >> 32
+
+    def _check_tz(self) -> None:
+        if self._unchecked_tz is not None and self._zone is None:
+            message = "`TZ` sets the time zone of the commands, not of the schedules"
+            self._advise(self._unchecked_tz, message, f"to move the schedules, add CRON_TZ={self._variables['TZ']}")
+            self._unchecked_tz = None
+
+    def _check_columns(self, number: int, when: str, command: str) -> bool:
+        """Report a schedule that continues in the command. Return False to drop the line."""
+        first, second = [*command.split(None, 2), "", ""][:2]
+        if not re.fullmatch(_EXTRA_COLUMN, first) or not _FIRST_COLUMN.match(when) or self._is_program(first):
+            return True
+        columns = [*when.split(), first]
+        if re.match("[0-9]{4}", first):
+            hint = f'a year needs YAML: schedule: "{" ".join(columns)}"'
+        else:
+            year = second if re.fullmatch(_EXTRA_COLUMN, second) else "*"
+            hint = f'seconds need YAML: schedule: "{" ".join(columns)} {year}"'
+            if columns[0] == "0" and year == "*":
+                hint = f"if the first column is seconds, write {' '.join(columns[1:])}"
+        message = f"a crontab has five time columns, so `{first}` is read as the command and this job cannot work"
+        return self._report_broken(number, message, hint)
+
+    def _check_user(self, number: int, user: str | None, command: str) -> bool:
+        """Report a user column that is missing, unexpected or names no account. Return False to drop the line."""
+        if user is not None:
+            if "/" in user:
+                self._report_error(number, "the sixth column is not a user name", "add the user, or omit --system")
+                return False
+            if find_account("user", user) is None:
+                self._advise(number, f"this machine has no user `{user}`", "create it where the jobs will run")
+            return True
+        first, *rest = command.split(None, 1)
+        if not rest or not re.fullmatch(_USER_NAME, first) or self._is_program(first):
+            return True
+        if find_account("user", first) is not None:
+            self._report_error(
+                number, f"the sixth column `{first}` looks like a user name, not a command", _SYSTEM_HINT
+            )
+            return False
+        if not re.match(r"[-<>|&;#]|[0-9]>", rest[0]):
+            message = f"the sixth column `{first}` is not a program on this machine, and may be a user name"
+            self._advise(number, message, _SYSTEM_HINT)
+        return True
+
+    def _is_program(self, word: str) -> bool:
+        if word not in self._programs:
+            paths = {self.path, self._variables.get("PATH", self.path)}
+            self._programs[word] = is_builtin(word) or any(shutil.which(word, path=path) for path in paths)
+        return self._programs[word]
+
+    def _check_command(self, number: int, command: str) -> bool:
+        """Report pasted characters and a ``%`` that is not meant as input. Return False to drop the line."""
+        if "\0" in command:
+            return self._report_broken(number, "the command has a NUL character in it", "remove it")
+        program, *rest = _PERCENT.split(command, maxsplit=1)
+        if remark := check_command(program):
+            self._advise(number, f"the command {remark}")
+        if not rest:
+            return True
+        hint = "write \\% for each percent sign"
+        if opened := remove_quoted(program)[1]:
+            message = f"a `%` ends the command before its {opened} is closed, so this job cannot work"
+            return self._report_broken(number, message, hint)
+        last_word = program.rpartition(" ")[2]
+        if re.search(r"^\+|^[0-9]+$|://|=", last_word) or re.search(r"> ?[/&]| \| |&&", rest[0]):
+            self._advise(number, "a `%` ends the command, and the rest of the line is its standard input", hint)
+        return True
 
     def _attach_input(self, number: int, command: str) -> str | None:
         """Return the command with its ``%`` input as a here-document, or None if the shell cannot do that."""
@@ -155,35 +292,17 @@ class CrontabReader(Struct):
         body = "" if rest == [""] else f"{text}\n"
         return f"{{ {program.rstrip()}\n}} <<'{end}'\n{body}{end}\n"
 
-    def _starts_with_user(self, command: str) -> bool:
-        first, *rest = command.split()
-        if not rest or not account_exists("user", first):
-            return False
-        return shutil.which(first, path=self.path) is None
+    def _report_broken(self, number: int, message: str, hint: str) -> bool:
+        """Report a line that cron accepts but that cannot work. Return True if it is kept."""
+        self.report(number, message, hint, Severity.ERROR if self.strict else Severity.ADVISORY)
+        return not self.strict
+
+    def _advise(self, number: int, message: str, hint: str | None = None) -> None:
+        self.report(number, message, hint, Severity.ADVISORY)
 
     def _report_error(self, number: int, message: str, hint: str | None = None) -> None:
         self.report(number, message, hint, Severity.ERROR)
 
 
-def read_crontab(file: str, data: bytes, options: OptionsBuilder, findings: Findings) -> Iterator[Job]:
-    """Yield the jobs of a user crontab, each named ``<file name>:<line>``."""
-
-    def report(number: int, message: str, hint: str | None, severity: Severity = Severity.ERROR) -> None:
-        findings.add(Finding(file, number, 1, (), message, severity, hint=hint))
-
-    for line in CrontabReader(report, path=options.environ.get("PATH")).parse(data):
-        keys: dict[str, Json] = {"environment": [{"key": key, "value": value} for key, value in line.variables.items()]}
-        if line.zone is not None:
-            keys["timezone"] = line.zone
-        if line.shell is not None:
-            keys["shell"] = line.shell
-        prepared = options.prepare(keys, FileDefaults())
-        for problem in prepared.problems:
-            report(line.number, problem.message, problem.hint)
-        name = f"{basename(file)}:{line.number}"
-        try:
-            schedule = Schedule.parse(line.when, job_name=name, zone=prepared.zone)
-        except ScheduleError as error:
-            report(line.number, str(error), error.hint)
-        else:
-            yield Job(name, line.command, schedule, prepared.options, f"{file}:{line.number}")
+def _is_quoted(value: str) -> bool:
+    return len(value) >= 2 and value[0] == value[-1] and value[0] in "'\""

@@ -7,8 +7,9 @@ because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean.
 
 from __future__ import annotations
 
+import re
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeAlias
 
 import yaml
@@ -16,12 +17,18 @@ from msgspec import Struct, field
 from yaml._yaml import CParser
 from yaml.reader import ReaderError
 
-from cronstable.model.finding import Finding, KeyPath
+from cronstable.config.limits import ALIAS_VALUE_LENGTH, MAX_ALIAS_VALUES, MAX_DEPTH, MAX_FINDINGS, MIN_ALIAS_VALUES
+from cronstable.config.pasted import SPACES, check_command, check_value, may_be_pasted, name_character
+from cronstable.config.yaml_hints import suggest_fix
+from cronstable.model.finding import Finding, KeyPath, Severity
 from cronstable.model.job import Json
+from cronstable.plugin.text_files import has_bad_bytes
 
-MAX_DEPTH: Final = 64
-MAX_ALIAS_NODES: Final = 100_000
-"""Maximum number of nodes that aliases may add to a file. Without a limit, a few lines can expand to gigabytes."""
+_BAD_BYTE_BASE: Final = 0x10FE00
+"""Bytes that are not UTF-8 pass the parser as private-use characters, counted from this one."""
+_LINE_END: Final = "\r\n|[\r\n\x85\u2028\u2029]"
+_LAYOUT: Final = rf"(?<![^\r\n])[- {SPACES}]*(?:\w+:[ {SPACES}]*)?"
+"""The indentation of a line, with its list marker, its key and the space after it."""
 
 _TAG: Final = "tag:yaml.org,2002:"
 _COLUMN_BITS: Final = 20
@@ -89,23 +96,30 @@ def unpack(position: int) -> tuple[int, int]:
     return (place >> _COLUMN_BITS) + 1, (place & _MAX_COLUMN) + 1
 
 
-def parse(file: str, data: bytes) -> Document:
+def parse(file: str, text: str) -> Document:
     """Parse the contents of ``file``. Errors are recorded in the document's ``findings`` and never raised."""
+    if is_damaged := has_bad_bytes(text):
+        text = text.translate({0xDC00 + byte: _BAD_BYTE_BASE + byte for byte in range(0x80, 0x100)})
+    document = _parse_text(file, text)
+    if may_be_pasted(text):
+        document = _repair_layout(document, text)
+        _report_pasted(document)
+    if is_damaged:
+        _report_bad_bytes(document)
+    return document
+
+
+def _parse_text(file: str, text: str) -> Document:
     document = Document(file)
-    text = _decode(document, data)
-    if text is None:
-        return document
     parser = CParser(text)
     try:
-        document.root = _Builder(document, parser).build()
+        document.root = _Builder(document, parser, text).build()
     except _ParseAborted:
         document.root = None
     except ReaderError as error:
-        before = text[: error.position]
-        line = before.count("\n")
-        column = len(before) - (before.rfind("\n") + 1)
+        before = re.split(_LINE_END, text.encode()[: error.position].decode(errors="ignore"))
         code = error.character if isinstance(error.character, int) else ord(str(error.character)[:1] or "\0")
-        document.add(line + 1, column + 1, f"the control character U+{code:04X} is not allowed in YAML")
+        document.add(len(before), len(before[-1]) + 1, f"the control character U+{code:04X} is not allowed in YAML")
     except yaml.MarkedYAMLError as error:
         _report_syntax_error(document, text, error)
     finally:
@@ -113,36 +127,71 @@ def parse(file: str, data: bytes) -> Document:
     return document
 
 
-def _decode(document: Document, data: bytes) -> str | None:
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        document.add(1, 1, "the file is UTF-16", hint="save it as UTF-8")
-        return None
-    data = data.removeprefix(b"\xef\xbb\xbf")
-    try:
-        return data.decode("utf-8")
-    except UnicodeDecodeError as error:
-        before = data[: error.start]
-        line = before.count(b"\n") + 1
-        column = len(before[before.rfind(b"\n") + 1 :].decode("utf-8")) + 1
-        bad = data[error.start]
-        document.add(line, column, f"byte 0x{bad:02X} is not UTF-8", hint="save the file as UTF-8")
-        return None
+def _walk(document: Document, node: Json, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str, int]]:
+    """Yield the path, text and position of everything below ``node``. Mappings and lists have no text."""
+    if isinstance(node, Map | Seq):
+        for i, (key, value) in enumerate(node.items() if isinstance(node, Map) else enumerate(node)):
+            yield (*path, key), value if isinstance(value, str) else "", document.positions[node.at + i]
+            yield from _walk(document, value, (*path, key))
+
+
+def _repair_layout(document: Document, text: str) -> Document:
+    """Parse again with plain spaces if other spaces broke the structure. A sound file is left as it is."""
+    if document.root is not None and not any(
+        re.match(f"-?[{SPACES}]", str(path[-1])) for path, _, _ in _walk(document, document.root)
+    ):
+        return document
+    repaired = re.sub(_LAYOUT, lambda layout: re.sub(f"[{SPACES}]", " ", layout[0]), text)
+    if repaired == text:
+        return document
+    at = next(i for i, character in enumerate(text) if character != repaired[i])
+    before = re.split(_LINE_END, text[:at])
+    document = _parse_text(document.file, repaired)
+    message = f"{name_character(text[at])} is read as a space in indentation and after keys; type plain spaces"
+    document.findings.append(Finding(document.file, len(before), len(before[-1]) + 1, (), message, Severity.ADVISORY))
+    return document
+
+
+def _report_pasted(document: Document) -> None:
+    for path, value, position in _walk(document, document.root):
+        remark = None
+        if path[-1] == "command":
+            remark = check_command(value)
+        elif path[-1] not in ("schedule", "subject", "body"):  # Schedules have their own errors; the others are prose.
+            remark = check_value(value, quoted=bool(position & 1))
+        if remark := remark or check_value(str(path[-1])):
+            document.findings.append(Finding(document.file, *unpack(position), path, remark, Severity.ADVISORY))
+
+
+def _report_bad_bytes(document: Document) -> None:
+    """Reject the file if a byte that is not UTF-8 is outside its comments."""
+    for path, value, position in _walk(document, document.root):
+        if found := re.search(f"[{chr(_BAD_BYTE_BASE + 0x80)}-{chr(_BAD_BYTE_BASE + 0xFF)}]", f"{path[-1]}{value}"):
+            message = f"byte 0x{ord(found[0]) - _BAD_BYTE_BASE:02X} is not UTF-8"
+            document.add(*unpack(position), message, hint="save the file as UTF-8")
+            document.root = None
+            return
+
+
+def _get_line(text: str, index: int) -> str:
+    return "".join(re.split(_LINE_END, text, maxsplit=index + 1)[index : index + 1])
 
 
 def _report_syntax_error(document: Document, text: str, error: yaml.MarkedYAMLError) -> None:
     mark = error.problem_mark or error.context_mark
     line, column = (mark.line, mark.column) if mark else (0, 0)
-    lines = text.split("\n")
-    source_line = lines[line] if line < len(lines) else ""
+    source_line = _get_line(text, line)
     indent = source_line[: len(source_line) - len(source_line.lstrip())]
     if "\t" in indent or source_line[column : column + 1] == "\t":
-        message, hint = "YAML: a tab is not allowed for indentation", "indent with spaces"
         column = source_line.index("\t")
-    else:
-        message, hint = f"YAML: {error.problem or 'syntax error'}", None
-        if error.context and error.context_mark and error.context_mark.line != line:
-            hint = f"{error.context} that begins in line {error.context_mark.line + 1}"
-    document.add(line + 1, column + 1, message, hint=hint)
+        document.add(line + 1, column + 1, "YAML: a tab is not allowed for indentation", hint="indent with spaces")
+        return
+    hint = suggest_fix(source_line)
+    if hint is None and error.context and error.context_mark and error.context_mark.line != line:
+        hint = f"{error.context} that begins in line {error.context_mark.line + 1}"
+        if fix := suggest_fix(_get_line(text, error.context_mark.line)):
+            hint += f"; {fix}"
+    document.add(line + 1, column + 1, f"YAML: {error.problem or 'syntax error'}", hint=hint)
 
 
 class _ParseAborted(Exception):
@@ -152,14 +201,15 @@ class _ParseAborted(Exception):
 class _Builder:
     """Builds nodes from libyaml's parser events, without recursion."""
 
-    def __init__(self, document: Document, parser: CParser) -> None:
+    def __init__(self, document: Document, parser: CParser, text: str) -> None:
+        self._text = text
         self._document = document
         self._positions = document.positions
         # Typed as Any, because the YAML grammar determines which event comes next.
         self._next: Callable[[], Any] = parser.get_event
         self._anchors: dict[str, tuple[Node, int]] = {}
         self._open_anchors: set[str] = set()
-        self._budget = MAX_ALIAS_NODES
+        self._budget = self._max_values = min(MIN_ALIAS_VALUES + len(text), MAX_ALIAS_VALUES)
         self._keys: dict[str, str] = {}
 
     def build(self) -> Map:
@@ -183,7 +233,8 @@ class _Builder:
         if not isinstance(node, Map):
             kind = "a list" if isinstance(node, Seq) else "text"
             line, column = unpack(position)
-            self._document.add(line, column, f"the file holds {kind}, not a mapping of keys such as `jobs:`")
+            message = f"the file holds {kind}, not a mapping of keys such as `jobs:`"
+            self._document.add(line, column, message, hint=suggest_fix(_get_line(self._text, line - 1)))
             raise _ParseAborted
         return node
 
@@ -194,7 +245,7 @@ class _Builder:
     def _read_node(self, event: Any) -> tuple[Node, int]:
         """Read the whole node that starts with ``event``. Return it with its position."""
         if type(event) is not yaml.MappingStartEvent and type(event) is not yaml.SequenceStartEvent:
-            return self._read_leaf(event)
+            return self._read_leaf(event, 0)
         stack = [self._open(event)]
         scalar, map_end, seq_end = yaml.ScalarEvent, yaml.MappingEndEvent, yaml.SequenceEndEvent
         next_event = self._next
@@ -225,7 +276,7 @@ class _Builder:
                     self._fail(event.start_mark, f"nested more than {MAX_DEPTH} levels deep")
                 stack.append(self._open(event))
             else:
-                frame.take(*self._read_leaf(event))
+                frame.take(*self._read_leaf(event, len(stack)))
 
     def _open(self, event: Any) -> _MapFrame | _SeqFrame:
         mark = event.start_mark
@@ -238,7 +289,7 @@ class _Builder:
             self._open_anchors.add(event.anchor)
         return frame
 
-    def _read_leaf(self, event: Any) -> tuple[Node, int]:
+    def _read_leaf(self, event: Any, depth: int) -> tuple[Node, int]:
         mark = event.start_mark
         if isinstance(event, yaml.AliasEvent):
             name = str(event.anchor)
@@ -248,7 +299,7 @@ class _Builder:
                 self._fail(mark, f"`*{name}` is undefined: no `&{name}` comes before it")
             node, position = self._anchors[name]
             quoted = bool(position & 1)
-            return self._copy(node, mark), pack(mark.line, mark.column, quoted)
+            return self._copy(node, mark, depth), pack(mark.line, mark.column, quoted)
         tagged_text = self._check_tag(event, "str")
         position = pack(mark.line, mark.column, tagged_text or not event.implicit[0])
         if event.anchor:
@@ -265,17 +316,19 @@ class _Builder:
             self._fail(event.start_mark, f"the tag {tag.replace(_TAG, '!!')} is not supported", "remove the tag")
         return tag == _TAG + plain
 
-    def _copy(self, node: Json, mark: yaml.Mark) -> Node:
+    def _copy(self, node: Json, mark: yaml.Mark, depth: int) -> Node:
         """Copy an anchored node. Aliases cannot share nodes, because values are converted in place."""
-        self._budget -= 1
+        self._budget -= 1 + (len(node) // ALIAS_VALUE_LENGTH if isinstance(node, str) else 0)
         if self._budget < 0:
-            self._fail(mark, f"aliases expand to more than {MAX_ALIAS_NODES} values")
+            self._fail(mark, f"aliases expand to more than {self._max_values} values", "put shared keys in `defaults`")
+        if depth > MAX_DEPTH:
+            self._fail(mark, f"nested more than {MAX_DEPTH} levels deep")
         if isinstance(node, Map):
-            copy = Map((key, self._copy(value, mark)) for key, value in node.items())
+            copy = Map((key, self._copy(value, mark, depth + 1)) for key, value in node.items())
             copy.at = node.at
             return copy
         if isinstance(node, Seq):
-            items = Seq(self._copy(value, mark) for value in node)
+            items = Seq(self._copy(value, mark, depth + 1) for value in node)
             items.at = node.at
             return items
         assert isinstance(node, str)
@@ -329,7 +382,8 @@ class _MapFrame:
         if key is None:
             if type(value) is not str:
                 line, column = unpack(position)
-                self._document.add(line, column, "a key must be text, not a list or a mapping")
+                hint = "put a value that starts with {{ in quotes" if isinstance(value, Map) else None
+                self._document.add(line, column, "a key must be text, not a list or a mapping", hint=hint)
                 raise _ParseAborted
             self.key = self._keys.setdefault(value, value)
             self._key_position = position
@@ -345,6 +399,8 @@ class _MapFrame:
             first = unpack(self.positions[list(self.node).index(key)])[0]
             message = f"the key `{key}` is written twice, in line {first} and in line {line}"
             self._document.add(line, column, message, hint="keep one of them")
+            if len(self._document.findings) > MAX_FINDINGS:
+                raise _ParseAborted
 
     def close(self, positions: array[int]) -> Map:
         """Apply merge keys (``<<: *base``), append the entries' positions to ``positions`` and return the mapping."""

@@ -9,22 +9,22 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.bounded_read import MAX_CONFIG_BYTES, read_up_to
 from cronstable.config.crontab import is_crontab, looks_like_crontab
 from cronstable.config.document import Document, Map, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
 
 _YAML_SUFFIXES: Final = (".yml", ".yaml")
 _FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
 
 
 class Source(Struct):
-    """One configuration file, either a YAML document or the bytes of a crontab."""
+    """One configuration file, either a YAML document or the text of a crontab."""
 
     path: str
     document: Document
-    crontab: bytes | None = None
+    crontab: str | None = None
 
 
 class Reader(Struct):
@@ -60,16 +60,14 @@ class Reader(Struct):
             return self._sources[key]
         self.watched[path] = None
         try:
-            data = read_up_to(path, MAX_CONFIG_BYTES)
-        except (OSError, ValueError) as error:
+            text = read_leniently(path, MAX_CONFIG_BYTES)
+        except OSError as error:
             self._report_unreadable(path, error)
             return None
-        if is_crontab(path) or (
-            not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(data.decode("utf-8", "replace"))
-        ):
-            self._sources[key] = Source(path, Document(path), data)
+        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(text)):
+            self._sources[key] = Source(path, Document(path), text)
             return self._sources[key]
-        source = self._sources[key] = Source(path, parse(path, data))
+        source = self._sources[key] = Source(path, parse(path, text))
         for finding in source.document.findings:
             self.findings.add(finding)
         return source
@@ -78,9 +76,8 @@ class Reader(Struct):
         """Drop the parsed documents to free memory. ``watched`` is kept."""
         self._sources.clear()
 
-    def _report_unreadable(self, path: str, error: Exception) -> None:
-        reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a usable path"
-        self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {reason}"))
+    def _report_unreadable(self, path: str, error: OSError) -> None:
+        self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {error.strerror}"))
 
 
 def _is_configuration(name: str) -> bool:

@@ -11,16 +11,17 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
+from cronstable.config.accounts import check_accounts
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.report_sections import check_reporters
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.zones import find_local_zone, find_zone
-from cronstable.model.finding import Problem
+from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, JobOptions, Json
 from cronstable.plugin.manager import Plugins
+from cronstable.plugin.text_files import read_leniently
 
 _FIELD_BY_KEY: Final[Mapping[str, str]] = {
     "enabled": "enabled",
@@ -85,7 +86,7 @@ class OptionsBuilder(Struct):
     _cache: dict[bytes, JobSettings] = field(default_factory=dict)
     _raw_cache: dict[bytes, tuple[Mapping[str, Json], tuple[Problem, ...]]] = field(default_factory=dict)
     _zones: dict[str, tzinfo | None] = field(default_factory=dict)
-    _env_problems: dict[str, str | None] = field(default_factory=dict)
+    _env_problems: dict[str, list[Problem]] = field(default_factory=dict)
     _local: tzinfo | None = None
 
     def prepare(self, keys: Mapping[str, Json], defaults: FileDefaults) -> JobSettings:
@@ -161,11 +162,8 @@ class OptionsBuilder(Struct):
     def _check(self, options: JobOptions) -> list[Problem]:
         problems: list[Problem] = []
         if options.env_file is not None:
-            message = self._check_env_file(options.env_file)
-            if message:
-                problems.append(Problem(("env_file",), message))
-        if options.user is not None or options.group is not None:
-            problems += _check_accounts(options)
+            problems += self._check_env_file(options.env_file)
+        problems += check_accounts(options)
         exclusive = options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
         if options.raw.get("concurrencyScope") == "cluster" and not exclusive:
             message = f"`cluster` has no effect while concurrencyPolicy is `{options.concurrency_policy}`"
@@ -178,57 +176,22 @@ class OptionsBuilder(Struct):
                 )
         return problems
 
-    def _check_env_file(self, path: str) -> str | None:
+    def _check_env_file(self, path: str) -> list[Problem]:
         if path not in self._env_problems:
             self.watched[path] = None
             self._env_problems[path] = self._read_env_file(path)
         return self._env_problems[path]
 
-    def _read_env_file(self, path: str) -> str | None:
+    def _read_env_file(self, path: str) -> list[Problem]:
+        remarks: list[str] = []
         try:
-            text = read_up_to(path, MAX_ENV_FILE_BYTES).decode("utf-8")
-            self.env_names[path] = frozenset(parse_env_file(text))
+            self.env_names[path] = frozenset(parse_env_file(read_leniently(path), remarks.append))
         except EnvFileError as error:
-            return f"env_file {path}, {error}"
-        except UnicodeDecodeError:
-            return f"env_file {path} is not UTF-8"
+            return [Problem(("env_file",), f"env_file {path}, {error}")]
         except OSError as error:
-            return f"env_file {path} cannot be read: {error.strerror or 'input/output error'}"
-        except ValueError:
-            return "the path of env_file has a NUL character in it"
-        return None
+            return [Problem(("env_file",), f"env_file {path} cannot be read: {error.strerror}")]
+        return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 
 def _has_threshold(sla: Json) -> bool:
     return isinstance(sla, dict) and any(sla.get(name) for name in _THRESHOLDS)
-
-
-def _check_accounts(options: JobOptions) -> list[Problem]:
-    """Report an unknown user or group. Permission to switch to it is checked when a run starts."""
-    problems = []
-    for kind, name in (("user", options.user), ("group", options.group)):
-        if isinstance(name, int):
-            if name < 0:
-                problems.append(Problem((kind,), f"the {kind} id {name} is negative"))
-            continue
-        if name is not None and not account_exists(kind, name):
-            hint = f"write the number without quotes to name a {kind} id" if name.isascii() and name.isdigit() else None
-            problems.append(Problem((kind,), f"unknown {kind} `{name}`", hint=hint))
-    return problems
-
-
-def account_exists(kind: str, name: str) -> bool:
-    """Return True if this host has the named account. ``kind`` is ``user`` or ``group``."""
-    # Imported here, because these modules exist only on POSIX.
-    try:
-        if kind == "user":
-            from pwd import getpwnam
-
-            getpwnam(name)
-        else:
-            from grp import getgrnam
-
-            getgrnam(name)
-    except (KeyError, ImportError, ValueError):
-        return False
-    return True

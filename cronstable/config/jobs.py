@@ -11,12 +11,14 @@ from msgspec import Struct, field
 from cronstable.config.document import Document, Map
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
-from cronstable.config.model import Findings
+from cronstable.config.model import Findings, excuse_disabled
+from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.validate import Validation
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
+from cronstable.model.printable import is_printable
 
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 _STANDARD_COLUMNS: Final = ("minute", "hour", "dayOfMonth", "month", "dayOfWeek")
@@ -43,11 +45,10 @@ class JobSet(Struct):
             )
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
             prepared = self.options.prepare(own, defaults)
-            if prepared.problems:
+            problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=not invalid_keys)]
+            for problem in problems:
                 layers = (Layer(document, ("jobs", i)), *defaults.layers)
-                for problem in prepared.problems:
-                    self._report(layers, problem)
-            self._add(document, i, usable, prepared, complete=not invalid_keys)
+                self._report(layers, problem if prepared.options.enabled else excuse_disabled(problem))
 
     def add_jobs(self, jobs: Iterable[Job]) -> None:
         """Add the jobs of a crontab and report duplicate names."""
@@ -63,25 +64,30 @@ class JobSet(Struct):
 
     def _add(
         self, document: Document, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
-    ) -> None:
+    ) -> list[Problem]:
+        """Add the job if it is usable. Return the problems of its schedule and command."""
         name, command, schedule = job.get("name"), job.get("command"), job.get("schedule")
         line = document.locate(("jobs", i))[0]
         if isinstance(name, str):
             self._check_name(document, i, name, line)
-        parsed = self._parse_schedule(document, i, name if isinstance(name, str) else "", schedule, prepared)
+        parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
         if not isinstance(command, str | list):
-            return
+            return problems
         argv = command if isinstance(command, str) else tuple(str(word) for word in command)
         message = _check_command(argv)
         if message is not None:
-            self._report_job(document, i, Problem(("command",), message))
+            problems.append(Problem(("command",), message))
         elif complete and isinstance(name, str) and parsed is not None:
             self.jobs.append(Job(name, argv, parsed, prepared.options, f"{document.file}:{line}"))
+        return problems
 
     def _check_name(self, document: Document, i: int, name: str, line: int) -> None:
-        if not name.strip() or not name.isprintable():
-            message = "has control characters in it" if name.strip() else "must not be empty"
-            self._report_job(document, i, Problem(("name",), message))
+        if not name.strip().strip("\u200b\u200c\u200d\u2060"):
+            self._report_job(document, i, Problem(("name",), "must not be empty"))
+            return
+        if not is_printable(name):
+            hint = f"remove {name_character(next(c for c in name if not is_printable(c)))}"
+            self._report_job(document, i, Problem(("name",), "has control characters in it", hint=hint))
             return
         first = self._places.get(name)
         if first is None:
@@ -91,38 +97,6 @@ class JobSet(Struct):
             message = f"there is another job `{name}` {where}"
             self._report_job(document, i, Problem(("name",), message, hint="give each job a name of its own"))
 
-    def _parse_schedule(
-        self, document: Document, i: int, name: str, schedule: Json, prepared: JobSettings
-    ) -> Schedule | None:
-        day_match: Literal["any", "all"] = "any"
-        if isinstance(schedule, dict):
-            problem = _check_columns(schedule)
-            if problem is not None:
-                self._report_job(document, i, problem)
-                return None
-            day_match = "all" if schedule.get("dayMatch") == "all" else "any"
-            expression = _join_columns(schedule)
-        elif isinstance(schedule, str):
-            expression = schedule
-        else:
-            return None
-        try:
-            parsed = Schedule.parse(expression, job_name=name, zone=prepared.zone, day_match=day_match)
-            if parsed.never_fires or _looks_like_seconds(expression):
-                # These two cases are usually mistakes. `cronstable explain` shows the other lint findings.
-                for remark in parsed.findings()[:1]:
-                    self._report_job(document, i, Problem(("schedule",), remark, Severity.ADVISORY))
-            return parsed
-        except ScheduleError as error:
-            where: KeyPath = ("schedule",)
-            if isinstance(schedule, dict) and error.field in schedule:
-                where = ("schedule", error.field)
-            message = str(error)
-            if name and name not in message:
-                message = f"job `{name}`: {message}"
-            self._report_job(document, i, Problem(where, message, hint=error.hint))
-            return None
-
     def _report_job(self, document: Document, i: int, problem: Problem) -> None:
         self._report((Layer(document, ("jobs", i)),), problem)
 
@@ -131,6 +105,33 @@ class JobSet(Struct):
         path = (*layer.prefix, *problem.path)
         owner = self.composed.find_owner(path)
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
+
+
+def _parse_schedule(name: str, schedule: Json, prepared: JobSettings) -> tuple[Schedule | None, list[Problem]]:
+    day_match: Literal["any", "all"] = "any"
+    if isinstance(schedule, dict):
+        problem = _check_columns(schedule)
+        if problem is not None:
+            return None, [problem]
+        day_match = "all" if schedule.get("dayMatch") == "all" else "any"
+        expression = _join_columns(schedule)
+    elif isinstance(schedule, str):
+        expression = schedule
+    else:
+        return None, []
+    try:
+        parsed = Schedule.parse(expression, job_name=name, zone=prepared.zone, day_match=day_match)
+    except ScheduleError as error:
+        where: KeyPath = ("schedule",)
+        if isinstance(schedule, dict) and error.field in schedule:
+            where = ("schedule", error.field)
+        message = str(error)
+        if name and name not in message:
+            message = f"job `{name}`: {message}"
+        return None, [Problem(where, message, hint=error.hint)]
+    # These two cases are usually mistakes. `cronstable explain` shows the other lint findings.
+    remarks = parsed.findings()[:1] if parsed.never_fires or _looks_like_seconds(expression) else ()
+    return parsed, [Problem(("schedule",), remark, Severity.ADVISORY) for remark in remarks]
 
 
 def _check_command(command: str | tuple[str, ...]) -> str | None:
@@ -151,6 +152,8 @@ def _check_columns(schedule: Mapping[str, Json]) -> Problem | None:
     for column, value in schedule.items():
         if column != "dayMatch" and (not isinstance(value, str) or len(value.split()) != 1):
             return Problem(("schedule", column), "must be exactly one cron column")
+        if value == "~":
+            return Problem(("schedule", column), "`~` may be YAML's null or a derived value", hint='write "*" or H')
     return None
 
 

@@ -10,14 +10,24 @@ from msgspec import Struct, field
 
 from cronstable.config import backends
 from cronstable.config.backends import Selection
-from cronstable.config.crontab import read_crontab
+from cronstable.config.crontab_jobs import CrontabJobs
 from cronstable.config.document import Map
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobSet, MergedJobs
+from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
-from cronstable.config.model import ClusterConfig, Config, Findings, LoadResult, StateConfig, prefix_paths
+from cronstable.config.model import (
+    ClusterConfig,
+    Config,
+    Findings,
+    LoadAborted,
+    LoadResult,
+    StateConfig,
+    excuse_disabled,
+    prefix_paths,
+)
 from cronstable.config.report_sections import check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
 from cronstable.config.validation.conversion import NULLS
@@ -53,11 +63,14 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
     loader = _Loader(
         plugins, environ, hostname, findings, reader, validator, options, JobSet(options, composed, findings)
     )
-    for entry in reader.list_files(path):
-        source = reader.read(entry)
-        if source is not None:
-            loader.load_file(source, ())
-    return loader.finish()
+    try:
+        for entry in reader.list_files(path):
+            source = reader.read(entry)
+            if source is not None:
+                loader.load_file(source, ())
+        return loader.finish()
+    except LoadAborted:
+        return LoadResult(None, findings.sorted(), tuple(reader.watched))
 
 
 class _Loader(Struct):
@@ -77,6 +90,7 @@ class _Loader(Struct):
     settings: dict[str, object] = field(default_factory=dict)
     _section_places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
+    _job_count: int = 0
 
     def finish(self) -> LoadResult:
         """Run the checks that span all files and return the result."""
@@ -105,14 +119,15 @@ class _Loader(Struct):
         jobs = [job for job in self.job_set.jobs if job.options.raw.get("concurrencyScope") == "cluster"]
         if jobs:
             message = f"`concurrencyScope: cluster` needs a `state` section; it is set for {_format_names(jobs)}"
-            self._report_at_job(jobs[0], message, "add `state`, or leave the scope at `node`")
+            severity = Severity.ERROR if any(job.options.enabled for job in jobs) else Severity.ADVISORY
+            self._report_at_job(jobs[0], message, "add `state`, or leave the scope at `node`", severity)
         for key, off in _NEED_STATE.items():
             jobs = [job for job in self.job_set.jobs if job.options.raw.get(key, off) != off]
             if jobs:
                 message = f"`{key}` has no effect without a `state` section; it is set for {_format_names(jobs)}"
                 self._report_at_job(jobs[0], message, f"add `state`, or remove `{key}`", Severity.ADVISORY)
 
-    def _report_at_job(self, job: Job, message: str, hint: str, severity: Severity = Severity.ERROR) -> None:
+    def _report_at_job(self, job: Job, message: str, hint: str, severity: Severity) -> None:
         file, _, line = job.source.rpartition(":")
         self.findings.add(Finding(file, int(line), 1, (), message, severity, hint=hint))
 
@@ -129,22 +144,35 @@ class _Loader(Struct):
             return done
         document, root = source.document, source.document.root
         if source.crontab is not None:
-            self.job_set.add_jobs(read_crontab(source.path, source.crontab, self.options, self.findings))
+            jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings))
+            self._count_jobs(source, len(jobs))
+            self.job_set.add_jobs(jobs)
         if root is None:
             return self._done.setdefault(id(source), FileDefaults())
+        self._count_jobs(source, len(_list_jobs(root)))
         selections = self._select_backends(root)
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
         self._report(source, map(self._add_plugin_hint, checked.problems))
-        self._interpolate(source, root, checked)
+        unset = self._interpolate(source, root, checked)
         defaults = self._load_defaults(source, root, checked, parents)
+        self._report(source, (_excuse_if_disabled(problem, root, defaults) for problem in unset))
         inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
         self.job_set.add_file(document, checked, defaults)
         self._load_sections(source, root, checked, selections)
         if not checked.problems:
             self._run_plugin_checks(source, root, defaults)
         return inherited
+
+    def _count_jobs(self, source: Source, count: int) -> None:
+        self._job_count += count
+        if self._job_count > MAX_JOBS:
+            self._abort(source, Problem(("jobs",), TOO_MANY_JOBS))
+
+    def _abort(self, source: Source, problem: Problem) -> None:
+        self._report(source, [problem])
+        raise LoadAborted
 
     def _add_plugin_hint(self, problem: Problem) -> Problem:
         """Add a hint if an unknown key may belong to a plugin that is broken, disabled or not installed."""
@@ -168,7 +196,7 @@ class _Loader(Struct):
                 selections[key] = select(section, Interpolator(self.environ, "").expand(chosen, ()), self.plugins)
         return selections
 
-    def _interpolate(self, source: Source, root: Map, checked: Validation) -> None:
+    def _interpolate(self, source: Source, root: Map, checked: Validation) -> list[Problem]:
         interpolator = Interpolator(self.environ, os.path.dirname(source.path))
         if checked.interpolate_sections:
             for key in root:
@@ -180,7 +208,7 @@ class _Loader(Struct):
             job = jobs[i]
             assert isinstance(job, Map)
             interpolator.expand_job(job, ("jobs", i))
-        self._report(source, interpolator.problems)
+        return interpolator.problems
 
     def _load_defaults(self, source: Source, root: Map, checked: Validation, parents: tuple[str, ...]) -> FileDefaults:
         """Load the included files and merge this file's defaults over theirs."""
@@ -192,6 +220,9 @@ class _Loader(Struct):
             inherited = self._include(source, i, target, chain)
             merged = deep_merge(merged, inherited.merged)
             layers = (*inherited.layers, *layers)
+            if len(layers) > MAX_DEFAULTS:
+                message = f"this file inherits more than {MAX_DEFAULTS} `defaults` sections"
+                self._abort(source, Problem(("include", i), message, hint="include each file once"))
         own = root.get("defaults")
         if isinstance(own, dict) and ("defaults",) not in checked.invalid_paths:
             bad = {path[1] for path in checked.invalid_paths if path[:1] == ("defaults",)}
@@ -201,6 +232,12 @@ class _Loader(Struct):
 
     def _include(self, source: Source, i: int, target: str, chain: tuple[str, ...]) -> FileDefaults:
         path: KeyPath = ("include", i)
+        if len(chain) > MAX_INCLUDE_DEPTH:
+            message = f"includes are nested more than {MAX_INCLUDE_DEPTH} levels deep"
+            self._abort(source, Problem(path, message, hint="list the files in one `include`"))
+        if "\0" in target:
+            self._report(source, [Problem(path, "the path has a NUL character in it")])
+            return FileDefaults()
         if os.path.realpath(target) in chain:
             names = [os.path.basename(name) for name in (*chain[chain.index(os.path.realpath(target)) :], target)]
             self._report(source, [Problem(path, f"the files include each other: {' -> '.join(names)}")])
@@ -239,7 +276,7 @@ class _Loader(Struct):
                     self._load_cluster(source, usable, selection.backend)
                 elif selection.backend is not None and not selection.problems:
                     self._load_state(source, usable, selection.backend)
-            elif not problems:
+            elif all(problem.severity is Severity.ADVISORY for problem in problems):
                 section = self.sections[key] = fill_defaults(schemas[key], value)
                 if key == "notify":
                     self._report(source, check_reporters(section.get("report"), (key, "report"), self.plugins))
@@ -286,16 +323,34 @@ class _Loader(Struct):
         config: dict[str, Json] = {key: value for key, value in root.items() if key not in ("jobs", "include")}
         for key in config.keys() & self.sections.keys():
             config[key] = dict(self.sections[key])
-        jobs = root.get("jobs")
-        config["jobs"] = MergedJobs(jobs if isinstance(jobs, list) else [], defaults.merged)  # type: ignore[assignment]
+        config["jobs"] = MergedJobs(_list_jobs(root), defaults.merged)  # type: ignore[assignment]
         for plugin, problem in self.plugins.check_config(config):
-            self._report(source, [problem], plugin.distribution)
+            self._report(source, [_excuse_if_disabled(problem, root, defaults)], plugin.distribution)
 
     def _report(self, source: Source, problems: Iterable[Problem], plugin: str | None = None) -> None:
         for problem in problems:
             line, column, _ = source.document.locate(problem.path)
             owner = plugin or self.validator.composed.find_owner(problem.path)
             self.findings.add_problem(problem, source.path, line, column, owner)
+
+
+def _list_jobs(root: Map) -> list[Json]:
+    jobs = root.get("jobs")
+    return jobs if isinstance(jobs, list) else []
+
+
+def _excuse_if_disabled(problem: Problem, root: Map, defaults: FileDefaults) -> Problem:
+    """Return the problem as an advisory if it concerns only disabled jobs."""
+    match problem.path:
+        case ("jobs", int(i), *_):
+            jobs = _list_jobs(root)[i : i + 1]
+        case ("defaults", *_):
+            jobs = _list_jobs(root)
+        case _:
+            jobs = []
+    default = defaults.merged.get("enabled")
+    are_disabled = all(isinstance(job, dict) and job.get("enabled", default) is False for job in jobs)
+    return excuse_disabled(problem) if jobs and are_disabled else problem
 
 
 def _format_names(jobs: Sequence[Job]) -> str:

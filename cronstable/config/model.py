@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from msgspec import Struct, field
 
+from cronstable.config.limits import MAX_FINDINGS
 from cronstable.model.clock import Seconds
-from cronstable.model.finding import Finding, KeyPath, Problem
+from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 
@@ -73,14 +75,30 @@ class LoadResult(Struct):
     watched: tuple[str, ...] = ()
 
 
+class LoadAborted(Exception):
+    """Ends a load at a limit, after an error about it has been recorded."""
+
+
 class Findings(Struct):
     """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it."""
 
     _found: dict[Finding, None] = field(default_factory=dict)
+    _counts: Counter[Severity] = field(default_factory=Counter)
 
     def add(self, finding: Finding) -> None:
-        """Record a finding unless it is a duplicate."""
-        self._found.setdefault(finding)
+        """Record a finding unless it is a duplicate. Raise ``LoadAborted`` if there are too many errors."""
+        severity = finding.severity
+        if finding in self._found or self._counts[severity] > MAX_FINDINGS:
+            return
+        self._counts[severity] += 1
+        if self._counts[severity] <= MAX_FINDINGS:
+            self._found[finding] = None
+            return
+        kind = "errors" if severity is Severity.ERROR else "advisories"
+        message = f"there are more than {MAX_FINDINGS} {kind}; the others are not shown"
+        self._found[Finding(finding.file, finding.line, finding.column, (), message, severity)] = None
+        if severity is Severity.ERROR:
+            raise LoadAborted
 
     def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
@@ -93,6 +111,13 @@ class Findings(Struct):
         for finding in self._found:
             order.setdefault(finding.file, len(order))
         return tuple(sorted(self._found, key=lambda f: (order[f.file], f.line, f.column)))
+
+
+def excuse_disabled(problem: Problem) -> Problem:
+    """Turn an error of a disabled job into an advisory, so that it does not stop the other jobs."""
+    if problem.severity is Severity.ADVISORY:
+        return problem
+    return replace(problem, message=f"{problem.message} (the job is disabled)", severity=Severity.ADVISORY)
 
 
 def prefix_paths(prefix: KeyPath, problems: Iterable[Problem]) -> list[Problem]:

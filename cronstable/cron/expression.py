@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import tzinfo
@@ -75,7 +76,7 @@ class Schedule:
                     return Schedule(collapsed, zone, reboot=True, day_match=day_match, resolved=nickname)
                 words = _expand_nickname(nickname).split()
             columns = _pad_columns(words)
-            if "h" in collapsed or "H" in collapsed:
+            if "h" in collapsed or "H" in collapsed or "~" in collapsed:
                 columns = tuple(resolve_hash(name, word, job_name) for name, word in zip(COLUMNS, columns, strict=True))
             calendar = compile_calendar(columns, day_match)
         except FieldError as error:
@@ -123,7 +124,7 @@ class Schedule:
 
     @property
     def is_hashed(self) -> bool:
-        """True if the expression uses ``H``, a value derived from the job name."""
+        """True if the expression uses ``H`` or ``~``, a value derived from the job name."""
         return self.resolved != self.text and not self.text.startswith("@")
 
     @property
@@ -182,7 +183,23 @@ def _join_columns(columns: tuple[str, ...], count: int, text: str) -> str:
     return text if line == text else line
 
 
+def _explain_whole(expression: str) -> FieldError | None:
+    """Recognise a mistake for which advice about a single column would mislead."""
+    words = expression.split()
+    for word in words[:1] + words[-1:]:
+        if zone := re.fullmatch(r"(?:CRON_)?TZ=(.+)|(UTC|[A-Z][A-Za-z]+/[A-Z][\w/+-]+)", word):
+            name = zone[1] or zone[2]
+            hint = f"write `timezone: {name}` on the job, or CRON_TZ={name} on its own line in a crontab"
+            return FieldError("columns", "a time zone is not part of the schedule", hint)
+    if re.match(r"\s*-[*@]", expression):
+        return FieldError("columns", "a leading - belongs only in a crontab", f"write {' '.join(words)[1:]}")
+    if re.search("[\u2018-\u201f]", expression):
+        return FieldError("columns", "typographic quotes are part of the text", "type plain quotes")
+    return None
+
+
 def _to_schedule_error(error: FieldError, expression: str, job_name: str) -> ScheduleError:
+    error = _explain_whole(expression) or error
     hint = error.hint
     if error.column == "year" and hint is not None and len(expression.split()) == 6:
         hint = f"{hint}; the sixth column is the year, seconds need seven columns"

@@ -75,6 +75,7 @@ class FieldValues(Struct, frozen=True):
 _VALUE = r"(?:[0-9]{1,9}|[a-z]{3})"
 _PLAIN = re.compile(rf"(?:\*|(?P<low>{_VALUE})(?:-(?P<high>{_VALUE}))?)(?:/(?P<step>[0-9]{{1,9}}))?", re.ASCII)
 _HASH = re.compile(rf"h(?:\((?P<low>{_VALUE})-(?P<high>{_VALUE})\))?(?:/(?P<step>[0-9]{{1,9}}))?", re.ASCII)
+_TILDE = rf"(?P<low>{_VALUE})?~(?P<high>{_VALUE})?(?:/(?P<step>[0-9]{{1,9}}))?"
 _LAST_OFFSET = re.compile(r"l(?:-(?P<offset>[0-9]{1,2}))?", re.ASCII)
 _NEAREST = re.compile(r"(?P<day>[0-9]{1,2}|l)w", re.ASCII)
 _NTH = re.compile(rf"(?P<day>{_VALUE})#(?P<nth>[0-9]{{1,2}})", re.ASCII)
@@ -87,7 +88,9 @@ def parse_field(column: ColumnName, text: str) -> FieldValues:
     """Parse a column in which ``H`` is already resolved. Raise FieldError if it is invalid."""
     lowered = text.lower()
     if not text.isascii():
-        raise FieldError(column, f"{text!r} has characters outside ASCII", "write the digits 0-9 and plain letters")
+        code = next(ord(character) for character in text if not character.isascii())
+        hint = f"replace U+{code:04X}: write the digits 0-9 and plain letters and signs"
+        raise FieldError(column, f"{text!r} has characters outside ASCII", hint)
     if lowered == "?" and column in ("day of month", "day of week"):
         lowered = "*"
     plain: list[str] = []
@@ -110,12 +113,12 @@ def parse_field(column: ColumnName, text: str) -> FieldValues:
 
 
 def resolve_hash(column: ColumnName, text: str, job_name: str) -> str:
-    """Replace each ``H`` in a column by values derived from the job name. Raise FieldError if it is malformed.
+    """Replace each ``H`` or ``a~b`` in a column by values derived from the job name. Raise FieldError if malformed.
 
     The values come from SHA-256 of the column name and the job name. All nodes get the same result, and a job's minute
     and hour are independent. The day of month defaults to the range 1-28, so that no month is skipped.
     """
-    if "h" not in text and "H" not in text:
+    if "h" not in text and "H" not in text and "~" not in text:
         return text
     return ",".join(_resolve_item(column, item, job_name) for item in text.split(","))
 
@@ -126,28 +129,37 @@ def list_values(column: ColumnName, field: FieldValues) -> list[int]:
     return [base + bit for bit in range(field.mask.bit_length()) if field.mask >> bit & 1]
 
 
-def _resolve_item(column: ColumnName, item: str, job_name: str) -> str:
-    lowered = item.lower()
-    if not lowered.startswith("h"):
-        return item
+def _parse_hash(column: ColumnName, item: str) -> tuple[int, int, str | None]:
+    """Return the lowest value, the highest value and the step of ``H`` or of cronie's ``a~b``."""
     if column == "year":
         raise FieldError(column, f"{item!r}: a year cannot be hashed", "write the years, or *")
-    found = _HASH.fullmatch(lowered)
+    is_tilde = "~" in item
+    found = re.fullmatch(_TILDE if is_tilde else _HASH, item.lower())
     if found is None:
-        raise FieldError(column, f"{item!r} is not a hash", "the forms are H, H(a-b), H/n and H(a-b)/n")
+        forms = "~, a~b, ~/n and a~b/n" if is_tilde else "H, H(a-b), H/n and H(a-b)/n"
+        raise FieldError(column, f"{item!r} is not a hash", f"the forms are {forms}")
     bounds = COLUMN_BOUNDS[column]
-    low, high = bounds.low, bounds.hash_high
-    if found["low"] is not None:
-        low, high = _parse_value(column, found["low"]), _parse_value(column, found["high"])
-        if low > high:
-            raise FieldError(column, f"{item!r}: the range runs backwards", f"write H({found['high']}-{found['low']})")
+    low = bounds.low if found["low"] is None else _parse_value(column, found["low"])
+    high = max(low, bounds.hash_high) if found["high"] is None else _parse_value(column, found["high"])
+    if is_tilde and column == "day of week" and high == 0 and (low > 0 or found["high"] == "7" != found["low"]):
+        high = 7
+    if low > high:
+        swapped = f"{found['high']}~{found['low']}" if is_tilde else f"H({found['high']}-{found['low']})"
+        raise FieldError(column, f"{item!r}: the range runs backwards", f"write {swapped}")
+    return low, high, found["step"]
+
+
+def _resolve_item(column: ColumnName, item: str, job_name: str) -> str:
+    if not item.lower().startswith("h") and "~" not in item:
+        return item
+    low, high, step_text = _parse_hash(column, item)
     size = high - low + 1
     digest = int.from_bytes(
         hashlib.sha256(f"{column}\0{job_name}".encode("utf-8", "surrogatepass")).digest()[:8], "big"
     )
-    if found["step"] is None:
+    if step_text is None:
         return str(low + digest % size)
-    step = int(found["step"])
+    step = int(step_text)
     if step == 0:
         raise FieldError(column, f"{item!r}: a step of zero never advances", "H alone is one value")
     start = low + digest % min(step, size)
@@ -225,17 +237,19 @@ def _explain_bad_item(column: ColumnName, item: str, written: str, whole: str) -
     if "?" in item:
         return FieldError(column, f"{written!r}: ? stands alone, in a day column", "write *")
     if item.startswith("-"):
-        return FieldError(column, f"{written!r}: numbers are not negative")
+        return FieldError(column, f"{written!r}: numbers are not negative", "remove the minus")
+    if step := re.fullmatch(r"(?:/|\*\\?)([0-9]+)", item):
+        return FieldError(column, f"{written!r} is not a step", f"write */{step[1]}")
     return FieldError(column, f"{written!r} is not a value, range, list or step", _suggest_values(column))
 
 
 def _suggest_values(column: ColumnName) -> str:
     bounds = COLUMN_BOUNDS[column]
     if column == "month":
-        return "write 1-12 or jan-dec"
+        return "the values are 1-12 or jan-dec"
     if column == "day of week":
-        return "write 0-7 (0 and 7 are Sunday) or sun-sat"
-    return f"write {bounds.low}-{bounds.high}"
+        return "the values are 0-7 (0 and 7 are Sunday) or sun-sat"
+    return f"the values are {bounds.low}-{bounds.high}"
 
 
 @lru_cache(maxsize=4096)

@@ -106,7 +106,8 @@ def _dump_options(options: JobOptions, env: list[str]) -> str:
         "onlyIfLastSucceeded": options.raw.get("onlyIfLastSucceeded", False),
         "failsWhen": {
             "producesStdout": fails.produces_stdout,
-            "producesStderr": fails.produces_stderr,
+            # Version 2.0 hashed crontab jobs with True. They keep their ID, stored retries and @reboot markers.
+            "producesStderr": fails.produces_stderr or options.from_crontab,
             "nonzeroReturn": fails.nonzero_return,
             "always": fails.always,
         },

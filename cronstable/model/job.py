@@ -46,7 +46,7 @@ class JobOptions:
     """All settings of a job except its name, command and schedule. Jobs with equal settings share one instance.
 
     Durations are in seconds. ``raw`` holds the validated keys that have no field here, under their YAML names. Secrets
-    in it are still references, such as ``{"fromEnvVar": ...}``.
+    in it are still references, such as ``{"fromEnvVar": ...}``. ``from_crontab``: the job is a line of a crontab.
     """
 
     enabled: bool = True
@@ -70,6 +70,7 @@ class JobOptions:
     utc: bool = True
     timezone: str | None = None
     raw: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))
+    from_crontab: bool = False
 
 
 @dataclass(frozen=True, slots=True)

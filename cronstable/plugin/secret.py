@@ -11,6 +11,7 @@ from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import InvalidSettings
+from cronstable.plugin.text_files import read_text_file
 
 READ_TIMEOUT: Seconds = 10.0
 
@@ -50,11 +51,10 @@ class SecretSource:
             name = self.from_env_var or ""
             return self._require_nonempty(environ.get(name, ""), "fromEnvVar")
         try:
-            with open(self.from_file, encoding="utf-8-sig") as file:
-                return self._require_nonempty(file.read().strip(), "fromFile")
-        except (OSError, ValueError) as error:
-            reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a file of UTF-8 text"
-            raise InvalidSettings([Problem(("fromFile",), f"the secret cannot be read: {reason}")]) from None
+            text = read_text_file(self.from_file)
+        except OSError as error:
+            raise InvalidSettings([Problem(("fromFile",), f"the secret cannot be read: {error.strerror}")]) from None
+        return self._require_nonempty(text.strip().replace("\r\n", "\n").replace("\r", "\n"), "fromFile")
 
     def _require_nonempty(self, text: str, key: str) -> str:
         if not text:

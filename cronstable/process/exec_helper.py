@@ -32,7 +32,12 @@ class Plan(TypedDict):
 def switch(plan: Plan, step: list[str]) -> None:
     """Set groups, gid, uid and directory, noting each step in ``step[0]``. Only root can set the first two."""
     step[0] = "set the groups of the job's user"
-    os.setgroups(plan["groups"])
+    try:
+        os.setgroups(plan["groups"])
+    except PermissionError:
+        # Root in a container may lack this capability. It can still run a job as itself.
+        if plan["uid"] not in (None, os.geteuid()) or plan["gid"] != os.getegid():
+            raise
     step[0] = f"switch to gid {plan['gid']}"
     os.setgid(plan["gid"])
     if plan["uid"] is not None:

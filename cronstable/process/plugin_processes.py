@@ -10,6 +10,7 @@ import anyio
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import ProcessEnd
+from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
 
 OUTPUT_TAIL_BYTES = 4096
@@ -36,7 +37,8 @@ class HostProcesses:
         self, argv: Sequence[str], *, env: Mapping[str, str] = MappingProxyType({}), timeout: Seconds
     ) -> ProcessEnd:
         """Run ``argv`` for at most ``timeout`` seconds. Raise OSError if it cannot be started."""
-        spec = SpawnSpec(tuple(argv), {**self._environ, **env}, capture_stdout=True, capture_stderr=True)
+        variables = {**self._environ, **dict(to_os_variables(env.items()))}
+        spec = SpawnSpec(tuple(argv), variables, capture_stdout=True, capture_stderr=True)
         try:
             process = self._spawner.spawn(spec)
         except SpawnFailed as error:

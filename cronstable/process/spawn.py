@@ -22,6 +22,7 @@ from typing import Literal, Protocol, TypeAlias
 
 from msgspec import Struct
 
+from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.posix_spawn import start_process
 from cronstable.process.process_table import read_stat
 from cronstable.process.user import ProcessUser
@@ -120,7 +121,7 @@ class PosixSpawner:
                 pipes["stdout"] = os.pipe()
             if spec.capture_stderr:
                 pipes["stderr"] = os.pipe()
-            argv, env, cwd = spec.argv, spec.env, spec.cwd
+            argv, env, cwd = tuple(map(to_os_text, spec.argv)), spec.env, spec.cwd
             extra: tuple[int, ...] = ()
             if spec.identity is not None:
                 plan = _write_plan(spec, spec.identity)
@@ -162,9 +163,10 @@ def clean_signal_state() -> None:
 
 def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
     """Write the exec helper's plan to an anonymous file and return its close-on-exec descriptor."""
+    # The helper has no locale, so it encodes all text as UTF-8.
     plan = {
         "argv": list(spec.argv),
-        "env": dict(spec.env),
+        "env": {from_os_text(name): from_os_text(value) for name, value in spec.env.items()},
         "cwd": spec.cwd,
         "uid": identity.uid,
         "gid": identity.gid,

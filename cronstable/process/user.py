@@ -17,33 +17,42 @@ class ProcessUser(Struct, frozen=True):
     """The ids that a job runs with. ``uid`` is None if only the group changes.
 
     ``variables``: the user's HOME, USER and LOGNAME, as cron sets them. Empty if only the group changes.
+    ``needs_switch``: False if the daemon is not root and already runs as this user and group.
     """
 
     uid: int | None
     gid: int
     groups: tuple[int, ...]
     variables: tuple[tuple[str, str], ...] = ()
+    needs_switch: bool = True
 
 
-def resolve_process_user(user: str | int | None, group: str | int | None, *, effective_uid: int) -> ProcessUser:
+def resolve_process_user(
+    user: str | int | None, group: str | int | None, *, effective_uid: int, effective_gid: int
+) -> ProcessUser:
     """Look up ``user`` and ``group``. This can block, because account databases may be on the network.
 
-    Raise IdentityError if the daemon is not root or a name is unknown. There is no fallback to another user.
+    Raise UserSwitchError if a name is unknown or the daemon may not switch. There is no fallback to another user.
     """
-    if effective_uid != 0:
+    is_root = effective_uid == 0
+    try:
+        gid = _resolve_group(group) if group is not None else None if is_root else effective_gid
+        if user is not None:
+            wanted = _resolve_user(user, gid)
+        elif gid is not None:
+            wanted = ProcessUser(None, gid, (gid,))
+        else:
+            raise UserSwitchError("neither user nor group is given")
+    except OSError as error:
+        raise UserSwitchError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
+    if is_root:
+        return wanted
+    if wanted.uid not in (None, effective_uid) or wanted.gid != effective_gid:
         raise UserSwitchError(
             f"user/group: only root may switch, and the daemon runs as uid {effective_uid}; "
             "run the daemon as root, or remove the keys from the job"
         )
-    try:
-        gid = None if group is None else _resolve_group(group)
-        if user is None:
-            if gid is None:
-                raise UserSwitchError("neither user nor group is given")
-            return ProcessUser(None, gid, (gid,))
-        return _resolve_user(user, gid)
-    except OSError as error:
-        raise UserSwitchError(f"user/group: the account database cannot be read: {error.strerror or error}") from error
+    return ProcessUser(wanted.uid, wanted.gid, wanted.groups, wanted.variables, needs_switch=False)
 
 
 def _resolve_user(user: str | int, gid: int | None) -> ProcessUser:

@@ -6,11 +6,11 @@ import os
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
-from cronstable.config.envfile import parse_env_file
+from cronstable.config.envfile import read_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Threads
+from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, resolve_process_user
 
@@ -33,10 +33,10 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     env = dict(environ)
     if identity is not None:
         env.update(identity.variables)
+        identity = identity if identity.needs_switch else None
     if options.env_file is not None:
-        env.update(await _read_env_file(options.env_file, threads))
-    env.update(options.environment)
-    env.update(variables)
+        env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
+    env.update(to_os_variables((*options.environment, *variables.items())))
     if options.working_directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(options.working_directory, threads)
@@ -54,7 +54,9 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
 async def _resolve_user(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:
     try:
         return await _look_up(
-            threads, lambda: resolve_process_user(user, group, effective_uid=os.geteuid()), "the account database"
+            threads,
+            lambda: resolve_process_user(user, group, effective_uid=os.geteuid(), effective_gid=os.getegid()),
+            "the account database",
         )
     except UserSwitchError as error:
         raise SpawnFailed(str(error)) from error
@@ -62,12 +64,8 @@ async def _resolve_user(user: str | int | None, group: str | int | None, threads
 
 async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:
     """Read an env file. It is read for each run, so a change needs no reload."""
-
-    def read() -> str:
-        return read_up_to(path, MAX_ENV_FILE_BYTES).decode("utf-8-sig")
-
     try:
-        return parse_env_file(await _look_up(threads, read, f"env_file {path!r}"))
+        return await _look_up(threads, lambda: read_env_file(path), f"env_file {path!r}")
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise SpawnFailed(f"env_file {path!r} cannot be used: {reason}") from error

@@ -8,14 +8,14 @@ from typing import Final
 from anyio.abc import TaskGroup
 
 from cronstable.config import Config
-from cronstable.config.bounded_read import MAX_ENV_FILE_BYTES, read_up_to
-from cronstable.config.envfile import parse_env_file
+from cronstable.config.envfile import read_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.output import measure_output
 from cronstable.model.redaction import find_secret_sources, is_secret_variable, redact
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
+from cronstable.plugin.text_files import read_leniently
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, make_stream_name
@@ -24,7 +24,6 @@ from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 MAX_ARCHIVED_BYTES: Final = 384 * 1024
 """The most bytes archived per output stream of a run. The end is kept, because it shows how the run went."""
 READ_TIMEOUT: Final[Seconds] = 10.0
-MAX_SECRET_BYTES: Final = 1 << 20
 
 
 class Archive(RunObserver):
@@ -119,7 +118,7 @@ def _find_config_secrets(config: Config, job: Job, environ: Mapping[str, str]) -
         if isinstance(value := source.get("value"), str):
             yield value
         elif isinstance(path := source.get("fromFile"), str):
-            yield read_up_to(path, MAX_SECRET_BYTES).decode("utf-8-sig", "replace").strip()
+            yield read_leniently(path).strip()
         elif isinstance(name := source.get("fromEnvVar"), str):
             yield environ.get(name, "")
 
@@ -128,7 +127,6 @@ def _find_environment_secrets(job: Job, environ: Mapping[str, str]) -> Iterator[
     """Yield the values of secret-looking variables from the daemon, ``env_file`` and ``environment``."""
     variables = list(environ.items())
     if job.options.env_file is not None:
-        text = read_up_to(job.options.env_file, MAX_ENV_FILE_BYTES).decode("utf-8-sig")
-        variables += parse_env_file(text).items()
+        variables += read_env_file(job.options.env_file).items()
     variables += job.options.environment
     yield from (value for name, value in variables if is_secret_variable(name, value))

@@ -10,6 +10,7 @@ from cronstable.config.files import list_includes
 from cronstable.config.merge import Layer
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job, Json
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
 
 
 class KeyLocator:
@@ -53,8 +54,7 @@ class KeyLocator:
     def _load_document(self, file: str) -> Document:
         if file not in self._documents:
             try:
-                with open(file, "rb") as opened:
-                    self._documents[file] = parse(file, opened.read())
+                self._documents[file] = parse(file, read_leniently(file, MAX_CONFIG_BYTES))
             except OSError:  # The file has just disappeared. Fall back to the job's own line.
                 self._documents[file] = Document(file)
         return self._documents[file]

@@ -47,6 +47,21 @@ _MESSAGES: Final = {
     "maxProperties": "must have at most {} key(s)",
     "uniqueItems": "must not list anything twice",
 }
+_SYNONYMS: Final = {
+    "executionTimeout": "timeout timeoutseconds timelimit maxruntime maxduration activedeadlineseconds",
+    "timezone": "tz crontz zone",
+    "environment": "env envs envvars variables vars",
+    "workingDirectory": "cwd dir directory workdir workingdir chdir",
+    "command": "cmd run script exec args",
+    "schedule": "cron crontab when time interval every",
+    "user": "runas runasuser uid",
+    "enabled: false": "disabled disable suspend paused",
+    "concurrencyPolicy: Forbid": "nooverlap singleton",
+    "onFailure.retry": "retry retries maxretries maximumretries backofflimit",
+    "onFailure.report.mail": "mail mailto email",
+    "jobs": "tasks crons cronjobs",
+}
+"""What to write for the keys of other schedulers, which are listed in lower case and without separators."""
 
 
 class _Failure(Struct, frozen=True):
@@ -129,7 +144,10 @@ def _explain_type(error: _Failure) -> Iterator[Problem]:
     wanted = " or ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
     scalar = not {"object", "array", "string"} & set(types) or isinstance(error.instance, dict | list)
     actual = _describe_value(error) if scalar else ", not text"
-    yield Problem(error.path, f"must be {wanted}{actual}", hint=_suggest_list(error, types))
+    hint = _suggest_list(error, types)
+    if "string" in types and isinstance(error.instance, dict):
+        hint = "put text that contains `: ` or starts with { in quotes"
+    yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)
 
 
 def _suggest_list(error: _Failure, types: list[str]) -> str | None:
@@ -159,13 +177,19 @@ def _explain_unknown_keys(error: _Failure) -> Iterator[Problem]:
     for key in error.instance:
         if key in known:
             continue
-        meant = find_close_match(key, list(known))
+        meant = _find_synonym(key, known) or find_close_match(key, list(known))
         yield Problem(
             (*error.path, key),
             f"{UNKNOWN_KEY} `{key}`",
             allowed=() if meant or len(known) > 12 else tuple(known),
             hint=f"did you mean `{meant}`?" if meant else None,
         )
+
+
+def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:
+    word = re.sub("[-_]", "", key.lower())
+    meant = next((meant for meant, words in _SYNONYMS.items() if word in words.split()), "")
+    return meant if re.split("[.:]", meant)[0] in known else None
 
 
 def _explain_enum(error: _Failure) -> Iterator[Problem]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from cronstable.config.pasted import check_value
 from cronstable.config.validation.conversion import Rule
-from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
+from cronstable.plugin.text_files import read_text_file
 
 SOURCES: Final = ("value", "fromFile", "fromEnvVar")
 """The keys that can supply a secret, in order of priority."""
-
-_MAX_SECRET_BYTES: Final = 1 << 20
 
 
 def _find_secrets(value: Json, rule: Rule, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Mapping[str, Json]]]:
@@ -43,6 +43,11 @@ def check_secrets(
             watched[name] = None
         if problem := _check_source(where, source, environ):
             problems.append(problem)
+        given = [key for key in SOURCES if isinstance(source.get(key), str)]
+        for ignored in filter(source.get, given[1:]):
+            message = f"the secret has more than one source: `{given[0]}` wins, and `{ignored}` is ignored"
+            hint = "remove one, or set it to null if it comes from `defaults`"
+            problems.append(Problem((*where, ignored), message, Severity.ADVISORY, hint=hint))
     return problems
 
 
@@ -68,13 +73,9 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
 
 def _check_file(where: KeyPath, name: str) -> Problem | None:
     try:
-        with open(name, "rb") as file:
-            text = file.read(_MAX_SECRET_BYTES + 1).decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return Problem(where, f"the secret in {name} is not UTF-8")
-    except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) and error.strerror else "not a usable path"
-        return Problem(where, f"the secret in {name} cannot be read: {reason}")
-    if len(text) > _MAX_SECRET_BYTES:
-        return Problem(where, f"the secret in {name} is longer than {_MAX_SECRET_BYTES} bytes")
-    return None if text.strip() else Problem(where, f"the secret in {name} is empty")
+        text = read_text_file(name).strip()
+    except OSError as error:
+        return Problem(where, f"the secret in {name} cannot be read: {error.strerror}")
+    if remark := check_value(text):
+        return Problem(where, f"the secret in {name} {remark}", Severity.ADVISORY)
+    return None if text else Problem(where, f"the secret in {name} is empty")

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, field
 
 from cronstable.config.document import Document, Map, Seq
+from cronstable.config.limits import MAX_FINDINGS
 from cronstable.config.model import prefix_paths
 from cronstable.config.schema import ComposedSchema, Schema
 from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
@@ -116,6 +117,8 @@ class Validator:
             checked.invalid_keys[i] = {str(error.absolute_path[0]) for error in errors if error.absolute_path}
             for error in errors:
                 checked.problems += prefix_paths(("jobs", i), explain_error(error))
+            if len(checked.invalid_keys) > MAX_FINDINGS:
+                return  # Reporting this many errors ends the load.
 
 
 def _load_jsonschema(schema: Schema) -> Draft202012Validator:

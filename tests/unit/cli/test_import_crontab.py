@@ -152,13 +152,13 @@ def test_any_entry_round_trips_through_yaml(command: str, value: str, zone: str 
 @given(st.lists(TEXT | st.text("\u2028 \ta\\\\", max_size=5), min_size=1, max_size=5))
 def test_any_standard_input_round_trips_through_yaml(texts: list[str]) -> None:
     fed = "%".join(text.replace("%", "\\%") for text in texts)
-    lines = list(CrontabReader(refuse).parse(f"@daily cat%{fed}".encode()))
+    lines = list(CrontabReader(refuse).parse(f"@daily cat%{fed}\n"))
     (job,) = yaml.safe_load(format_yaml(lines))["jobs"]
     assert job["command"] == lines[0].command
 
 
 def refuse(number: int, message: str, hint: str | None, severity: Severity) -> None:
-    raise AssertionError(message)
+    assert severity is Severity.ADVISORY, message
 
 
 @pytest.mark.parametrize("arguments", [["import", "crontab", "/nowhere/tab"], ["import", "crontab"]])

@@ -9,7 +9,7 @@ import pytest
 
 from cronstable.config import format_findings
 from cronstable.config.crontab import is_crontab, looks_like_crontab
-from cronstable.model.job import JobOptions
+from cronstable.model.job import FailsWhen, JobOptions
 
 
 def test_entries_variables_and_nicknames(load_files: Any) -> None:
@@ -29,7 +29,9 @@ def test_entries_variables_and_nicknames(load_files: Any) -> None:
     assert [job.name for job in jobs] == ["my.crontab:3", "my.crontab:6", "my.crontab:7", "my.crontab:8"]
     assert [job.command for job in jobs] == ["echo  one", "echo two", "printf '100%'", "echo three"]
     assert [job.schedule.text for job in jobs] == ["*/5 * * * *", "@daily", "0 7 * * mon-fri", "@reboot"]
-    assert jobs[0].options == JobOptions(environment=(("A", "1"),))
+    assert jobs[0].options == JobOptions(
+        environment=(("A", "1"),), fails_when=FailsWhen(produces_stderr=False), from_crontab=True
+    )
     assert jobs[1].options.environment == (("A", "1"), ("B", "two words"))
     assert jobs[1].options.shell == "/bin/bash"
     assert {str(job.schedule.zone) for job in jobs} == {"UTC"}
@@ -62,7 +64,7 @@ def test_a_bad_line_is_named(load_files: Any, line: str, says: str) -> None:
 
 
 def test_mailto_is_an_advisory(load_files: Any, advisories: Any) -> None:
-    result = load_files({"c.cron": "MAILTO=me\n@daily echo\n"}, path="c.cron")
+    result = load_files({"c.cron": "MAILTO=me\n@daily echo\n"}, path="c.cron", environ={"TZ": "UTC"})
     assert result.config is not None
     assert [a.line for a in advisories(result)] == [1]
 
@@ -82,7 +84,7 @@ def test_two_crontabs_of_one_name_are_refused(load_files: Any) -> None:
 
 
 def test_a_line_that_is_not_utf8_is_named(load_files: Any) -> None:
-    result = load_files({"c.cron": b"@daily echo\n@daily \xff\n"}, path="c.cron")
+    result = load_files({"c.cron": b"@daily echo\n@daily \xff\n"}, path="c.cron", environ={"TZ": "UTC"})
     assert [(f.line, f.message) for f in result.findings] == [(2, "not UTF-8")]
 
 

@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import io
+
 import pytest
 
-from cronstable.config.document import MAX_DEPTH, Document, Map, parse
+from cronstable.config.document import Document, Map
+from cronstable.config.document import parse as parse_text
+from cronstable.config.limits import MAX_DEPTH
+from cronstable.plugin.text_files import read_stream
+
+
+def parse(file: str, data: bytes) -> Document:
+    return parse_text(file, read_stream(io.BytesIO(data), len(data)))
 
 
 def _findings(document: Document) -> list[tuple[int, int, str]]:
@@ -55,7 +64,6 @@ def test_every_duplicate_of_a_file_is_found() -> None:
         (b"a: b: c\n", 1, "YAML: mapping values are not allowed"),
         (b"a: 1\n---\nb: 2\n", 2, "second YAML document"),
         (b"a: \xff\n", 1, "byte 0xFF is not UTF-8"),
-        ("a: b\n".encode("utf-16"), 1, "UTF-16"),
         (b"a: 1\nb: \x01\n", 2, "control character U+0001"),
         (b"a: *nothing\n", 1, "is undefined"),
         (b"a: &x [*x]\n", 1, "refers to a value that contains it"),

@@ -60,7 +60,7 @@ def test_a_shape_has_the_verdict_that_jsonschema_gives_each_job(
     validator: Validator, jobs: list[Any], quoted: bool
 ) -> None:
     text = yaml.dump({"jobs": jobs}, default_style="'" if quoted else None, sort_keys=False)
-    document = parse("f", text.encode())
+    document = parse("f", text)
     checked = validator.check(document, {})
     assert document.root is not None
     converted = document.root["jobs"]
@@ -82,7 +82,7 @@ def test_a_shape_has_the_verdict_that_jsonschema_gives_each_job(
 def test_text_that_a_schema_can_tell_apart_is_part_of_the_shape(schema: dict[str, Any]) -> None:
     def shape(value: str) -> object:
         node = {"array": f"[{value}, b]", "object": f"{{k: {value}}}"}.get(schema.get("type", ""), value)
-        document = parse("f", f"v: {node}\n".encode())
+        document = parse("f", f"v: {node}\n")
         assert document.root is not None
         root = {"type": "object", "properties": {"v": schema}}
         return Converter(document.positions).convert_mapping(document.root, Rule(root, root, True))
@@ -103,7 +103,7 @@ def test_jsonschema_is_asked_once_for_all_jobs_of_a_shape(builtins: Plugins, mon
     monkeypatch.setattr(Draft202012Validator, "iter_errors", counted)
     monkeypatch.setattr(validate, "is_surely_valid", lambda value, schema: False)
     lines = [f"  - {{name: job-{i}, command: 'run {i}', schedule: '{i % 60} * * * *'}}" for i in range(500)]
-    checked = fresh.check(parse("f", ("jobs:\n" + "\n".join(lines)).encode()), {})
+    checked = fresh.check(parse("f", ("jobs:\n" + "\n".join(lines))), {})
     assert checked.problems == []
     assert asked == ["job-0"]
 

@@ -26,7 +26,7 @@ def test_every_option_has_its_key() -> None:
     enums = {"concurrency_policy": "concurrencyPolicy", "cluster_policy": "clusterPolicy"}
     assert {**{name: key for key, name in job_options._FIELD_BY_KEY.items()}, **enums} == dict(KEY_OF_FIELD)
     fields = {field.name for field in dataclasses.fields(JobOptions)}
-    assert fields - KEY_OF_FIELD.keys() == {"fails_when", "environment", "raw"}
+    assert fields - KEY_OF_FIELD.keys() == {"fails_when", "environment", "raw", "from_crontab"}
 
 
 def test_defaults_are_omitted() -> None:

@@ -45,7 +45,7 @@ HOME = (("HOME", "/home/anna"), ("LOGNAME", "anna"), ("USER", "anna"))
     ],
 )
 def test_names_resolve_to_ids(user: str | int | None, group: str | int | None, expected: ProcessUser) -> None:
-    assert resolve_process_user(user, group, effective_uid=0) == expected
+    assert resolve_process_user(user, group, effective_uid=0, effective_gid=0) == expected
 
 
 @pytest.mark.parametrize(
@@ -59,12 +59,7 @@ def test_names_resolve_to_ids(user: str | int | None, group: str | int | None, e
 )
 def test_unknown_user_or_group_is_rejected(user: str | int | None, group: str | None, words: str) -> None:
     with pytest.raises(UserSwitchError, match=words):
-        resolve_process_user(user, group, effective_uid=0)
-
-
-def test_only_root_can_switch_user() -> None:
-    with pytest.raises(UserSwitchError, match="only root may switch, and the daemon runs as uid 1001"):
-        resolve_process_user("anna", None, effective_uid=1001)
+        resolve_process_user(user, group, effective_uid=0, effective_gid=0)
 
 
 def test_account_database_error_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,4 +68,19 @@ def test_account_database_error_is_reported(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr(pwd, "getpwnam", fail)
     with pytest.raises(UserSwitchError, match="cannot be read: Input/output error"):
-        resolve_process_user("anna", None, effective_uid=0)
+        resolve_process_user("anna", None, effective_uid=0, effective_gid=0)
+
+
+@pytest.mark.parametrize(("user", "group"), [(4000, None), ("anna", "backup"), (None, 0)])
+def test_only_root_can_switch_user(user, group):
+    with pytest.raises(UserSwitchError, match="only root may switch, and the daemon runs as uid 1001"):
+        resolve_process_user(user, group, effective_uid=1001, effective_gid=100)
+
+
+@pytest.mark.parametrize(
+    ("user", "group", "uid", "variables"),
+    [("anna", None, 1001, HOME), (1001, "backup", 1001, HOME), (None, 34, 1001, ()), (4000, None, 4000, ())],
+)
+def test_the_daemons_own_user_needs_no_switch(user, group, uid, variables):
+    found = resolve_process_user(user, group, effective_uid=uid, effective_gid=34)
+    assert (found.needs_switch, found.variables) == (False, variables)

@@ -1,0 +1,42 @@
+"""Checks a job's ``user`` and ``group`` against this host."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import JobOptions
+
+
+def check_accounts(options: JobOptions) -> Iterator[Problem]:
+    """Report an unknown user or group, and warn if this process could not switch to it."""
+    for kind, name in (("user", options.user), ("group", options.group)):
+        if name is None:
+            continue
+        number = name if isinstance(name, int) else find_account(kind, name)
+        if number is None:
+            hint = f"write the number without quotes to name a {kind} id" if str(name).isdecimal() else None
+            yield Problem((kind,), f"unknown {kind} `{name}`", hint=hint)
+        elif isinstance(name, int) and name < 0:
+            yield Problem((kind,), f"the {kind} id {name} is negative")
+        elif options.enabled and not _can_become(kind, number):
+            message = f"only root can run a job as {kind} `{name}`, and this process runs as uid {os.geteuid()}"
+            yield Problem((kind,), message, Severity.ADVISORY, hint=f"run the daemon as root, or remove `{kind}`")
+
+
+def _can_become(kind: str, number: int) -> bool:
+    return sys.platform == "win32" or os.geteuid() == 0 or number == (os.geteuid() if kind == "user" else os.getegid())
+
+
+def find_account(kind: str, name: str) -> int | None:
+    """Return the id of the named ``user`` or ``group``, or None if this host has no such account."""
+    try:
+        # Imported here, because these modules exist only on POSIX.
+        from grp import getgrnam
+        from pwd import getpwnam
+
+        return getpwnam(name).pw_uid if kind == "user" else getgrnam(name).gr_gid
+    except (KeyError, ImportError, ValueError):
+        return None

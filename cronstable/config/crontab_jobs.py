@@ -1,0 +1,119 @@
+"""Turns a crontab into jobs, and warns where they behave differently than under cron."""
+
+from __future__ import annotations
+
+import os.path
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
+from functools import cached_property
+from typing import Final
+
+from cronstable.config.crontab import LIKE_CRON, CronLine, CrontabReader
+from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
+from cronstable.config.model import Findings
+from cronstable.config.shell_text import uses_relative_path
+from cronstable.config.zones import find_local_zone, find_zone
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.model.finding import Finding, Severity
+from cronstable.model.job import Job, Json
+
+_SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
+_SAMPLE_DAYS: Final = ("2036-01-15", "2036-07-15")
+"""A winter day and a summer day, on which the host's zone is compared with UTC."""
+
+
+class CrontabJobs:
+    """Builds the jobs of one user crontab, each named ``<file name>:<line>``."""
+
+    def __init__(self, file: str, text: str, options: OptionsBuilder, findings: Findings) -> None:
+        self._file = file
+        self._text = text
+        self._options = options
+        self._findings = findings
+        self._advised: set[str] = set()
+
+    def __iter__(self) -> Iterator[Job]:
+        reader = CrontabReader(self._report, path=self._options.environ.get("PATH"))
+        lines = list(reader.parse(self._text))
+        like_cron = self._parse_switch(*reader.switch or (0, self._options.environ.get(LIKE_CRON, "")))
+        settings, context = None, None
+        for line in lines:
+            if settings is None or context != (line.variables, line.zone, line.shell):
+                settings, context = self._prepare(line, like_cron), (line.variables, line.zone, line.shell)
+            name = f"{os.path.basename(self._file)}:{line.number}"
+            try:
+                schedule = Schedule.parse(line.delayed if like_cron else line.when, job_name=name, zone=settings.zone)
+            except ScheduleError as error:
+                self._report(line.number, str(error), error.hint, Severity.ERROR)
+                continue
+            job = Job(name, line.command, schedule, settings.options, f"{self._file}:{line.number}")
+            self._check_job(line, job, like_cron)
+            yield job
+
+    def _parse_switch(self, number: int, value: str) -> bool:
+        is_on = value.lower() in ("1", "true", "yes", "on")
+        if not is_on and value.lower() not in ("", "0", "false", "no", "off"):
+            self._report(number, f"`{LIKE_CRON}` must be 1 or 0", None, Severity.ERROR)
+        return is_on
+
+    def _prepare(self, line: CronLine, like_cron: bool) -> JobSettings:
+        keys: dict[str, Json] = {
+            "environment": [{"key": key, "value": value} for key, value in line.variables.items()],
+            "failsWhen": {"producesStderr": False},
+            "timezone": line.zone,
+            "utc": not like_cron,
+        }
+        if line.shell is not None:
+            keys["shell"] = line.shell
+        home = line.variables.get("HOME")
+        if like_cron and not home:
+            home = self._options.environ.get("HOME") or os.path.expanduser("~")
+        if home and os.path.isdir(home) and os.access(home, os.X_OK):
+            keys["workingDirectory"] = home
+        elif home:
+            message = f"HOME ({home}) is not a usable directory, so jobs start in the daemon's working directory"
+            self._advise_once(line, message, "create it and reload, or correct HOME")
+        settings = self._options.prepare(keys, FileDefaults())
+        for problem in settings.problems:
+            self._report(line.number, problem.message, problem.hint, problem.severity)
+        return JobSettings(replace(settings.options, from_crontab=True), settings.zone)
+
+    def _check_job(self, line: CronLine, job: Job, like_cron: bool) -> None:
+        if job.schedule.never_fires:
+            self._report(line.number, job.schedule.findings()[0], None, Severity.ADVISORY)
+        if line.zone is None and not job.schedule.reboot and (host := self._host_zone) is not None:
+            name, is_known = host
+            if not is_known:
+                message = f"TZ={name} is not an IANA time zone, so the times of this crontab do not follow it"
+                self._advise_once(line, message, "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above")
+            elif not like_cron:
+                message = f"the times of this crontab are UTC, but cron would use the host's time zone ({name})"
+                own = f", or write CRON_TZ={name} above" if name != "localtime" else ""
+                self._advise_once(line, message, f"{_SWITCH_HINT}{own}; CRON_TZ=UTC keeps the times")
+        if like_cron:
+            return
+        if line.delay is not None:
+            self._advise_once(line, "`RANDOM_DELAY` is only passed on as a variable, and delays no job", _SWITCH_HINT)
+        if not line.variables.get("HOME") and uses_relative_path(line.command):
+            message = "a relative path starts in the daemon's working directory, but cron would start in HOME"
+            hint = f"{_SWITCH_HINT}, or write HOME={self._options.environ.get('HOME', '/directory')} above"
+            self._report(line.number, message, hint, Severity.ADVISORY)
+
+    @cached_property
+    def _host_zone(self) -> tuple[str, bool] | None:
+        """The name of the host's time zone and whether its rules are known, or None if the host uses UTC."""
+        name = self._options.environ.get("TZ", "")
+        if re.match(r"[A-Za-z<][^/]*[1-9]", name) and find_zone(name) is None:
+            return name, False  # A POSIX rule such as CET-1CEST.
+        zone = find_local_zone(self._options.environ)
+        return (str(zone), True) if any(zone.utcoffset(datetime.fromisoformat(day)) for day in _SAMPLE_DAYS) else None
+
+    def _advise_once(self, line: CronLine, message: str, hint: str) -> None:
+        if message not in self._advised:
+            self._advised.add(message)
+            self._report(line.number, message, hint, Severity.ADVISORY)
+
+    def _report(self, number: int, message: str, hint: str | None, severity: Severity) -> None:
+        self._findings.add(Finding(self._file, number, 1, (), message, severity, hint=hint))

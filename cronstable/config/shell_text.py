@@ -1,0 +1,69 @@
+"""Inspects shell commands for likely mistakes. The results only feed findings and never change a command.
+
+``shlex`` does not help here, because it does not know command substitution.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_BUILTINS: Final = (
+    "alias builtin case cd command declare echo eval exec exit export false for function hash if kill let local printf "
+    "pushd pwd read readonly set setenv shopt source test time trap true type typeset ulimit umask unset until "
+    "wait while"
+)
+_CLOSERS: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "(": ")", "${": "}"}
+_WORD: Final = r"""[<>]&\S?|[;&|(]+|[<>]+|(?:[^\s;&|()<>"']|"[^"]*"|'[^']*')+"""
+_FILE_NAME: Final = r"(?:\w[\w-]*/)*\w[\w.-]*\.(?:sh|py|php|pl|rb|js|jar|sql|log|txt|csv|json|ya?ml|conf|ini|t?gz|zip)"
+
+
+def is_builtin(word: str) -> bool:
+    """Return True if a command may start with ``word`` although no program has that name."""
+    return word in _BUILTINS.split()
+
+
+def remove_quoted(command: str) -> tuple[str, str | None]:
+    """Return the command without quoted text and comments, and the innermost quote or bracket that stays open."""
+    kept: list[str] = []
+    opened: list[str] = []
+    skip_to = 0
+    for match in re.finditer(r"\$[({]|(?s:.)", command):
+        token, at = match[0], match.start()
+        inside = opened[-1] if opened else ""
+        if at < skip_to:
+            continue
+        if token == _CLOSERS.get(inside):
+            opened.pop()
+        elif inside == "'":
+            continue
+        elif token == "\\":
+            skip_to = at + 2
+        elif token == "#" and not inside and (at == 0 or command[at - 1] in " \t\n;"):
+            skip_to = command.find("\n", at) if command.find("\n", at) > 0 else len(command)
+        elif token in _CLOSERS and not (inside == '"' and token in "'("):
+            opened.append(token)
+        elif inside != '"':
+            kept.append(token)
+    return "".join(kept), opened[-1] if opened else None
+
+
+def uses_relative_path(command: str) -> bool:
+    """Return True if the command seems to name a file in the directory where it starts."""
+    previous = ";"
+    for match in re.finditer(_WORD, command.partition("\n")[0].removeprefix("{ ")):
+        word = match[0].strip("\"'")
+        is_program = previous[0] in ";&|("
+        if match[0].startswith("#"):
+            break
+        if previous in ("cd", "pushd"):
+            return re.match(r"[\w.]", word) is not None
+        if previous in ("<", ">", ">>"):
+            pattern = r"[\w.].*"
+        else:
+            pattern = r"[\w.-]+/.*" if is_program else rf"(?:\S+=)?\.\.?(?:/.*)?|{_FILE_NAME}"
+        if re.fullmatch(pattern, word):
+            return True
+        if not (is_program and "=" in word):
+            previous = match[0]
+    return False

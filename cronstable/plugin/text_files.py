@@ -1,0 +1,76 @@
+"""Reads the text files that users write: YAML, crontabs, env files and secrets."""
+
+from __future__ import annotations
+
+import codecs
+import errno
+import re
+from typing import BinaryIO, Final
+
+MAX_CONFIG_BYTES: Final = 64 << 20
+"""Maximum bytes of one YAML file or crontab. Ten thousand realistic jobs take a few MiB."""
+MAX_SMALL_FILE_BYTES: Final = 1 << 20
+"""Maximum bytes of one env file or secret file."""
+
+# The little-endian mark of UTF-32 starts with that of UTF-16, so it comes first.
+_MARKS: Final = {
+    "UTF-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE),
+    "UTF-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE),
+}
+_UNMARKED_UTF16: Final = rb"(?:[^\0]\0){2}|(?:\0[^\0]){2}"
+
+
+def read_text_file(path: str) -> str:
+    """Read a file of at most 1 MiB, such as a secret. It may be UTF-8, or UTF-16 or UTF-32 with a byte order mark.
+
+    This blocks. Raise ``OSError`` if the file is unusable. Its ``strerror`` names the cause, never the content.
+    """
+    text = read_leniently(path)
+    if has_bad_bytes(text):
+        raise OSError(errno.EILSEQ, "it is not UTF-8; save it as UTF-8")
+    return text
+
+
+def read_leniently(path: str, limit: int = MAX_SMALL_FILE_BYTES) -> str:
+    """Open a file and return the result of ``read_stream``."""
+    try:
+        with open(path, "rb") as file:
+            return read_stream(file, limit)
+    except ValueError:
+        raise OSError(errno.EINVAL, "not a usable path") from None
+
+
+def read_stream(file: BinaryIO, limit: int) -> str:
+    """Read and decode at most ``limit`` bytes. Raise ``OSError`` if there are more, as with /dev/zero.
+
+    Bytes that are not UTF-8 become lone surrogates, so that a parser can ignore them in comments.
+    """
+    data = file.read(limit + 1)
+    if len(data) > limit:
+        raise OSError(errno.EFBIG, f"it has more than {limit} bytes")
+    for encoding, marks in _MARKS.items():
+        if data.startswith(marks):
+            try:
+                return data.decode(encoding).lstrip("\ufeff")
+            except UnicodeDecodeError:
+                raise OSError(errno.EILSEQ, f"it is damaged {encoding}; save it as UTF-8") from None
+    if b"\0" in data[:2] and re.match(_UNMARKED_UTF16, data):
+        raise OSError(errno.EILSEQ, "it looks like UTF-16 without a byte order mark; save it as UTF-8")
+    return data.decode("utf-8", "surrogateescape").lstrip("\ufeff")
+
+
+def has_bad_bytes(text: str) -> bool:
+    """Return True if ``text`` came from bytes that are not UTF-8."""
+    return not text.isascii() and re.search("[\udc80-\udcff]", text) is not None
+
+
+def split_lines(text: str) -> list[str]:
+    """Split at the line ends that the file uses.
+
+    In a file with line feeds, other line ends are ordinary characters: a command may pass a carriage return to ``tr``.
+    """
+    end = "\n"
+    if end not in text:
+        end = text[-1] if text.endswith(("\x85", "\u2028", "\u2029")) else "\r"
+    # Joining files with cat leaves byte order marks at the start of lines.
+    return [line.rstrip("\r").lstrip("\ufeff\u200b") for line in text.split(end)]
