@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import http.client
 import json
 import socket
@@ -10,7 +11,7 @@ from collections.abc import Callable, Generator
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
 from msgspec import Struct
@@ -79,6 +80,7 @@ class Node:
     open: Opener = field(repr=False)
     prefix: str = ""
     token: str | None = field(default=None, repr=False)
+    proxy_login: bytes = field(default=b"", repr=False)
 
     def get(self, path: str) -> dict[str, Json]:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
@@ -147,7 +149,10 @@ class Node:
         try:
             _, response = self._send(connection, method, path, body, self._build_headers(accept))
             with closing(response):
-                return response.status, response.read(MAX_RESPONSE_BYTES)
+                content = response.read(MAX_RESPONSE_BYTES + 1)
+            if len(content) > MAX_RESPONSE_BYTES:
+                raise NodeError(f"{self.label}: the response is larger than {MAX_RESPONSE_BYTES >> 20} MiB")
+            return response.status, content
         except (OSError, http.client.HTTPException) as error:
             raise self._explain_failure(error, timeout) from None
         finally:
@@ -165,6 +170,9 @@ class Node:
             raise self._explain_failure(error, connection.timeout) from None
 
     def _build_headers(self, accept: str) -> dict[str, str]:
+        if self.proxy_login:
+            headers = {"Accept": accept, "Authorization": f"Basic {base64.b64encode(self.proxy_login).decode()}"}
+            return headers | ({} if self.token is None else {"X-Cronstable-Token": self.token})
         return {"Accept": accept} | ({} if self.token is None else {"Authorization": f"Bearer {self.token}"})
 
     def _parse_object(self, status: int, body: bytes) -> dict[str, Json]:
@@ -177,6 +185,8 @@ class Node:
         return document
 
     def _describe_bad_response(self, status: int) -> str:
+        if status == http.HTTPStatus.UNAUTHORIZED:
+            return f"{self.label} answers 401; if a proxy needs a password, use https://USER:PASSWORD@HOST"
         return f"{self.label} answers {status} without a JSON object: is this the API of a cronstable 2?"
 
     def _explain_failure(self, error: Exception, timeout: Seconds | None) -> ConnectionLost:
@@ -236,7 +246,8 @@ def create_client(address: str, token: str | None = None) -> Node:
             return http.client.HTTPConnection(host, port, timeout=timeout)
         return http.client.HTTPSConnection(host, port, timeout=timeout, context=ssl.create_default_context())
 
-    return Node(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token)
+    login = unquote_to_bytes(f"{url.username}:{url.password or ''}") if url.username else b""
+    return Node(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)
 
 
 def create_socket_client(path: str, token: str | None = None) -> Node:

@@ -20,7 +20,7 @@ from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable.builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable.builtin.web.endpoints.queries import QueryEndpoints
-from cronstable.builtin.web.server.auth import AccessControl, is_cross_site
+from cronstable.builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.server.connection import Connection
 from cronstable.builtin.web.server.connection_limit import compute_max_connections
@@ -132,7 +132,11 @@ class Api:
         """Return the response for an exception. Unexpected exceptions are logged and hidden from the client."""
         match error:
             case ApiError():
-                return respond_error(error.status, error.reason)
+                response = respond_error(error.status, error.reason)
+                if error.status == 401 and is_dashboard_behind_proxy(request):
+                    # After a 401, the browser would forget the proxy's password and ask for it again.
+                    response.set_status(403)
+                return response
             case web.HTTPMethodNotAllowed():
                 allowed = ", ".join(sorted(error.allowed_methods))
                 response = respond_error(405, f"{request.method} is not allowed here; allowed: {allowed}")

@@ -8,11 +8,15 @@ import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from aiohttp import web
+
 from cronstable.api import Clock
 from cronstable.builtin.web.server.responses import fail
 from cronstable.builtin.web.server.throttled_warning import ThrottledWarning
 from cronstable.builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW, Token, normalize_origin
 
+TOKEN_HEADER = "X-Cronstable-Token"
+"""Carries the token where a proxy uses ``Authorization`` for its own password."""
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Read-only HTTP methods. They need the ``view`` scope and are allowed from any origin."""
 
@@ -36,21 +40,19 @@ class AccessControl:
         self._tokens = tuple((hashlib.sha256(token.secret).digest(), token) for token in tokens)
         self._warning = ThrottledWarning(clock, log)
 
-    def identify(self, authorization: str | None, peer: str) -> Caller | None:
-        """Return the caller for an ``Authorization`` header, or None if a required token is missing or wrong."""
+    def identify(self, secret: str | None, peer: str) -> Caller | None:
+        """Return the caller who sent the token ``secret``, or None if a required token is missing or wrong."""
         if not self._tokens:
             return Caller(ANONYMOUS, ALL_SCOPES)
-        if authorization is None:
+        if secret is None:
             return Caller(ANONYMOUS, self._anonymous) if self._anonymous else None
-        scheme, _, credentials = authorization.strip().partition(" ")
-        if scheme.lower() == "bearer":
-            given = hashlib.sha256(credentials.strip().encode("utf-8", "surrogateescape")).digest()
-            match = None
-            for digest, token in self._tokens:  # no early exit: timing must not reveal which token matched
-                if hmac.compare_digest(digest, given):
-                    match = token
-            if match is not None:
-                return Caller(match.label, match.scopes, authenticated=True, secret=match.secret)
+        given = hashlib.sha256(secret.strip().encode("utf-8", "surrogateescape")).digest()
+        match = None
+        for digest, token in self._tokens:  # no early exit: timing must not reveal which token matched
+            if hmac.compare_digest(digest, given):
+                match = token
+        if match is not None:
+            return Caller(match.label, match.scopes, authenticated=True, secret=match.secret)
         self._warning.log(f"web: refused a request from {peer} with a wrong token")
         return None
 
@@ -63,6 +65,22 @@ class AccessControl:
             fail(401, "a valid token is needed")
         if scope not in caller.scopes:
             fail(403, f"token {caller.label!r} lacks the scope {scope!r} that this needs")
+
+
+def find_token(request: web.Request) -> str | None:
+    """Return the token that a request carries. An ``Authorization`` scheme other than Bearer belongs to a proxy."""
+    if token := request.headers.get(TOKEN_HEADER):
+        return token
+    scheme, _, credentials = request.headers.get("Authorization", "").strip().partition(" ")
+    if scheme.lower() == "bearer":
+        return credentials
+    # Calendar programs cannot send headers.
+    return request.query.get("token") if request.path.endswith(".ics") else None
+
+
+def is_dashboard_behind_proxy(request: web.Request) -> bool:
+    """Return True for a request of the dashboard to which the browser has added a proxy's credentials."""
+    return request.headers.get("X-Requested-With") == "cronstable" and "Authorization" in request.headers
 
 
 def is_cross_site(method: str, origin: str | None, host: str | None, allowed: frozenset[str]) -> bool:

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, Json, NoSuchJob, Refused
 from cronstable.builtin.web.documents.as_json import dumps
-from cronstable.builtin.web.server.auth import AccessControl, Caller
+from cronstable.builtin.web.server.auth import AccessControl, Caller, find_token
 from cronstable.builtin.web.server.responses import CachedBody, accepts_gzip, fail, respond_encoded
 from cronstable.builtin.web.settings import WebSettings
 
@@ -53,11 +53,7 @@ class ApiContext:
 
     def identify_caller(self, request: web.Request) -> Caller:
         """Return the sender of the request, or fail with 401."""
-        authorization = request.headers.get("Authorization")
-        if authorization is None and request.path.endswith(".ics") and "token" in request.query:
-            # Calendar programs cannot send an Authorization header.
-            authorization = f"Bearer {request.query['token']}"
-        caller = self.guard.identify(authorization, request.remote or "a unix socket")
+        caller = self.guard.identify(find_token(request), request.remote or "a unix socket")
         if caller is None:
             fail(401, "a valid token is needed")
         return caller

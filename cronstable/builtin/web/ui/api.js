@@ -14,7 +14,8 @@ export class ApiError extends Error {
 }
 
 export class Api extends EventTarget {
-  #base = new URL(".", document.baseURI);
+  // fetch refuses a URL with a password, and the address of the page may have one.
+  #base = Object.assign(new URL(".", document.baseURI), { username: "", password: "" });
   #cache = new Map();
 
   /** The bearer token. It is stored for this tab only and sent to this node only. */
@@ -85,7 +86,8 @@ export class Api extends EventTarget {
 
   async #request(method, path, headers, body = null, signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)) {
     const token = this.token;
-    const allHeaders = { Accept: "application/json", ...headers, ...(token ? { Authorization: `Bearer ${token}` } : {}) };
+    // Authorization is left to the browser, which may need it for the password of a proxy.
+    const allHeaders = { Accept: "application/json", "X-Requested-With": "cronstable", ...headers, ...(token ? { "X-Cronstable-Token": token } : {}) };
     let response;
     try {
       response = await fetch(new URL(path, this.#base), { method, headers: allHeaders, body, signal, cache: "no-store", credentials: "same-origin" });
@@ -94,8 +96,10 @@ export class Api extends EventTarget {
     }
     if (response.ok || response.status === 304) return response;
     const problem = await response.json().catch(() => ({}));
-    if (response.status === 401) this.dispatchEvent(new Event("unauthorized"));
-    throw new ApiError(response.status, typeof problem.error === "string" ? problem.error : `status ${response.status}`);
+    // Behind a proxy with a password, the node asks for a token with 403.
+    const status = response.headers.get("WWW-Authenticate")?.startsWith("Bearer") ? 401 : response.status;
+    if (status === 401) this.dispatchEvent(new Event("unauthorized"));
+    throw new ApiError(status, typeof problem.error === "string" ? problem.error : `status ${response.status}`);
   }
 }
 

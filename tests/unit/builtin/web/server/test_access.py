@@ -146,13 +146,13 @@ async def test_wrong_tokens_are_logged_rarely_and_never_quoted(host: Any, caplog
     caplog.set_level(logging.DEBUG)
     guard = AccessControl([Token("t", ALL_SCOPES, b"right")], frozenset(), host.clock, host.log)
     for number in range(10_000):
-        assert guard.identify(f"Bearer guess-{number}", "10.0.0.9") is None
+        assert guard.identify(f"guess-{number}", "10.0.0.9") is None
     host.clock.advance(61)
-    guard.identify("Bearer guess-last", "10.0.0.9")
+    guard.identify("guess-last", "10.0.0.9")
     assert len(caplog.records) == 2
     assert "guess" not in caplog.text
     assert "9999 more" in caplog.text
-    assert guard.identify("Bearer right", "10.0.0.9") == Caller("t", ALL_SCOPES, authenticated=True)
+    assert guard.identify("right", "10.0.0.9") == Caller("t", ALL_SCOPES, authenticated=True)
 
 
 async def test_configured_headers_are_sent_and_never_replace_the_content_type(serve: Any) -> None:
@@ -293,3 +293,16 @@ async def test_a_malformed_request_logs_no_error(
         reply = await call.raw(request_bytes)
     assert reply.status == 400
     assert [r for r in caplog.records if r.levelno >= logging.WARNING] == []
+
+
+@pytest.mark.parametrize("credentials", ["Basic am9lOnB3", 'Digest username="joe"', "Negotiate YII=", ""])
+async def test_the_credentials_of_a_proxy_count_as_no_token(serve, credentials):
+    proxy = {"Authorization": credentials}
+    async with serve(authToken={"value": "sesame"}, anonymousScopes=["view"]) as call:
+        assert (await call("GET", "/whoami", proxy)).json["scopes"] == ["view"]
+        assert (await call("POST", "/shutdown", proxy)).status == 401
+        assert (await call("GET", "/jobs", proxy | {"X-Cronstable-Token": "wrong"})).status == 401
+        assert (await call("POST", "/shutdown", proxy | {"X-Cronstable-Token": "sesame"})).status == 200
+    async with serve(authToken={"value": "sesame"}) as call:
+        assert (await call("GET", "/jobs", proxy)).status == 401
+        assert (await call("GET", "/calendar.ics?token=sesame", proxy)).status == 200
