@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import urlencode
 
 import click
@@ -117,7 +118,10 @@ def calendar_command(job: str | None, node: Node, days: int, limit: int) -> None
     Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
     """
     where = "/calendar.ics" if job is None else build_job_path(job, "/calendar.ics")
-    click.echo(node.get_bytes(f"{where}?days={days}&limit={limit}", "text/calendar"), nl=False)
+    calendar = node.get_bytes(f"{where}?days={days}&limit={limit}", "text/calendar")
+    click.echo(calendar, nl=False)
+    if notice := re.search(rb"\nX-CRONSTABLE-TRUNCATED:(.*)\r", calendar.replace(b"\r\n ", b"")):
+        click.echo(f"note: {sanitize(notice[1].decode('utf-8', 'replace'))}", err=True)
 
 
 def _warn_if_incomplete(document: dict[str, Json]) -> None:

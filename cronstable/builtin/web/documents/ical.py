@@ -3,43 +3,96 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Sequence
+import heapq
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 from cronstable.api import Job, Outcome, RunRecord, describe
 from cronstable.builtin.web.documents.planning import get_zone_name
 
+MAX_EVENTS: Final = 5_000
 MAX_LINE_BYTES: Final = 75
 MIN_EVENT_SECONDS: Final = 60
 """Minimum length of a calendar event in seconds. Calendar programs do not show shorter events."""
 
 
-def encode_calendar(title: str, events: Iterable[Sequence[str]]) -> bytes:
+def render_calendar(
+    title: str, jobs: Iterable[Job], history: Mapping[str, Sequence[RunRecord]], span: tuple[int, int], limit: int
+) -> bytes:
+    """Return the calendar of ``span``, whose start is exclusive, with at most ``limit`` events per job."""
+    scheduled = [job for job in jobs if job.options.enabled and not job.schedule.reboot]
+    times, notice = _select_times(scheduled, span, limit)
+    events = (
+        event
+        for job, due in zip(scheduled, times, strict=True)
+        if due
+        for event in _build_events(job, history.get(job.name, ()), span[0], due)
+    )
+    return _encode_calendar(title, events, notice)
+
+
+def _select_times(jobs: Sequence[Job], span: tuple[int, int], limit: int) -> tuple[list[list[int]], str]:
+    """Return each job's occurrences, and a notice if some are left out.
+
+    Every job gets its next occurrence, even beyond ``MAX_EVENTS``. The earliest of the others fill the calendar.
+    """
+    times = [list(job.schedule.fires(*span, 1)) for job in jobs]
+    upcoming: list[tuple[int, int]] = []
+    limited: set[int] = set()
+
+    def queue_next(index: int) -> None:
+        for t in jobs[index].schedule.fires(times[index][-1], span[1], 1):
+            if len(times[index]) < limit:
+                heapq.heappush(upcoming, (t, index))
+            else:
+                limited.add(index)
+
+    room = MAX_EVENTS
+    for index, first in enumerate(times):
+        if first:
+            queue_next(index)
+            room -= 1
+    while upcoming and room > 0:
+        t, index = heapq.heappop(upcoming)
+        times[index].append(t)
+        queue_next(index)
+        room -= 1
+    notices = []
+    if upcoming:
+        cut = datetime.fromtimestamp(upcoming[0][0], UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+        notices.append(f"The calendar is full at {MAX_EVENTS} events. Runs from {cut} on are left out.")
+        notices.append("The next run of every job is included.")
+    if limited:
+        notices.append(f"Runs beyond the limit of {limit} per job are left out for {len(limited)} of the jobs.")
+    return times, " ".join(notices)
+
+
+def _encode_calendar(title: str, events: Iterable[Sequence[str]], notice: str) -> bytes:
     """Encode a calendar. Each event is given as its lines between BEGIN and END."""
     lines = ["BEGIN:VCALENDAR", "VERSION:2.0", "PRODID:-//cronstable//calendar//EN", "CALSCALE:GREGORIAN"]
     lines += ["METHOD:PUBLISH", f"X-WR-CALNAME:{escape_text(title)}"]
+    if notice:
+        lines += [f"{name}:{escape_text(notice)}" for name in ("X-WR-CALDESC", "X-CRONSTABLE-TRUNCATED")]
     for event in events:
         lines += ["BEGIN:VEVENT", *event, "END:VEVENT"]
     lines.append("END:VCALENDAR")
     return b"".join(fold_line(line) for line in lines)
 
 
-def build_events(job: Job, history: Sequence[RunRecord], span: tuple[int, int], limit: int) -> Iterator[list[str]]:
-    """Yield up to ``limit`` events for the job's occurrences in ``span``, whose start is exclusive.
+def _build_events(job: Job, history: Sequence[RunRecord], now: int, times: Iterable[int]) -> Iterator[list[str]]:
+    """Yield an event for each of the job's ``times``.
 
     An event lasts as long as the average successful run, so that the calendar shows overlaps.
     """
-    if not job.options.enabled or job.schedule.reboot:
-        return
     durations = [r.duration for r in history if r.outcome is Outcome.SUCCESS and r.duration is not None]
     seconds = max(MIN_EVENT_SECONDS, round(sum(durations) / len(durations)) if durations else 0)
     description = f"{job.schedule.text} ({get_zone_name(job.schedule)}): {describe(job.schedule)}"
-    for t in job.schedule.fires(span[0], span[1], limit):
+    for t in times:
         identity = hashlib.sha256(f"{job.name}\0{t}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
         yield [
             f"UID:{identity}@cronstable",
-            f"DTSTAMP:{_format_time(span[0])}",
+            f"DTSTAMP:{_format_time(now)}",
             f"DTSTART:{_format_time(t)}",
             f"DURATION:PT{seconds}S",
             f"SUMMARY:{escape_text(job.name)}",

@@ -19,7 +19,6 @@ from cronstable.builtin.web.server.routes import CALENDAR, Query, get
 
 MAX_TEXT_LENGTH: Final = 500
 """Maximum number of characters in a schedule expression or a time zone name."""
-MAX_CALENDAR_EVENTS: Final = 5_000
 _MAX_COUNT: Final = 1000
 _MAX_SUGGESTIONS: Final = 60
 _MAX_DAYS: Final = 366
@@ -50,7 +49,7 @@ _SUGGEST = (
 _WHY = (replace(_JOB, required=True), Query("at", "A time with an offset", {"type": "string"}, required=True))
 _ICS = (
     Query("days", "Number of days ahead (default: 7)", _allow_up_to(_MAX_DAYS)),
-    Query("limit", "Maximum number of events per job (default: 100)", _allow_up_to(MAX_CALENDAR_EVENTS)),
+    Query("limit", "Maximum number of events per job (default: 100)", _allow_up_to(ical.MAX_EVENTS)),
     Query("token", "A bearer token, for programs that cannot send headers", {"type": "string"}),
 )
 
@@ -111,16 +110,9 @@ class ScheduleEndpoints:
     async def _respond_calendar(self, request: web.Request, title: str, jobs: Iterable[Job]) -> web.Response:
         now, history = int(self._context.wall), self._context.host.snapshot().history
         span = (now, now + planning.DAY * (parse_number(request, "days", 1, _MAX_DAYS) or 7))
-        limit = parse_number(request, "limit", 1, MAX_CALENDAR_EVENTS) or 100
-
-        def render() -> bytes:
-            events: list[list[str]] = []
-            for job in jobs:
-                left = min(limit, MAX_CALENDAR_EVENTS - len(events))
-                events += ical.build_events(job, history.get(job.name, ()), span, left) if left else ()
-            return ical.encode_calendar(title, events)
-
-        return web.Response(body=await self._context.render_in_thread(render), content_type=CALENDAR, charset="utf-8")
+        limit = parse_number(request, "limit", 1, ical.MAX_EVENTS) or 100
+        body = await self._context.render_in_thread(lambda: ical.render_calendar(title, jobs, history, span, limit))
+        return web.Response(body=body, content_type=CALENDAR, charset="utf-8")
 
     def _list_jobs(self) -> tuple[Job, ...]:
         return tuple(self._context.host.snapshot().jobs.values())

@@ -18,6 +18,7 @@ from cronstable.builtin.web.server.responses import (
     accepts,
     fail,
     has_etag,
+    mark_truncated,
     parse_flag,
     parse_limit,
     respond_encoded,
@@ -30,6 +31,7 @@ from cronstable.builtin.web.settings import ALL_SCOPES
 
 DEFAULT_LIMIT: Final = 100
 MAX_RUNS: Final = 10_000
+MAX_PEER_DECISIONS: Final = 500
 MAX_STORED_NAMES: Final = 10_000
 MAX_PREFIX_LENGTH: Final = 512
 
@@ -81,10 +83,12 @@ class QueryEndpoints:
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT,))
     async def _get_runs(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
-        runs = (await self._host.runs(job.name, min(parse_limit(request) or DEFAULT_LIMIT, MAX_RUNS)))[::-1]
-        return await self._context.respond_from_thread(
-            lambda: as_json.describe_runs(job.name, runs, snapshot.node_name)
+        limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_RUNS)
+        runs = await self._host.runs(job.name, limit + 1)
+        response = await self._context.respond_from_thread(
+            lambda: as_json.describe_runs(job.name, runs[:limit][::-1], snapshot.node_name)
         )
+        return mark_truncated(response, len(runs) > limit)
 
     @get(
         "/jobs/{name}/decisions", "Explain why a job ran or was skipped", "Decisions", 400, 404, query=(_LIMIT, _FLEET)
@@ -93,27 +97,33 @@ class QueryEndpoints:
         snapshot, job = self._context.find_job(request)
         limit, all_nodes = parse_limit(request) or DEFAULT_LIMIT, parse_flag(request, "fleet")
         others = await fleet_decisions.ask_peers(snapshot.fleet, job.name, limit) if all_nodes else ()
-        records = self._host.decisions(job.name, limit)
+        found = self._host.decisions(job.name, limit + 1)
+        records = found[:limit]
+        truncated = len(found) > limit or any(len(peer.decisions) >= min(limit, MAX_PEER_DECISIONS) for peer in others)
 
         def render() -> bytes:
             if all_nodes:
                 return fleet_decisions.encode(job.name, snapshot.node_name, records, snapshot.fleet, others)
             return as_json.encode_decisions(job.name, records)
 
-        return respond_encoded(await self._context.render_in_thread(render))
+        return mark_truncated(respond_encoded(await self._context.render_in_thread(render)), truncated)
 
     @get("/jobs/{name}/resources", "Get the CPU and memory use of a job's runs", "Resources", 400, 404, query=(_LIMIT,))
     async def _get_resources(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         history = [record for record in snapshot.history.get(job.name, ()) if record.resources is not None]
         recent = history[-limit:] if (limit := parse_limit(request)) else history
-        return await self._context.respond_from_thread(lambda: describe_resources(snapshot, job, recent))
+        response = await self._context.respond_from_thread(lambda: describe_resources(snapshot, job, recent))
+        return mark_truncated(response, len(recent) < len(history))
 
     @get("/jobs/{name}/trends", "Get a job's run statistics for recent time windows", "Trends", 404)
     async def _get_trends(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
-        records, wall = await self._host.runs(job.name, MAX_RUNS), self._context.wall
-        return await self._context.respond_from_thread(lambda: describe_trends(job.name, snapshot, records, wall))
+        records, wall = await self._host.runs(job.name, MAX_RUNS + 1), self._context.wall
+        response = await self._context.respond_from_thread(
+            lambda: describe_trends(job.name, snapshot, records[:MAX_RUNS], wall)
+        )
+        return mark_truncated(response, len(records) > MAX_RUNS)
 
     @get("/node", "Get this node's CPU and memory use", "Node")
     async def _get_node(self, request: web.Request) -> web.Response:
@@ -145,7 +155,8 @@ class QueryEndpoints:
             fail(404, "there is no state section in the configuration")
         if (names := await self._host.stored(kind, prefix)) is None:
             fail(504, "the state store does not answer")
-        return respond_json({kind: [*names[:MAX_STORED_NAMES]], "total": len(names)})
+        response = respond_json({kind: [*names[:MAX_STORED_NAMES]], "total": len(names)})
+        return mark_truncated(response, len(names) > MAX_STORED_NAMES)
 
     @get("/activity", "List the recent runs of all jobs", "Activity", 304, 400, query=(_LIMIT,))
     async def _get_activity(self, request: web.Request) -> web.Response:

@@ -39,6 +39,13 @@ def respond_json(value: Json) -> web.Response:
     return web.Response(body=as_json.dumps(value), content_type="application/json")
 
 
+def mark_truncated(response: web.Response, truncated: bool) -> web.Response:
+    """Add ``"truncated": true`` to the JSON object in ``response`` if a limit left entries out."""
+    if truncated and isinstance(response.body, bytes):
+        response.body = response.body.removesuffix(b"}") + b',"truncated":true}'
+    return response
+
+
 def respond_encoded(body: bytes) -> web.Response:
     """Return a 200 response with already encoded JSON."""
     return web.Response(body=body, content_type="application/json")

@@ -106,7 +106,7 @@ export class PlanningView {
     setChildren(this.room, [["Once an hour", hourly], ["Once a day", daily]].map(([text, { suggestions, timezone }]) => h("p", {}, `${text}: `, suggestions.map(({ schedule, load }, index) => [index ? ", " : "", h("code", {}, schedule), h("span", { class: "dim" }, ` (${load ? `${load} ${load === 1 ? "start" : "starts"}` : "free"})`)]), h("span", { class: "dim" }, ` in ${timezone}`))));
     const { days, often } = groupByDay(events, MAX_EVENTS_PER_JOB);
     setChildren(this.week, days.map(([day, jobs]) => this.#renderDay(day, jobs)));
-    setChildren(this.often, often.length ? `Too frequent to show: ${often.slice(0, MAX_JOBS_PER_DAY).join(", ")}${often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : ""}.` : null, events.length >= MAX_EVENTS ? ` Only the first ${MAX_EVENTS} runs are included.` : null);
+    setChildren(this.often, often.length ? `Too frequent to show: ${often.slice(0, MAX_JOBS_PER_DAY).join(", ")}${often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : ""}.` : null, events.length >= MAX_EVENTS ? ` The calendar is full at ${MAX_EVENTS} runs. Later ones are left out, except each job's next run.` : null);
   }
 
   #renderDay(day, jobs) {
