@@ -7,6 +7,9 @@ from cronstable.model.clock import Clock as Clock
 from cronstable.model.clock import EpochSeconds as EpochSeconds
 from cronstable.model.clock import Instant as Instant
 from cronstable.model.clock import Seconds as Seconds
+from cronstable.model.cluster_runs import Coverage as Coverage
+from cronstable.model.cluster_runs import JobRuns as JobRuns
+from cronstable.model.cluster_runs import Member as Member
 from cronstable.model.cluster_view import ClusterView as ClusterView
 from cronstable.model.cluster_view import LeaseView as LeaseView
 from cronstable.model.cluster_view import PeerStatus as PeerStatus
@@ -77,6 +80,10 @@ from cronstable.model.runs import ResourceSample as ResourceSample
 from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger
+from cronstable.model.runs import merge_rows as merge_rows
+from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns
+from cronstable.plugin.contract.cluster_runs import OutputPage as OutputPage
+from cronstable.plugin.contract.cluster_runs import PeerExchange as PeerExchange
 from cronstable.plugin.contract.commands import Actor as Actor
 from cronstable.plugin.contract.commands import CancelRun as CancelRun
 from cronstable.plugin.contract.commands import Command as Command

@@ -15,8 +15,10 @@ from cronstable.daemon.host import DaemonAccess, DaemonHost
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
+from cronstable.fleet.sharing import RunSharing
 from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
 from cronstable.monitoring.check_ins import CheckIns
 from cronstable.monitoring.lateness import LatenessWatch
 from cronstable.monitoring.metrics import MetricsCollector
@@ -134,9 +136,24 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     )
     statsd, check_ins = Statsd(tasks=tasks, host=host), CheckIns(tasks=tasks, host=host)
 
+    sharing = RunSharing(
+        tasks=tasks,
+        host=host,
+        state=state,
+        launcher=launcher,
+        config=lambda: daemon.config,
+        jobs=jobs,
+        exchange=lambda: next((report.exchange for report in host.fleet.values()), None),
+        hostname=hostname,
+    )
+
+    def on_restored(job: str, rows: Sequence[RunRecord]) -> None:
+        lateness.restore(job, rows)
+        sharing.restore(job, rows)
+
     # Durable state.
     history: RunHistory = RunHistory(
-        state=state, launcher=launcher, clock=clock, jobs=jobs, log=log, on_restored=lateness.restore
+        state=state, launcher=launcher, clock=clock, jobs=jobs, log=log, on_restored=on_restored
     )
     in_flight = InFlight(
         tasks=tasks,
@@ -205,7 +222,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     # The launcher notifies these in order: first those that decide what runs, then those that report and store.
     observers: Sequence[RunObserver] = [
         *(claims, guard, retries, missed),
-        *(lateness, statsd, check_ins, resources, history, archive, in_flight),
+        *(lateness, statsd, check_ins, resources, history, archive, in_flight, sharing),
     ]
     components = Components(
         bus=bus,
@@ -220,6 +237,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         retries=retries,
         in_flight=in_flight,
         slots=slots,
+        sharing=sharing,
         reports=reports,
         lateness=lateness,
         metrics=metrics,
@@ -229,11 +247,14 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         service_tasks=tasks,
         run_tasks=run_tasks,
         service_loops=[
-            part.run for part in (in_flight, history, pauses, counters, manifests, collector, reports, state, metrics)
+            part.run
+            for part in (in_flight, history, pauses, counters, manifests, collector, reports, state, metrics, sharing)
         ],
         scheduling_loops=[claims.run, reboot.run, retries.run, scan.run, lateness.run, missed.run],
         restore_steps=[pauses.wait_restored, history.wait_restored, in_flight.wait_restored],
-        flush_steps=[part.finish for part in (statsd, check_ins, reports, background, archive, counters, state)],
+        flush_steps=[
+            part.finish for part in (statsd, check_ins, reports, background, archive, counters, sharing, state)
+        ],
         on_leadership_change=[claims.wake, guard.wake, reboot.wake, scan.wake],
     )
     daemon: Daemon = Daemon(config, deps, components)

@@ -15,6 +15,7 @@ from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import MakeService, Services
 from cronstable.election.manager import ClusterManager, MakeElection
+from cronstable.fleet.sharing import RunSharing
 from cronstable.model.clock import Seconds
 from cronstable.monitoring.lateness import LatenessWatch
 from cronstable.monitoring.metrics import MetricsCollector
@@ -87,6 +88,7 @@ class Components(Struct, frozen=True, kw_only=True):
     retries: Retries
     in_flight: InFlight
     slots: Slots
+    sharing: RunSharing
     reports: Reports
     lateness: LatenessWatch
     metrics: MetricsCollector

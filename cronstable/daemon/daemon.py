@@ -285,5 +285,6 @@ class Daemon:
             state=self.parts.state.status(),
             slots=self.parts.slots.view(),
             tally=self.parts.metrics.view(),
+            cluster_runs=self.parts.sharing,
             certificates=self.parts.host.expiries,
         )

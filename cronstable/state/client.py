@@ -226,6 +226,15 @@ class StateClient:
             found = error.readable
         return [data for record in found if (data := await self._decode_record(stream, record)) is not None]
 
+    async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
+        """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
+        try:
+            found = await self._call("read", lambda store: store.read(stream, limit=limit, after=after))
+        except _NoAnswer as error:
+            if not (found := error.readable):
+                return None
+        return [(record.name, decode(record.data)) for record in found]
+
     async def _decode_record(self, stream: str, record: StoredRecord) -> Mapping[str, Json] | None:
         data = decode(record.data)
         if data is None:

@@ -18,6 +18,7 @@ from cronstable.model.job import Job, Json
 from cronstable.model.last_run import LastRun
 from cronstable.model.metrics import Metrics
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
+from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
 
@@ -103,6 +104,7 @@ class HostSnapshot:
     ``tally``: this node's metrics since the daemon started.
     ``certificates``: the expiry (Unix time) of each registered certificate, by use and file.
     ``slots``: cluster-wide concurrency slots (``concurrencyScope: cluster``), by job.
+    ``cluster_runs``: access to the runs of all nodes. Unlike the other fields, it keeps changing.
     """
 
     version: str
@@ -135,6 +137,7 @@ class HostSnapshot:
     slots: Mapping[str, SlotView] = field(default_factory=lambda: MappingProxyType({}))
     last_runs: Mapping[str, LastRun] = field(default_factory=lambda: MappingProxyType({}))
     days: Mapping[str, Day] = field(default_factory=lambda: MappingProxyType({}))
+    cluster_runs: ClusterRuns | None = None
 
 
 class Host(Protocol):
@@ -234,12 +237,14 @@ class FleetReport:
 
     ``nodes``: empty to withdraw the report. ``interval``: seconds between two polls of a node.
     ``decisions``: fetches the decisions of the other nodes, or None if ``source`` cannot.
+    ``exchange``: carries runs and their output between nodes, or None if ``source`` cannot.
     """
 
     source: str
     nodes: tuple[Mapping[str, Json], ...]
     interval: Seconds | None = None
     decisions: AskDecisions | None = None
+    exchange: PeerExchange | None = None
 
 
 class Service(Protocol):

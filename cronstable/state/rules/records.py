@@ -34,6 +34,7 @@ class WriteKind(StrEnum):
     PAUSE = "pause"
     SLOT = "slot"
     LOG = "log"
+    FLEET = "fleet"
 
 
 RECORDS_KEPT: Final[Mapping[WriteKind, int]] = {
@@ -45,6 +46,7 @@ RECORDS_KEPT: Final[Mapping[WriteKind, int]] = {
     WriteKind.MANIFEST: 32,
     WriteKind.PAUSE: 64,
     WriteKind.SLOT: 8,
+    WriteKind.FLEET: 256,
 }
 """The number of records kept per stream, by kind. For runs and archived output, ``maxRunsPerJob`` applies."""
 

@@ -1,0 +1,94 @@
+"""This node's copy of the cluster's runs and members. It builds and applies updates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from cronstable.fleet.rules.messages import Cursor, Sender, Update, take_page
+from cronstable.fleet.rules.table import RETIRED_AFTER, RunTable
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.cluster_runs import Member
+from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.state.rules.records import decode_run
+
+
+class Replica:
+    """Holds the run ``table`` and the other ``members`` by name."""
+
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        node: Callable[[], str],
+        sender: Callable[[], Sender],
+        live: Callable[[], Mapping[str, Sequence[LiveRun]]],
+    ) -> None:
+        self.table = RunTable()
+        self.members: dict[str, Member] = {}
+        self.node = node
+        self.sender = sender
+        self.live = live
+        self._clock = clock
+        self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
+        self._own_name = ""
+
+    def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
+        """Add history rows without their output. A row that names no node is this node's."""
+        by_node: dict[str, list[RunRecord]] = {}
+        for row in rows:
+            node = row.node or self.node()
+            is_bare = row.node is not None and row.stdout is None and row.stderr is None
+            by_node.setdefault(node, []).append(row if is_bare else replace(row, node=node, stdout=None, stderr=None))
+        for node, found in by_node.items():
+            self.table.add(job, node, found, self._clock.now().wall, share=share)
+
+    def copy_own_running(self) -> None:
+        """Copy this node's active runs into the table."""
+        if self._own_name != self.node():
+            self.table.set_running(self._own_name, {})
+            self._own_name = self.node()
+        self.table.set_running(self._own_name, self.live())
+
+    def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str], bool]) -> Update:
+        """Return the next update for the reader at ``cursor``, with the runs of the nodes that it wants."""
+        sender = self.sender()
+        start = cursor if cursor.instance == sender.instance else Cursor()
+        changes, more = take_page(self.table.iter_changes(start, is_wanted))
+        running, _ = take_page(run for runs in self.live().values() for run in runs)
+        upto = changes[-1].version if more else self.table.version
+        return Update(sender, self._clock.now().wall, valid_for, upto, running, changes, more)
+
+    def apply(self, update: Update, age: Seconds, *, share: bool) -> None:
+        """Merge an update that was written ``age`` seconds ago. With ``share``, its rows are passed on."""
+        now, sender = self._clock.now(), update.sender
+        for change in update.changes:
+            decoded = (decode_run(change.job, {**row, "node": change.node}) for row in change.rows)
+            rows = [row for row in decoded if row is not None]
+            self.table.add(change.job, change.node, rows, now.wall, share=share, failures=change.failures)
+        if sender.name == self.node():
+            return
+        self.members[sender.name] = Member(
+            sender.name, "stopped" if update.stopped else "up", sender.address, sender.version, now.wall - age
+        )
+        self._deadlines[sender.name] = now.boot - age + update.valid_for
+        running: dict[str, list[LiveRun]] = {}
+        for run in () if update.stopped else update.running:
+            running.setdefault(run.key.job, []).append(run)
+        self.table.set_running(sender.name, running)
+
+    def mark_silent(self, node: str) -> None:
+        """Record that ``node`` is out of contact. Its runs no longer count as active."""
+        member = self.members.get(node)
+        if member is not None and member.status == "up":
+            self.members[node] = replace(member, status="silent")
+            self.table.set_running(node, {})
+
+    def expire_members(self) -> None:
+        """Mark the members whose update is overdue as silent, and forget those that left long ago."""
+        now = self._clock.now().boot
+        for node, deadline in tuple(self._deadlines.items()):
+            if now > deadline:
+                self.mark_silent(node)
+            if now > deadline + RETIRED_AFTER:
+                del self.members[node], self._deadlines[node]

@@ -1,0 +1,1 @@
+"""Pure rules for merging and encoding the runs of several nodes."""

@@ -1,0 +1,118 @@
+"""The messages in which nodes share their runs. The store and the peer exchange carry the same ``Update``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Any, Final, TypeAlias, TypeVar
+
+from msgspec import Struct, ValidationError, convert, to_builtins
+
+from cronstable.model.clock import Seconds
+from cronstable.model.runs import LiveRun
+
+PAGE_BYTES: Final = 96 * 1024
+"""The size limit of each list in a message. An update has two lists, and a peer accepts 256 KiB."""
+
+T = TypeVar("T")
+
+
+class Change(Struct, frozen=True):
+    """New runs of ``job`` on ``node``. ``rows`` have the format of the stored history."""
+
+    job: str
+    node: str
+    version: int
+    rows: list[dict[str, Any]]
+    failures: tuple[float, ...] = ()
+
+
+class Sender(Struct, frozen=True):
+    """The node that wrote an update. ``instance`` changes when it restarts."""
+
+    name: str
+    instance: str
+    version: str
+    address: str | None = None
+
+
+class Update(Struct, frozen=True, rename="camel"):
+    """A node's active runs at wall time ``at``, and the changes of its table up to version ``upto``.
+
+    The node counts as silent after ``valid_for`` seconds without another update. ``more``: further changes are waiting.
+    """
+
+    sender: Sender
+    at: float
+    valid_for: Seconds
+    upto: int = 0
+    running: tuple[LiveRun, ...] = ()
+    changes: tuple[Change, ...] = ()
+    more: bool = False
+    stopped: bool = False
+
+
+class Cursor(Struct, frozen=True):
+    """A reader's position in the table of ``instance``.
+
+    The reader has every row up to version ``complete``. While it reads a series of pages, ``page`` runs ahead.
+    """
+
+    instance: str = ""
+    complete: int = 0
+    page: int = 0
+
+    def advance(self, update: Update) -> Cursor:
+        """Return the position after ``update``."""
+        complete = self.complete if update.sender.instance == self.instance else 0
+        return Cursor(update.sender.instance, complete if update.more else update.upto, update.upto)
+
+
+class AskRuns(Struct, frozen=True, tag="runs"):
+    """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly."""
+
+    cursor: Cursor
+    without: tuple[str, ...] = ()
+
+
+class AskOutput(Struct, frozen=True, tag="output"):
+    """A request for the page of a run's output that follows line ``after``."""
+
+    job: str
+    run: str
+    after: int = 0
+    saved: bool = False
+
+
+class Changed(Struct, frozen=True, tag="changed"):
+    """A notice that ``node`` has new runs to fetch."""
+
+    node: str
+
+
+Request: TypeAlias = AskRuns | AskOutput | Changed
+
+
+def encode(message: object) -> bytes:
+    """Serialise a message. msgspec's own JSON would reject the lone surrogates of undecodable output."""
+    return json.dumps(to_builtins(message), separators=(",", ":")).encode("ascii")
+
+
+def decode(raw: bytes, kind: Any) -> Any:
+    """Parse a message of type ``kind``. Raise ``ValueError`` if it is malformed."""
+    try:
+        return convert(json.loads(raw, parse_constant=int), kind)  # int() rejects NaN and Infinity.
+    except (ValidationError, ValueError, RecursionError, OverflowError) as error:
+        raise ValueError("the message is malformed") from error
+
+
+def take_page(items: Iterable[T]) -> tuple[tuple[T, ...], bool]:
+    """Return the first items that fit ``PAGE_BYTES``, but at least one, and whether any are left."""
+    page: list[T] = []
+    size = 0
+    for item in items:
+        size += len(encode(item))
+        if page and size > PAGE_BYTES:
+            return tuple(page), True
+        page.append(item)
+    return tuple(page), False

@@ -1,0 +1,123 @@
+"""The table of recent and active runs by job and node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from itertools import chain, takewhile
+from typing import Final
+
+from cronstable.fleet.rules.merging import NodeRuns, add_rows, combine, combine_per_node, select_node
+from cronstable.fleet.rules.messages import Change, Cursor
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.state.rules.records import encode_run
+
+RETIRED_AFTER: Final[Seconds] = 86_400.0
+"""How long a node that has left stays a member, and how long its failure counts for a job that runs on every node."""
+_NO_RUNS: Final = JobRuns()
+
+
+class RunTable:
+    """Holds the runs of all nodes. Each change gets the next ``version``, so readers can ask for what is new."""
+
+    def __init__(self) -> None:
+        self.version = 0
+        self._parts: dict[str, dict[str, NodeRuns]] = {}
+        self._running: dict[str, Mapping[str, Sequence[LiveRun]]] = {}  # by node, then job
+        self._changed: dict[tuple[str, str], int] = {}  # by (job, node), in the order of the versions
+        self._cache: dict[str, tuple[Collection[str] | None, JobRuns]] = {}
+
+    def add(
+        self, job: str, node: str, rows: Sequence[RunRecord], now: float, *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add finished runs and skips. ``iter_changes`` yields them only if ``share`` is set."""
+        before = self._parts.get(job, {}).get(node, NodeRuns())
+        after = add_rows(before, rows, failures, self.version + 1 if share else 0, now)
+        if after.rows and after != before:
+            self._parts.setdefault(job, {})[node] = after
+            self._mark_changed(job, node)
+
+    def set_running(self, node: str, runs: Mapping[str, Sequence[LiveRun]]) -> None:
+        """Replace the active runs of ``node``, given by job."""
+        before = self._running.pop(node, {})
+        if runs:
+            self._running[node] = runs
+        if runs is not before:
+            for job in {*before, *runs}:
+                if before.get(job) != runs.get(job):
+                    self._mark_changed(job, node)
+
+    def _mark_changed(self, job: str, node: str) -> None:
+        self.version += 1
+        self._changed.pop((job, node), None)
+        self._changed[job, node] = self.version
+        self._cache.pop(job, None)
+
+    def get(self, job: str, nodes: Collection[str] | None = None) -> JobRuns:
+        """Return a job's runs, also per node if ``nodes`` is given. The result is reused until they change."""
+        cached = self._cache.get(job)
+        if cached is None or cached[0] != nodes:
+            parts, running = self._parts.get(job, {}), self._find_running(job)
+            if nodes is not None:
+                runs = combine_per_node(parts, running, nodes)
+            else:
+                runs = combine(parts, running) if parts or running else _NO_RUNS
+            cached = self._cache[job] = (nodes, runs)
+        return cached[1]
+
+    def get_on_node(self, job: str, node: str) -> JobRuns:
+        """Return a job's runs on one node."""
+        return select_node(self._parts.get(job, {}), self._find_running(job), node)
+
+    def _find_running(self, job: str) -> Mapping[str, Sequence[LiveRun]]:
+        return {node: runs[job] for node, runs in self._running.items() if job in runs}
+
+    def has_occurrence(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if a node has started or skipped this occurrence or a later one."""
+        finished = (row.key for part in self._parts.get(job, {}).values() for row in reversed(part.rows))
+        active = (run.key for runs in self._find_running(job).values() for run in runs)
+        return any((key.scheduled_at or 0) >= scheduled_at for key in chain(active, finished))
+
+    def has_only_failures(self, job: str) -> bool:
+        """Return True if the job has failures but no known success on some node."""
+        parts = self._parts.get(job, {}).values()
+        return any(part.failures and all(row.outcome is not Outcome.SUCCESS for row in part.rows) for part in parts)
+
+    def list_recent_nodes(self, job: str, now: float) -> set[str]:
+        """Return the nodes that ran or skipped ``job`` within ``RETIRED_AFTER``."""
+        parts = self._parts.get(job, {})
+        return {node for node, part in parts.items() if part.rows[-1].finished_at > now - RETIRED_AFTER}
+
+    def list_changed(self, version: int) -> list[tuple[str, str]]:
+        """Return the (job, node) pairs that changed after ``version``, oldest change first."""
+        return [*takewhile(lambda key: self._changed[key] > version, reversed(self._changed))][::-1]
+
+    def iter_changes(self, cursor: Cursor, is_wanted: Callable[[str], bool]) -> Iterator[Change]:
+        """Yield the shared rows that the reader at ``cursor`` lacks, for the nodes that it wants."""
+        for job, node in self.list_changed(cursor.page):
+            part = self._parts.get(job, {}).get(node)
+            if part is None or not is_wanted(node):
+                continue
+            rows = [row for row, version in zip(part.rows, part.versions, strict=True) if version > cursor.complete]
+            if rows:
+                # A reader that lacks only one row has counted the earlier failures itself.
+                failures = part.failures if len(rows) > 1 else ()
+                encoded = [dict(encode_run(row, node)) for row in rows]
+                yield Change(job, node, self._changed[job, node], encoded, failures)
+
+    def prune(self, jobs: Container[str], members: Container[str], now: float) -> None:
+        """Forget removed jobs, and the runs of former members that no longer affect a job's state."""
+        for job, node in tuple(self._changed):
+            if job not in jobs or (node not in members and not self._is_shown(job, node, now)):
+                del self._changed[job, node]
+                self._cache.pop(job, None)
+                self._parts.get(job, {}).pop(node, None)
+        self._parts = {job: parts for job, parts in self._parts.items() if parts}
+        self._cache = {job: cached for job, cached in self._cache.items() if job in jobs}
+
+    def _is_shown(self, job: str, node: str, now: float) -> bool:
+        part, runs = self._parts.get(job, {}).get(node), self.get(job)
+        if part is None or runs.last_success is None:
+            return part is not None
+        return part.rows[-1].finished_at >= min(now - RETIRED_AFTER, runs.history[0].finished_at, runs.last_success)

@@ -1,0 +1,50 @@
+"""Values that describe the runs and members of a whole cluster. They are for display only."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Literal
+
+from cronstable.model.last_run import LastRun
+from cronstable.model.runs import LiveRun, RunRecord
+
+
+@dataclass(frozen=True, slots=True)
+class JobRuns:
+    """The runs of one job. Each record names its node and has no output.
+
+    ``history``: the latest 20 runs and skips, oldest first. ``running``: (node, run) pairs, oldest first.
+    ``streak``: the failures since the last success, up to 1,000. ``failing_since``: the end of the first of them.
+    ``nodes``: the runs by node, for a job that runs on every node. If a node fails, ``last`` and the streak are its.
+    """
+
+    history: tuple[RunRecord, ...] = ()
+    last: LastRun | None = None
+    running: tuple[tuple[str, LiveRun], ...] = ()
+    streak: int = 0
+    failing_since: float | None = None
+    last_success: float | None = None
+    nodes: Mapping[str, JobRuns] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time."""
+
+    name: str
+    status: Literal["up", "silent", "stopped", "unknown"]
+    address: str | None = None
+    version: str | None = None
+    last_contact: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """How a node learns of other nodes' runs. ``note`` explains why some may be missing, or is None.
+
+    ``source`` is ``local`` for a single daemon, and ``none`` if nothing connects the nodes of a cluster.
+    """
+
+    source: Literal["local", "store", "peers", "none"]
+    note: str | None = None

@@ -1,0 +1,78 @@
+"""Protocols for showing the runs of all nodes, and for carrying them between nodes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from cronstable.model.cluster_runs import Coverage, JobRuns, Member
+from cronstable.model.job import Job
+from cronstable.model.runs import Line
+
+
+@dataclass(frozen=True, slots=True)
+class OutputPage:
+    """Consecutive lines of a run's output. ``done`` is True if no more will follow.
+
+    ``saved``: the lines come from the run's record or the archive, so they are numbered unlike the live lines.
+    ``problem``: the reason why the remaining output is not available, or None.
+    """
+
+    lines: tuple[Line, ...] = ()
+    saved: bool = False
+    done: bool = True
+    problem: str | None = None
+
+
+class ClusterRuns(Protocol):
+    """This node's copy of the runs of all nodes. Use it on the event loop, and never to decide whether a job runs."""
+
+    @property
+    def version(self) -> int:
+        """A number that grows whenever a result of ``get_job`` may have changed."""
+        ...
+
+    async def refresh(self, job: str | None = None) -> None:
+        """Fetch the other nodes' news, and the stored history of ``job``. Wait at most a second for each."""
+        ...
+
+    def get_job(self, job: Job, node: str | None = None) -> JobRuns:
+        """Return a job's runs on all nodes, or on ``node``."""
+        ...
+
+    def get_coverage(self) -> Coverage:
+        """Return the source of the other nodes' runs."""
+        ...
+
+    def list_members(self) -> Sequence[Member]:
+        """Return the known nodes, including this one, sorted by name."""
+        ...
+
+    def list_changed(self, version: int) -> Sequence[tuple[str, str]]:
+        """Return the (job, node) pairs whose runs have changed since ``version``."""
+        ...
+
+    def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
+        """Yield a run's output after line ``after``, from ``node`` or the archive. See ``OutputPage`` for ``saved``."""
+        ...
+
+    async def read_own_output(self, job: str, run_id: str, after: int, *, saved: bool) -> OutputPage:
+        """Return the next page of output that this node has in memory, without waiting for new lines."""
+        ...
+
+    async def answer(self, request: bytes) -> bytes:
+        """Answer a peer's ``PeerExchange.ask``. Raise ``ValueError`` if the request is malformed."""
+        ...
+
+
+class PeerExchange(Protocol):
+    """Carries opaque messages of up to 256 KiB between authenticated nodes."""
+
+    def list_peers(self) -> Sequence[str]:
+        """Return the names of the other nodes that are in contact."""
+        ...
+
+    async def ask(self, node: str, request: bytes) -> bytes:
+        """Return the result of ``ClusterRuns.answer`` on ``node``. Raise ``OSError`` on failure or after a timeout."""
+        ...
