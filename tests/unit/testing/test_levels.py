@@ -94,6 +94,11 @@ def test_level_requires_all_lower_levels(suites: tuple[type[ContractKit], ...], 
     assert certify(module_of(*suites)).level is level
 
 
+def test_an_unreached_level_names_what_it_needs() -> None:
+    certificate = certify(module_of(LeaseStoreContract, ElectionContract), capabilities={Capability.LEASE})
+    assert "level claims needs the capability OCCURRENCE_CLAIMS and the suite ClaimLogContract" in str(certificate)
+
+
 def test_a_capability_without_a_suite_is_refused_by_name() -> None:
     with pytest.raises(NotCertified, match=r"OCCURRENCE_CLAIMS has no proof: there is no test of ClaimLogContract"):
         certify(module_of(LeaseStoreContract, ElectionContract), capabilities={Capability.OCCURRENCE_CLAIMS})
