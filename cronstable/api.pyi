@@ -81,6 +81,10 @@ from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger
 from cronstable.model.runs import merge_rows as merge_rows
+from cronstable.plugin.connection import TlsFiles as TlsFiles
+from cronstable.plugin.connection import build_secret_schema as build_secret_schema
+from cronstable.plugin.connection import build_tls_schema as build_tls_schema
+from cronstable.plugin.connection import redact_url as redact_url
 from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns
 from cronstable.plugin.contract.cluster_runs import OutputPage as OutputPage
 from cronstable.plugin.contract.cluster_runs import PeerExchange as PeerExchange
@@ -121,6 +125,7 @@ from cronstable.plugin.contract.lease_store import Claims as Claims
 from cronstable.plugin.contract.lease_store import HasClaimLog as HasClaimLog
 from cronstable.plugin.contract.lease_store import LeaseStore as LeaseStore
 from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
+from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
 from cronstable.plugin.contract.notifier import Bounded as Bounded
 from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
 from cronstable.plugin.contract.notifier import LeaderChange as LeaderChange
@@ -166,4 +171,5 @@ from cronstable.plugin.errors import NotDelivered as NotDelivered
 from cronstable.plugin.errors import PluginError as PluginError
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.secret import SecretSource as SecretSource
+from cronstable.plugin.tls import TlsLoader as TlsLoader
 from cronstable.plugin.variables import template_variables as template_variables

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from cronstable.model.job import Json
 
-API_VERSION: tuple[int, int] = (2, 0)
+API_VERSION: tuple[int, int] = (2, 1)
 """The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
 
 The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.

@@ -40,7 +40,7 @@ class Threads(Protocol):
         """Run ``call`` in a thread and return its result. Raise ``TimeoutError`` after ``timeout`` seconds.
 
         A call that timed out cannot be stopped and may still take effect. Each ``lane`` is a small pool of threads.
-        While hung calls fill a lane, new calls in it time out without starting.
+        A limited number of hung threads is replaced. Beyond that, new calls in the lane time out without starting.
         """
         ...
 
