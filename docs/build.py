@@ -5,8 +5,11 @@ Run it with ``make docs``. Tests check that the pages are up to date.
 
 from __future__ import annotations
 
+import ast
+import inspect
 import json
 import os
+import pkgutil
 import re
 from collections.abc import Iterator, Mapping
 from math import comb, log10
@@ -26,6 +29,7 @@ UPTIMES = (0.9, 0.99, 0.999)
 """Fractions of the time that a single node is up."""
 HOURS_PER_YEAR = 8760
 FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
+NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.on[A-Za-z]+|notify)\.report")
 
 
@@ -93,7 +97,41 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
+    page = NAMES.sub(_render_names, page)
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
+
+
+def _render_names(match: re.Match[str]) -> str:
+    return match[1] + "".join(_describe_name(f"{match[2]}.{name}") for name in match[3].split()) + match[4]
+
+
+def _describe_name(path: str) -> str:
+    """Return the reference entry of a class or function: its docstring, fields and documented methods."""
+    module, _, name = path.rpartition(".")
+    node = ast.parse(inspect.getsource(pkgutil.resolve_name(f"{module}:{name}"))).body[0]
+    assert isinstance(node, ast.ClassDef | ast.FunctionDef)
+    head, methods = [f"from {module} import {name}"], []
+    if isinstance(node, ast.FunctionDef):
+        head.append(_format_signature(node))
+    for member in node.body[1:] if isinstance(node, ast.ClassDef) else ():
+        if isinstance(member, ast.Expr):
+            head[-1] += f"  # {ast.literal_eval(member.value)}"
+        elif not isinstance(member, ast.FunctionDef | ast.AsyncFunctionDef):
+            head.append(ast.unparse(member))
+        elif member.name == "__init__":
+            head.append(_format_signature(member).replace("__init__", name).removesuffix(" -> None"))
+        elif not member.name.startswith("_") and (text := ast.get_docstring(member)):
+            methods.append(f"**`{_format_signature(member)}`**\n\n{text}")
+    code = "\n".join(f"    {line}" for line in head)
+    return "\n\n".join([f"### {name}", code, ast.get_docstring(node) or "", *methods, ""]).replace("``", "`")
+
+
+def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+    returns = ast.unparse(function.returns) if function.returns else "None"
+    if "property" in map(ast.unparse, function.decorator_list):
+        return f"{function.name}: {returns}"
+    arguments = re.sub(r"^(self|cls)(, )?", "", ast.unparse(function.args))
+    return f"{'async ' * isinstance(function, ast.AsyncFunctionDef)}{function.name}({arguments}) -> {returns}"
 
 
 def _render_code(match: re.Match[str]) -> str:

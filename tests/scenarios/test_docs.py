@@ -81,6 +81,12 @@ def test_the_plugin_guide_shows_the_current_example_code(render: Callable[[str],
     assert text == render(text), "run: make docs"
 
 
+def test_the_plugin_reference_shows_the_current_docstrings(render: Callable[[str], str]) -> None:
+    text = read_page("plugin-reference.md")
+    assert text.count("\n### ") >= 40
+    assert text == render(text), "run: make docs"
+
+
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
     text = read_page("backends/gossip.md")
     assert "<!-- how often a majority is up -->" in text
