@@ -12,7 +12,8 @@ services:
   cronstable-a:
     build:
       context: ../..
-      dockerfile: example/etcd/Dockerfile
+      dockerfile: Dockerfile
+      args: {PLUGINS: etcd}
     command: ["-c", "/etc/cronstable/node-a.yaml"]
     environment: &environment
       CRONSTABLE_ETCD: http://etcd:2379
@@ -28,7 +29,8 @@ services:
   cronstable-b:
     build:
       context: ../..
-      dockerfile: example/etcd/Dockerfile
+      dockerfile: Dockerfile
+      args: {PLUGINS: etcd}
     command: ["-c", "/etc/cronstable/node-b.yaml"]
     environment: *environment
     volumes: *files

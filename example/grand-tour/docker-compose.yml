@@ -3,7 +3,8 @@ services:
   certs:
     build: &build
       context: ../..
-      dockerfile: example/cluster/Dockerfile
+      dockerfile: Dockerfile
+      args: {PLUGINS: gossip}
     # A throw-away CA and a certificate for each node; made once, kept in the volume.
     entrypoint: ["sh", "-c"]
     command: ["test -e /certs/ca.pem || cronstable certs /certs cronstable-a cronstable-b cronstable-c cronstable-d cronstable-e"]

@@ -47,7 +47,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: cronstable
-          image: cronstable:2.0.0         # built from the Dockerfile here, plus your programs
+          image: cronstable:example       # built from the repository's Dockerfile, plus your programs
           args: ["-c", "/etc/cronstable/cronstable.yaml", "--shutdown-grace", "110"]
           env:
             - name: POD_NAME

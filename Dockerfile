@@ -1,0 +1,39 @@
+# The cronstable image. See docs/install/container.md.
+ARG PYTHON_IMAGE=python:3.13-slim
+
+FROM ${PYTHON_IMAGE} AS build
+# Folders of plugins/ without "cronstable-", such as "etcd notify-webhook". "all" takes every one, "" none.
+ARG PLUGINS=all
+# Extras of the host, such as "sentry,otel".
+ARG EXTRAS=
+WORKDIR /usr/src/cronstable
+COPY pyproject.toml README.md ./
+COPY cronstable cronstable
+COPY plugins plugins
+RUN set -eu; \
+    known=$(ls plugins | sed 's/^cronstable-//' | xargs); \
+    if [ "$PLUGINS" = all ]; then PLUGINS=$known; fi; \
+    set -- ".${EXTRAS:+[$EXTRAS]}"; \
+    for name in $(echo "$PLUGINS" | tr , ' '); do \
+      folder="./plugins/cronstable-${name#cronstable-}"; \
+      [ -d "$folder" ] || { echo "PLUGINS: there is no plugin '$name'; choose from: $known" >&2; exit 1; }; \
+      set -- "$@" "$folder"; \
+    done; \
+    python -m venv /opt/cronstable; \
+    /opt/cronstable/bin/pip install --no-cache-dir "$@"
+
+FROM ${PYTHON_IMAGE}
+COPY --from=build /opt/cronstable /opt/cronstable
+# A new volume takes the owner of its mount point. /certs is for gossip certificates.
+RUN groupadd --gid 10001 cronstable \
+ && useradd --uid 10001 --gid 10001 --home-dir /var/lib/cronstable cronstable \
+ && install -d -o 10001 -g 10001 /var/lib/cronstable /certs
+ENV PATH=/opt/cronstable/bin:$PATH
+# The health check and commands such as `cronstable status` use this address.
+ENV CRONSTABLE_URL=http://127.0.0.1:8080
+USER 10001:10001
+WORKDIR /var/lib/cronstable
+EXPOSE 8080
+HEALTHCHECK --interval=30s --timeout=15s --start-period=60s CMD ["cronstable", "health"]
+ENTRYPOINT ["cronstable"]
+CMD ["-c", "/etc/cronstable.d"]
