@@ -1,0 +1,49 @@
+{{- define "cronstable.leaseRules" -}}
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [{{ .leaseName | quote }}]
+  verbs: [get, update, watch]
+# Kubernetes cannot restrict create to a name.
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [create]
+{{- end }}
+
+{{- if .Values.rbac.create }}
+{{- $roles := dict }}
+{{- $cluster := include "cronstable.cluster" . | fromYaml }}
+{{- if eq $cluster.backend "kubernetes" }}
+{{- $lease := $cluster.kubernetes }}
+{{- $_ := set $roles "lease" (dict "namespace" $lease.leaseNamespace "rules" (include "cronstable.leaseRules" $lease)) }}
+{{- end }}
+{{- with .Values.rbac.extraRules }}
+{{- $_ := set $roles "extra" (dict "rules" (toYaml .)) }}
+{{- end }}
+{{- range $suffix, $role := $roles }}
+{{- $name := printf "%s-%s" (include "cronstable.name" $) $suffix }}
+{{- $namespace := $role.namespace | default $.Release.Namespace | quote }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  namespace: {{ $namespace }}
+  labels: {{- include "cronstable.labels" $ | nindent 4 }}
+rules: {{- $role.rules | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  namespace: {{ $namespace }}
+  labels: {{- include "cronstable.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "cronstable.serviceAccount" $ | quote }}
+    namespace: {{ $.Release.Namespace | quote }}
+{{- end }}
+{{- end }}

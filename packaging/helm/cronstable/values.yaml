@@ -1,0 +1,93 @@
+replicas: 3
+
+# No image is published. Build one with the repository's Dockerfile and push it to your registry.
+image:
+  repository: cronstable
+  tag: ""  # the default is the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The list `jobs` of a cronstable configuration. Changes are reloaded without a restart.
+jobs: []
+# Names of your own ConfigMaps with more YAML files or crontabs. File names must be unique across them.
+existingConfigMaps: []
+# All other sections of the configuration, such as defaults, state and notify. The chart sets web.listen.
+config:
+  cluster:
+    backend: kubernetes
+
+gossip:
+  # For the gossip backend: a Secret with ca.crt, tls.crt and tls.key.
+  tlsSecret: ""
+
+auth:
+  # Require a token for the API and the dashboard.
+  enabled: true
+  # A Secret with the key `token`, and `view-token` if the ServiceMonitor is enabled. By default both are generated.
+  existingSecret: ""
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+rbac:
+  # Create the Role for the kubernetes backend's Lease, and one for extraRules.
+  create: true
+  # Further permissions in the release's namespace, for jobs that use the Kubernetes API.
+  extraRules: []
+
+service:
+  type: ClusterIP
+  port: 8080
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# Keep replicas on different nodes: preferred, required or none. affinity.podAntiAffinity overrides this.
+antiAffinity: preferred
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+
+# How long a stopping pod waits for its runs. Kubernetes kills it 30 s later.
+shutdownGraceSeconds: 110
+
+startupProbe:
+  httpGet: {path: /healthz, port: http}
+  periodSeconds: 2
+  failureThreshold: 60
+livenessProbe:
+  httpGet: {path: /healthz, port: http}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /readyz, port: http}
+  periodSeconds: 5
+  timeoutSeconds: 5
+
+# These cover the daemon and the jobs that it runs.
+resources:
+  requests: {cpu: 50m, memory: 96Mi}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
