@@ -16,7 +16,7 @@ MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test pytest check years endurance test-kubernetes snapshot clean
+.PHONY: help venv lint format typecheck test pytest check years endurance test-kubernetes test-install dist snapshot clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -69,7 +69,7 @@ years: $(READY) ## ten simulated cluster-years under faults, in two processes (a
 	$(BIN)/python -m cronstable simulate -c tests/cases/simulator/year.yaml --years $(YEARS) --backend each --faults all --fault-every 9000 --fault-spell 3 --failing 0.05
 
 endurance: $(READY) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
-	$(MAKE) years
+	$(MAKE) years test-install
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(BIN)/python -m pytest tests/live
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/unit/testing/sim
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
@@ -92,8 +92,14 @@ else
 	$(MAKE) $(KUBERNETES)/bin/kube-apiserver
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
-	$(BIN)/python -m pytest tests/live/test_kubernetes.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_kubernetes.py $(PYTEST_ARGS)
 endif
+
+dist: ## build wheels and source archives into dist/, install them and run a job
+	$(PYTHON) packaging/build_dist.py
+
+test-install: $(READY) ## try every documented way of installing (about ten minutes)
+	CRONSTABLE_INSTALL_TESTS=1 $(BIN)/python -m pytest -o faulthandler_timeout=600 tests/packaging $(PYTEST_ARGS)
 
 snapshot: $(READY) ## update the snapshot of the public API after an intended change
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
@@ -104,7 +110,7 @@ clean: ## remove .venv, build output and caches
 
 # -- the demo ---------------------------------------------------------------------------------------------------------
 
-.PHONY: demo demo-etcd demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs
+.PHONY: demo demo-etcd demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
 NODES ?= 3
 
 demo: $(READY) ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
@@ -127,3 +133,6 @@ demo-kubernetes: $(READY) ## run the demo on a fake Kubernetes API server
 
 docs: $(READY) ## regenerate the tables and code in docs/ from the schemas and examples
 	$(BIN)/python docs/build.py
+
+screenshot: $(READY) ## retake the README's picture of the dashboard (needs chromium)
+	$(BIN)/python docs/screenshot.py

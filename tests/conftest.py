@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+RELEASE = "e49558c"
+"""The commit of release 2.0.0."""
 
 # No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
 settings.register_profile(
@@ -31,3 +37,17 @@ def anyio_backend() -> str:
 def repo() -> Path:
     """The root of the checkout."""
     return Path(__file__).resolve().parent.parent
+
+
+@pytest.fixture(scope="session")
+def released_wheels(repo: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    """The wheels of release 2.0.0 by distribution, built from git history."""
+    tree = tmp_path_factory.mktemp("release")
+    export = ["git", "archive", "--output", tree / "source.tar", RELEASE]
+    if not shutil.which("git") or subprocess.run(export, cwd=repo, capture_output=True, check=False).returncode:
+        pytest.skip(f"the git history lacks the release {RELEASE}: use a full clone, or git fetch --unshallow")
+    subprocess.run(["tar", "-xf", "source.tar"], cwd=tree, check=True)
+    for project in [tree, *tree.glob("plugins/*")]:
+        build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", tree / "dist"]
+        subprocess.run(build, cwd=project, check=True)
+    return {wheel.name.partition("-")[0].replace("_", "-"): wheel for wheel in tree.glob("dist/*.whl")}

@@ -6,12 +6,14 @@ import os
 import subprocess
 import sys
 import zipfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from email.message import Message
 from email.parser import Parser
 from pathlib import Path
 
 import pytest
+
+from tests.packaging.pages import Shell
 
 Wheels = Mapping[str, Path]
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
@@ -91,3 +93,20 @@ def run(environment: Path, tmp_path: Path) -> Run:
         )
 
     return command
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Iterator[Shell]:
+    """The shell of a new user who has Python and an empty home. Only installer settings and caches are shared."""
+    programs = tmp_path / "bin"
+    programs.mkdir()
+    for name in ("python", "python3"):
+        (programs / name).symlink_to(Path(sys.executable).resolve())
+    personal = ("PIPX_", "UV_TOOL_", "XDG_DATA_", "XDG_BIN_", "XDG_STATE_", "KUBE", "HELM_")
+    env = {key: value for key, value in clean_environment().items() if not key.startswith(personal)}
+    env.setdefault("XDG_CONFIG_HOME", str(Path.home() / ".config"))
+    env.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
+    path = [str(programs), *(folder for folder in os.get_exec_path() if not Path(folder, "cronstable").exists())]
+    env |= {"HOME": str(tmp_path), "PATH": os.pathsep.join(path), "UV_PYTHON_DOWNLOADS": "never"}
+    with Shell(tmp_path, env) as session:
+        yield session

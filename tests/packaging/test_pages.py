@@ -1,0 +1,142 @@
+"""Runs the commands of the README and the install pages as a new user would."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from cronstable import __version__
+from tests.packaging.pages import REPO, read_blocks, slow_install
+
+pytestmark = pytest.mark.integration
+
+README, PACKAGES = read_blocks("README.md"), read_blocks("docs/install/packages.md")
+SOURCES = ("From a checkout", "From built packages", "From git")
+
+TESTED = {
+    "README.md": {"Install", "Run", "Use"},
+    "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
+    "systemd.md": {"Install"},
+    "container.md": {"Configure"},  # test_image.py
+    "helm.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
+}
+UNTESTED = {
+    "README.md": {"Test"},  # this suite itself, which includes the demo
+    "systemd.md": {"Start"},  # changes the machine's users and services
+    "container.md": {"Build", "Run"},  # needs a container engine
+}
+
+
+@pytest.mark.parametrize("page", [REPO / "README.md", *sorted(REPO.glob("docs/install/*.md"))], ids=lambda p: p.name)
+def test_every_command_block_is_accounted_for(page):
+    assert set(read_blocks(page)) == TESTED[page.name] | UNTESTED.get(page.name, set())
+    prose = re.sub(r"```.*?```", "", page.read_text(encoding="utf-8"), flags=re.DOTALL)
+    assert "\n\n    " not in prose, "put commands into an sh block, so that the tests find them"
+
+
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory):
+    """A git repository with a copy of the working tree."""
+    path = tmp_path_factory.mktemp("clone") / "cronstable"
+    shutil.copytree(REPO, path, ignore=shutil.ignore_patterns(".*", "__pycache__", "dist"))
+    script = "git init -q && git add . && git -c user.name=test -c user.email=test@localhost commit -qm copy"
+    subprocess.run(script, shell=True, cwd=path, check=True)
+    return path
+
+
+@pytest.fixture(scope="module")
+def download(checkout, tmp_path_factory):
+    """A directory that holds only ``dist``."""
+    subprocess.run(*PACKAGES["Building packages"], shell=True, cwd=checkout, check=True)
+    path = tmp_path_factory.mktemp("download")
+    shutil.move(checkout / "dist", path)
+    return path
+
+
+@pytest.fixture(scope="module")
+def installers(tmp_path_factory):
+    """A directory with pipx and uv."""
+    path = tmp_path_factory.mktemp("installers")
+    subprocess.run([sys.executable, "-m", "venv", path], check=True)
+    subprocess.run([path / "bin" / "pip", "install", "--quiet", "pipx", "uv"], check=True)
+    return path / "bin"
+
+
+def check_failover(shell, ports):
+    """Follow the README from an unrelated folder: start two nodes, kill the leader, and use the survivor."""
+    blocks = [re.sub(r"808([01])", lambda m: str(ports[int(m[1])]), text) for text in README["Run"] + README["Use"]]
+    start, kill, use = blocks
+    shell.run("mkdir ~/elsewhere && cd ~/elsewhere", start)
+    shell.wait_for("tick on a")
+    assert "tick on b" not in shell.output
+    shell.run(kill)
+    shell.wait_for("tick on b")
+    shell.run(use, "wait $B")
+
+
+def check_install_hint(shell, directory):
+    """Check that the command in the error about a missing plugin installs that plugin."""
+    shell.run(f"cd {directory}", "echo 'cluster: {backend: etcd, etcd: {ttl: 15}}' > ~/etcd.yaml")
+    error = shell.run("! cronstable --validate-config -c ~/etcd.yaml")
+    shell.run(re.search(r"install it with: ([^(\n]*)", error)[1], "cronstable --validate-config -c ~/etcd.yaml")
+
+
+def test_the_readme_cluster_survives_a_kill(shell, free_ports):
+    shell.run(f"PATH='{os.path.dirname(sys.executable)}':$PATH")
+    check_failover(shell, free_ports(2))
+
+
+@slow_install
+def test_the_readme_works_with_only_python(shell, checkout, free_ports):
+    shell.run(f"cd {checkout}", *README["Install"])
+    check_failover(shell, free_ports(2))
+
+
+@slow_install
+def test_dist_has_a_wheel_and_a_source_archive_of_every_project(download, projects):
+    stems = [f"{name.replace('-', '_')}-{__version__}" for name in projects]
+    expected = {stem + suffix for stem in stems for suffix in (".tar.gz", "-py3-none-any.whl")}
+    assert set(os.listdir(download / "dist")) == expected
+
+
+@slow_install
+@pytest.mark.parametrize(
+    ("source", "block"),
+    [
+        pytest.param(source, block, id=f"{source}-{block.split()[0]}")
+        for source in SOURCES
+        for block in PACKAGES[source]
+    ],
+)
+def test_each_way_of_installing_gives_a_cluster(source, block, shell, checkout, download, installers, free_ports):
+    directory = dict(zip(SOURCES, (checkout, download, "~"), strict=True))[source]
+    shell.run(f"PATH=~/.local/bin:$PATH:{installers} REPOSITORY={checkout.as_uri()}", f"cd {directory}")
+    if block.startswith("pip "):
+        shell.run("python3 -m venv ~/venv", ". ~/venv/bin/activate")
+    shell.run(block)
+    assert shell.run(*PACKAGES["Checking the installation"]).startswith(f"{__version__}\n")
+    check_failover(shell, free_ports(2))
+    check_install_hint(shell, directory)
+
+
+@slow_install
+def test_pip_upgrades_the_previous_release(shell, download, released_wheels):
+    old = f"{released_wheels['cronstable']} {released_wheels['cronstable-fs']}"
+    shell.run("python3 -m venv ~/venv", ". ~/venv/bin/activate", f"pip install {old}", f"cd {download}")
+    shell.run(PACKAGES["From built packages"][0].replace("install", "install -U"))
+    assert {f"cronstable=={__version__}", f"cronstable-fs=={__version__}"} <= set(shell.run("pip freeze").split())
+
+
+@slow_install
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed: apt-get install systemd")
+def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path):
+    def relocate(text):
+        return re.sub(r"/(opt|etc)/", rf"{tmp_path}/\1/", text.replace("sudo ", ""))
+
+    unit = shutil.copytree(checkout, tmp_path / "checkout") / "packaging/systemd/cronstable.service"
+    unit.write_text(relocate(unit.read_text()))
+    shell.run("cd checkout", *map(relocate, read_blocks("docs/install/systemd.md")["Install"]))
+    assert "valid, 1 job" in shell.run(re.search(r"ExecReload=(.*)", unit.read_text())[1])
