@@ -41,6 +41,15 @@ class GrpcError(Exception):
         super().__init__(message)
         self.code, self.message, self.status = code, message, status
 
+    def to_document(self, version: str, *, streamed: bool) -> dict[str, Any]:
+        """Format the error. etcd 3.4 and 3.5 use grpc-gateway 1, and etcd 3.6 uses grpc-gateway 2."""
+        status = {"code": self.code, "message": self.message}
+        if version == "3.6":
+            return {"error": status} if streamed else status
+        if streamed:
+            return {"error": {"grpc_code": self.code, "http_code": self.status, "message": self.message}}
+        return {"error": self.message, **status}
+
 
 @dataclass(slots=True)
 class Stored:
@@ -76,6 +85,8 @@ class Model:
         self.users: dict[str, str] = {}
         self.tokens: set[str] = set()
         self.full = False
+        self.guards_leases = False
+        self.version = "3.5"
         self._changed = asyncio.Event()
         self._issued = 7_587_000_000_000_000_000
 
@@ -128,7 +139,7 @@ class Model:
     def serve(self, path: str, body: Mapping[str, Any], token: str | None) -> dict[str, Any]:
         self.expire()
         name = path.removeprefix("/v3/").replace("/", "_")
-        if self.users and name not in ("auth_authenticate", "lease_keepalive", "lease_grant", "lease_revoke"):
+        if self.users and name != "auth_authenticate" and (self.guards_leases or not name.startswith("lease_")):
             if token is None:
                 raise GrpcError(3, "etcdserver: user name is empty", 400)
             if token not in self.tokens:
@@ -299,7 +310,7 @@ class Connection:
         try:
             result = self.model.serve(path, body, token)
         except GrpcError as error:
-            document = {"error": error.message, "message": error.message, "code": error.code}
+            document = error.to_document(self.model.version, streamed=path == "/v3/lease/keepalive")
             return HttpResponse(error.status, {}, json.dumps(document).encode())
         if path == "/v3/lease/keepalive":
             result = {"result": result}

@@ -28,12 +28,19 @@ DENIED_CODES: Final = frozenset({INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTI
 FAILOVER_CODES: Final = frozenset({4, 8, 13, 14})
 """gRPC codes that justify trying another member: deadline exceeded, resource exhausted, internal, unavailable."""
 
-STALE_TOKEN_ERRORS: Final = ("invalid auth token", "user name is empty", "revision of auth store is old")
+STALE_TOKEN_ERRORS: Final = (
+    "invalid auth token",
+    "user name is empty",
+    "revision of auth store is old",
+    "revision in header is old",
+)
 """Error messages that mean "authenticate again" although their code is not UNAUTHENTICATED."""
 
 RESEND_INTERVAL: Seconds = 5.0
 
 COMMON_NAME_ERROR: Final = "CommonName of client sending a request against gateway"
+UNKNOWN_ROUTE_ERROR: Final = "Not Found"
+"""etcd 3.6's message for an unknown path. It has the same code as an expired lease."""
 
 
 class Refused(Exception):
@@ -252,7 +259,10 @@ class Gateway:
                 raise Refused(_add_hint(first.decode("utf-8", "replace")), INVALID_ARGUMENT) from None
             raise _MemberFailed(f"HTTP {answer.status}: {error}", hung_up=not first) from None
         except Refused as error:
-            if error.code in FAILOVER_CODES or answer.status >= 500:
+            if _is_stale(error):
+                # Some builds and gRPC proxies send these as unknown errors, with HTTP 500.
+                raise
+            if error.code in FAILOVER_CODES or answer.status >= 500 or str(error) == UNKNOWN_ROUTE_ERROR:
                 raise _MemberFailed(str(error)) from None
             if answer.status == 401:
                 raise Refused(str(error), UNAUTHENTICATED) from None
@@ -273,9 +283,12 @@ class Gateway:
 
 
 def _unwrap(body: Mapping[str, Json]) -> Mapping[str, Json]:
-    """Unwrap a plain or streamed answer. Raise ``Refused`` if it contains an error, whatever the HTTP status."""
+    """Unwrap a plain or streamed answer. Raise ``Refused`` if it contains an error, whatever the HTTP status.
+
+    A plain error has ``code`` and ``message``, and before etcd 3.6 also ``error``. A stream nests it under ``error``.
+    """
     error = body.get("error")
-    if error is not None:
+    if error is not None or body.get("code"):
         details = error if isinstance(error, Mapping) else body
         message = details.get("message") or (error if isinstance(error, str) else "an error without a message")
         code = details.get("grpc_code", details.get("code"))

@@ -83,6 +83,8 @@ class Tls:
             context = ssl.create_default_context(cafile=files.ca)
         except (OSError, ValueError) as error:
             raise PluginError(f"{self._where}.ca: {files.ca} cannot be used: {_describe(error)}") from None
+        # Python 3.13's strict mode rejects CAs that etcd accepts, such as those without a key identifier.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if files.cert is not None:
             try:
                 context.load_cert_chain(files.cert, files.key)
