@@ -101,12 +101,33 @@ def test_nfs_options_that_fake_locks_are_refused(share: Any, option: str) -> Non
     assert not (share.root / "default").exists()
 
 
+@pytest.mark.parametrize(
+    ("kind", "options", "cause"),
+    [
+        ("fuse.sshfs", "rw,user_id=0", "sshfs"),
+        ("fuse.rclone", "rw", "rclone"),
+        ("cifs", "rw,vers=3.1.1,nobrl", "nobrl"),
+        ("smb3", "rw,nobrl", "nobrl"),
+        ("lustre", "rw,localflock,lazystatfs", "localflock"),
+        ("gfs2", "rw,localflocks", "localflocks"),
+    ],
+)
+def test_local_locks_are_accepted_only_for_a_single_host(share: Any, kind: str, options: str, cause: str) -> None:
+    node, table = share.node("a"), shared_table(share, kind, options)
+    for topology in (Topology.AUTO, Topology.SHARED):
+        refusal = str(run_probe(node, topology, table=table).refusal)
+        assert cause in refusal
+        assert "its locks do not reach other hosts" in refusal
+    assert not (share.root / "default").exists()
+    assert run_probe(node, Topology.SINGLE_NODE, table=table).refusal is None
+
+
 def test_harmless_mount_options_are_accepted(share: Any) -> None:
     assert run_probe(share.node("a"), table=shared_table(share, "nfs4", "rw,local_lock=none")).refusal is None
     assert run_probe(share.node("b"), table=shared_table(share, "cifs", "rw,nolock")).refusal is None
 
 
-@pytest.mark.parametrize("kind", ["nfs", "nfs4", "cifs", "lustre", "ceph", "fuse.glusterfs", "fuse.sshfs", "efs"])
+@pytest.mark.parametrize("kind", ["nfs", "nfs4", "cifs", "lustre", "ceph", "fuse.glusterfs", "efs"])
 def test_network_mount_is_detected_as_shared(share: Any, kind: str) -> None:
     node = share.node("a")
     align_clock(node, share)

@@ -34,7 +34,18 @@ _LOCAL_TYPES: Final = frozenset(
 )
 _UNSTABLE_INODES: Final = frozenset({"vfat"})
 """Types of file system whose inode numbers are not persistent."""
-_FAKE_LOCK_OPTIONS: Final = ("nolock", "local_lock=flock", "local_lock=all")
+_LOCAL_LOCK_OPTIONS: Final = {
+    "nfs": ("nolock", "local_lock=flock", "local_lock=all"),
+    "cifs": ("nobrl",),
+    "smb3": ("nobrl",),
+    "lustre": ("localflock",),
+    "gfs2": ("localflocks",),
+    "ocfs2": ("localflocks",),
+    "afs": ("flock=local",),
+}
+"""Mount options that keep locks on one host, by type of file system."""
+_LOCAL_LOCK_TYPES: Final = frozenset({"sshfs", "s3fs", "gcsfuse", "rclone"})
+"""Types of shared file system that never send locks to their server."""
 _NO_LOCKS: Final = frozenset({errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL})
 _NO_LINKS: Final = disk.NO_LINKS | {errno.EXDEV}
 """Errors that mean no usable hard links. EXDEV comes from file systems that link only within a directory."""
@@ -56,7 +67,7 @@ class Mount(Struct, frozen=True):
 
     @property
     def is_nfs(self) -> bool:
-        """Whether this is NFS, whose mount options can make locks local to one host."""
+        """Whether this is NFS."""
         return self.kind.startswith("nfs") or self.kind == "efs"
 
 
@@ -113,7 +124,7 @@ def examine(
     identity = known
     table = fs.mounts() if platform == "linux" else None
     mount = find_mount(table, os.path.realpath(layout.leases)) if table is not None else None
-    refusal = check_mount_options(mount)
+    refusal = check_mount_options(mount, one_host=topology is Topology.SINGLE_NODE)
     if refusal is not None:
         return Findings(refusal)
     warnings = list(_check_topology(topology, mount, table is not None, platform))
@@ -160,14 +171,23 @@ def identify(fs: FileSystem, layout: Layout, unique: str) -> str | None:
     return (found or b"").decode("utf-8", "replace").strip() or None
 
 
-def check_mount_options(mount: Mount | None) -> str | None:
-    """Return an error message if a mount option keeps locks from reaching other hosts."""
-    if mount is None or not mount.is_nfs:
+def check_mount_options(mount: Mount | None, *, one_host: bool = False) -> str | None:
+    """Return an error message if the mount's type or options keep locks from reaching other hosts.
+
+    With ``one_host``, local locks are enough. NFS is refused even then, because a remount always repairs it.
+    """
+    if mount is None or (one_host and not mount.is_nfs):
         return None
-    for option in _FAKE_LOCK_OPTIONS:
-        if option in mount.options:
-            return f"the NFS mount at {mount.point} has the option {option}: its locks do not reach other hosts"
-    return None
+    kind = "nfs" if mount.is_nfs else mount.kind.removeprefix("fuse.")
+    option = next((option for option in _LOCAL_LOCK_OPTIONS.get(kind, ()) if option in mount.options), None)
+    if option is None and kind not in _LOCAL_LOCK_TYPES:
+        return None
+    cause = f"has the option {option}" if option else "locks files only locally"
+    problem = f"mount at {mount.point} {cause}: its locks do not reach other hosts"
+    if mount.is_nfs:
+        return f"the NFS {problem}"
+    remedy = "mount it without that option" if option else "use another file system"
+    return f"the {kind} {problem}; {remedy}, or set topology: single-node if no other host uses the directory"
 
 
 def check_locks(fs: FileSystem, path: str) -> str | None:

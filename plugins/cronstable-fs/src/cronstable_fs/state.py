@@ -231,7 +231,8 @@ class FilesystemStateStore:
         if self._mount is not None and mount is not None and mount.point != self._mount.point:
             # Recreating the store on the bare mount point would give an empty store that no other node sees.
             raise OSError(errno.ENODEV, f"it was on the mount {self._mount.point}, which is not mounted now")
-        refusal = check_mount_options(mount)
+        # A single daemon can keep its state under local locks, so ``auto`` only warns about them.
+        refusal = check_mount_options(mount, one_host=self._config.topology is not settings.Topology.SHARED)
         if refusal is None:
             self._access.make_directories()
             scratch = layout.locate_temporary(self._host.ids.token())
@@ -246,7 +247,8 @@ class FilesystemStateStore:
     def _resolve_topology(self, mount: Mount | None) -> tuple[Topology, str | None]:
         config = self._config.topology
         if config is settings.Topology.AUTO:
-            return (Topology.SHARED if mount is not None and mount.is_network else Topology.SINGLE_NODE), None
+            shared = mount is not None and mount.is_network
+            return (Topology.SHARED if shared else Topology.SINGLE_NODE), check_mount_options(mount)
         if config is settings.Topology.SINGLE_NODE:
             return Topology.SINGLE_NODE, None
         if mount is not None and is_local(mount):
