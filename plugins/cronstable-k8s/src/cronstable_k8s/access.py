@@ -117,7 +117,7 @@ class Access:
         before = self._loaded
         try:
             signature = await self._host.threads.run(
-                lambda: stat_files(self._list_paths(before.target)), timeout=READ_TIMEOUT, lane=LANE
+                lambda: stat_files(list_paths(self._settings, before.target)), timeout=READ_TIMEOUT, lane=LANE
             )
             if signature == before.signature:
                 return
@@ -155,26 +155,22 @@ class Access:
         if not self._manages_credentials:
             return _Credentials(target, (), None, None)
         # Take the signature first, so that the next check notices a change during the load.
-        signature = stat_files(self._list_paths(target))
+        signature = stat_files(list_paths(self._settings, target))
         context = None
         if before is not None and _omit_token(target.token, before.signature) == _omit_token(target.token, signature):
             # Only the token changed, so keep the context and its open connections.
             context = before.context
         elif target.server.startswith("https://"):
-            context = _build_context(target)
+            context = build_context(target)
         token = None
         if target.token:
-            token = target.token.data if target.token.path is None else _read_token(target.token.path)
+            token = target.token.data if target.token.path is None else read_token(target.token.path)
         return _Credentials(target, signature, context, token)
-
-    def _list_paths(self, target: Target) -> list[str]:
-        found = [material.path for material in (target.ca, target.cert, target.key, target.token)]
-        return [path for path in (self._settings.kubeconfig, *found) if path is not None]
 
     def _load_target(self) -> Target:
         settings = self._settings
         if settings.kubeconfig is not None:
-            target = kubeconfig.parse(_read_text(settings.kubeconfig), settings.kubeconfig)
+            target = read_kubeconfig(settings.kubeconfig)
         else:
             account = self._pod.account
             target = Target(
@@ -195,12 +191,26 @@ class Access:
         return f"https://[{name}]:{port}" if ":" in name else f"https://{name}:{port}"
 
 
-def _build_context(target: Target) -> ssl.SSLContext:
+def list_paths(settings: KubernetesSettings, target: Target) -> list[str]:
+    """Return the files that may rotate."""
+    found = [material.path for material in (target.ca, target.cert, target.key, target.token)]
+    return [path for path in (settings.kubeconfig, *found) if path is not None]
+
+
+def read_kubeconfig(path: str) -> Target:
+    """Read a kubeconfig's current context. Raises ``PluginError``."""
+    return kubeconfig.parse(_read_text(path), path)
+
+
+def build_context(target: Target) -> ssl.SSLContext:
+    """Load the target's certificates into a TLS context. Raises ``PluginError``."""
     ca = target.ca
     try:
         context = ssl.create_default_context(cafile=ca.path, cadata=ca.data)
     except (OSError, ValueError) as error:
         raise PluginError(f"the CA {ca.path or 'in the kubeconfig'} cannot be used: {_describe(error)}") from None
+    # Python 3.13's strict mode rejects CAs that kubectl accepts, such as those without a key identifier.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if target.insecure:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -231,7 +241,8 @@ def _write_temporary(text: str, temporary: list[str]) -> str:
     return path
 
 
-def _read_token(path: str) -> str:
+def read_token(path: str) -> str:
+    """Read a bearer token. Raises ``PluginError``."""
     token = _read_text(path).strip()
     if not token or not token.isascii() or not token.isprintable() or " " in token:
         raise PluginError(f"{path} holds no token")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import base64
 import os.path
 from collections.abc import Mapping
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import yaml
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 
 from cronstable.api import PluginError
 
@@ -30,6 +30,7 @@ class Target(Struct, frozen=True):
     """An apiserver and its credentials. The repr hides all secrets.
 
     ``needs_library`` names a kubeconfig key in use that only the official client supports.
+    ``impersonation`` holds the headers for ``as`` and its related keys. ``proxy`` is the ``proxy-url``.
     """
 
     server: str
@@ -40,9 +41,18 @@ class Target(Struct, frozen=True):
     insecure: bool = False
     namespace: str | None = None
     needs_library: str | None = None
+    impersonation: tuple[tuple[str, str], ...] = ()
+    proxy: str | None = None
 
     def __repr__(self) -> str:
         return f"Target({redact(self.server)})"
+
+
+class _Impersonation(Struct, rename={"name": "as", "uid": "as-uid", "groups": "as-groups", "extra": "as-user-extra"}):
+    name: str | None = None
+    uid: str | None = None
+    groups: list[str] | None = None
+    extra: dict[str, list[str]] | None = None
 
 
 def redact(url: str) -> str:
@@ -95,12 +105,44 @@ def _build_target(
         insecure=cluster.get("insecure-skip-tls-verify") is True,
         namespace=namespace,
         needs_library=_find_unsupported(cluster, user),
+        impersonation=_parse_impersonation(user, path),
+        proxy=_parse_proxy(cluster, path),
     )
     if bool(target.cert) != bool(target.key):
         raise PluginError(f"{path}: client-certificate and client-key go together: one of them is missing")
     if server.startswith("http://") and (target.token or target.cert):
         raise PluginError(f"{path}: {server} is not https://, and the credentials would cross the network in the clear")
     return target
+
+
+def _parse_impersonation(user: Mapping[str, object], path: str) -> tuple[tuple[str, str], ...]:
+    try:
+        wanted = convert(user, _Impersonation)
+    except (ValidationError, UnicodeError) as error:
+        raise PluginError(f"{path}: users[].user: {error}") from None
+    headers = [("Impersonate-Uid", wanted.uid)] if wanted.uid else []
+    headers += [("Impersonate-Group", group) for group in wanted.groups or ()]
+    for key, values in (wanted.extra or {}).items():
+        headers += [(f"Impersonate-Extra-{quote(key, safe='', errors='replace')}", value) for value in values]
+    if wanted.name:
+        headers.append(("Impersonate-User", wanted.name))
+    elif headers:
+        raise PluginError(f"{path}: as-uid, as-groups and as-user-extra need a user name in `as`")
+    if not all(value.isprintable() for _, value in headers):
+        raise PluginError(f"{path}: a name to impersonate contains a control character")
+    return tuple(headers)
+
+
+def _parse_proxy(cluster: Mapping[str, object], path: str) -> str | None:
+    url = _get_text(cluster, "proxy-url")
+    if url is not None and (reason := check_url(strip_login(url), ("http", "https", "socks5", "socks5h"))):
+        raise PluginError(f"{path}: proxy-url {redact(url)!r} is not usable: {reason}")
+    return url
+
+
+def strip_login(url: str) -> str:
+    """Remove the user and password from ``url``."""
+    return redact(url).replace("***@", "", 1)
 
 
 def _find_unsupported(cluster: Mapping[str, object], user: Mapping[str, object]) -> str | None:

@@ -1,20 +1,29 @@
 """A transport over the official Kubernetes client, which supports every authentication method, such as ``exec``.
 
 Its calls block, so they run in threads. The package has no type hints and is imported by name, only here.
+The package reads ``tokenFile`` only once, ignores impersonation and, in many releases, ``proxy-url``. They are handled
+here instead.
 """
 
 from __future__ import annotations
 
+import base64
 import importlib
 import importlib.util
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final, NamedTuple, Protocol, cast
+from typing import Final, Protocol, cast
+from urllib.parse import unquote_to_bytes
+
+from msgspec import Struct
 
 from cronstable.api import Host, HttpResponse, HttpStream, PluginError, Seconds
+from cronstable_k8s import access
 from cronstable_k8s.access import DISK_TIMEOUT_MESSAGE, FILE_POLL_INTERVAL, READ_TIMEOUT, Signature, stat_files
+from cronstable_k8s.kubeconfig import Material, Target, strip_login
 from cronstable_k8s.settings import KubernetesSettings
+from cronstable_k8s.transport import UNAUTHORIZED
 
 PACKAGE: Final = "kubernetes"
 INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]' cronstable-k8s"
@@ -44,13 +53,19 @@ class _Response(Protocol):
 class _Pool(Protocol):
     """The client's ``urllib3.PoolManager``, configured with its certificates and proxy."""
 
-    def request(self, method: str, url: str, **options: object) -> _Response: ...
+    connection_pool_kw: dict[str, object]
+
+    def urlopen(self, method: str, url: str, **options: object) -> _Response: ...
 
 
 class _Configuration(Protocol):
     """``kubernetes.client.Configuration``. ``auth_settings`` refreshes the token when needed."""
 
     host: str
+    verify_ssl: bool
+    proxy: str | None
+    no_proxy: str | None
+    proxy_headers: Mapping[str, str] | None
 
     def auth_settings(self) -> Mapping[str, Mapping[str, str]]: ...
 
@@ -62,12 +77,14 @@ def is_installed() -> bool:
     return found is not None and found.origin is not None
 
 
-class LoadedClient(NamedTuple):
-    """A configured client, and the signature of the kubeconfig that it was loaded from."""
+class LoadedClient(Struct, frozen=True):
+    """A configured client and the signature of its files. ``token`` is the content of the ``tokenFile``, if any."""
 
     pool: _Pool
     configuration: _Configuration
     signature: Signature
+    token: str | None
+    impersonation: tuple[tuple[str, str], ...]
 
 
 async def connect(host: Host, settings: KubernetesSettings) -> LibraryTransport:
@@ -85,8 +102,10 @@ async def connect(host: Host, settings: KubernetesSettings) -> LibraryTransport:
 
 def make(settings: KubernetesSettings) -> LoadedClient:
     """Import and configure the client. Blocks, and raises ``PluginError``."""
+    target = Target("") if settings.kubeconfig is None else access.read_kubeconfig(settings.kubeconfig)
     # Take the signature first, so that the next check notices a change during the load.
-    signature = stat_kubeconfig(settings)
+    signature = stat_files(access.list_paths(settings, target))
+    token = None if target.token.path is None else access.read_token(target.token.path)
     config = importlib.import_module("kubernetes.config")
     api = importlib.import_module("kubernetes.client")
     configuration = api.Configuration()
@@ -95,19 +114,36 @@ def make(settings: KubernetesSettings) -> LoadedClient:
             config.load_kube_config(config_file=settings.kubeconfig, client_configuration=configuration)
         else:
             config.load_incluster_config(client_configuration=configuration)
+            signature = stat_files([configuration.ssl_ca_cert])
+        if target.proxy is not None:
+            _set_proxy(configuration, target.proxy)
         pool = api.ApiClient(configuration).rest_client.pool_manager
     except Exception as error:  # noqa: BLE001 - the package has no common exception type
         raise PluginError(f"cluster.kubernetes: the client library found no credentials: {_summarize(error)}") from None
-    return LoadedClient(cast("_Pool", pool), cast("_Configuration", configuration), signature)
+    _set_tls_context(pool, configuration)
+    return LoadedClient(pool, configuration, signature, token, target.impersonation)
 
 
-def stat_kubeconfig(settings: KubernetesSettings) -> Signature:
-    """Return a signature that changes when the kubeconfig changes. Blocks."""
-    return () if settings.kubeconfig is None else stat_files([settings.kubeconfig])
+def _set_proxy(configuration: _Configuration, url: str) -> None:
+    configuration.proxy, configuration.no_proxy = url, None
+    login = url.partition("//")[2].rpartition("@")[0]
+    if login and not url.startswith("socks"):
+        # urllib3 ignores the user and password in the URL of an HTTP proxy.
+        encoded = base64.b64encode(unquote_to_bytes(login if ":" in login else f"{login}:")).decode()
+        configuration.proxy, configuration.proxy_headers = strip_login(url), {"Proxy-Authorization": f"Basic {encoded}"}
+
+
+def _set_tls_context(pool: _Pool, configuration: _Configuration) -> None:
+    """Give the pool the same TLS context as the built-in client. urllib3's own is strict on Python 3.13."""
+    options = pool.connection_pool_kw
+    files = (cast("str | None", options.pop(name, None)) for name in ("ca_certs", "cert_file", "key_file"))
+    ca, cert, key = (Material(path=path) for path in files)
+    target = Target(configuration.host, ca, cert, key, insecure=not configuration.verify_ssl)
+    options["ssl_context"] = access.build_context(target)
 
 
 class LibraryTransport:
-    """A ``Transport`` over the official client, which rereads tokens and certificates but not the kubeconfig."""
+    """A ``Transport`` over the official client, which is rebuilt when one of its files changes."""
 
     def __init__(self, host: Host, settings: KubernetesSettings, loaded: LoadedClient) -> None:
         self._host = host
@@ -122,15 +158,16 @@ class LibraryTransport:
         return self._settings.api_server or self._loaded.configuration.host
 
     async def poll_files(self) -> None:
-        """Reload a changed kubeconfig periodically, until cancelled. Keep the old one if the new one fails to load."""
-        while self._settings.kubeconfig is not None:
+        """Reload changed files periodically, until cancelled. Keep the old client if they fail to load."""
+        while True:
             await self._host.clock.sleep(FILE_POLL_INTERVAL)
             await self._refresh()
 
     async def _refresh(self) -> None:
         run, log = self._host.threads.run, self._host.log
         try:
-            signature = await run(partial(stat_kubeconfig, self._settings), timeout=READ_TIMEOUT, lane=LANE)
+            paths = [path for path, *_ in self._loaded.signature]
+            signature = await run(partial(stat_files, paths), timeout=READ_TIMEOUT, lane=LANE)
             if signature == self._loaded.signature:
                 return
             self._loaded = await run(partial(make, self._settings), timeout=LOAD_TIMEOUT, lane=LANE)
@@ -144,8 +181,16 @@ class LibraryTransport:
         log.info("cluster: the credentials of cluster.kubernetes were loaded again")
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
-        """See ``Transport.request``."""
+        """Send one request. After a 401, retry once if the credentials have changed."""
+        used = self._loaded
+        answer = await self._send(method, path, content, timeout)
+        if answer.status == UNAUTHORIZED:
+            await self._refresh()
+            if self._loaded is not used:
+                return await self._send(method, path, content, timeout)
+        return answer
 
+    async def _send(self, method: str, path: str, content: bytes, timeout: Seconds) -> HttpResponse:
         def call() -> HttpResponse:
             answer = self._call(method, path, content, (timeout, timeout))
             try:
@@ -185,12 +230,17 @@ class LibraryTransport:
         """Send a blocking request through the pool. The package's own methods retry, and differ between versions."""
         urllib3 = importlib.import_module("urllib3")
         loaded = self._loaded
-        headers = {"accept": "application/json", "content-type": "application/json"}
+        headers = urllib3.response.HTTPHeaderDict({"accept": "application/json", "content-type": "application/json"})
+        for name, value in loaded.impersonation:
+            # The apiserver expects UTF-8, and http.client encodes headers as Latin-1.
+            headers.add(name, value.encode().decode("latin-1"))
         try:
             for auth in loaded.configuration.auth_settings().values():
                 if auth["in"] == "header" and auth["value"]:
                     headers[auth["key"]] = auth["value"]
-            return loaded.pool.request(
+            if loaded.token is not None:
+                headers["authorization"] = f"Bearer {loaded.token}"
+            return loaded.pool.urlopen(
                 method,
                 self.server.rstrip("/") + path,
                 body=content or None,
