@@ -343,6 +343,8 @@ class ClusterManager:
     def _publish_changes(
         self, running: _RunningElection, *, leader: bool, quorate: bool, name: str | None, reason: str
     ) -> None:
+        if running.leaseless:
+            self._log_changes(running, leader=leader, quorate=quorate, name=name, reason=reason)
         wall, node = self._clock.now().wall, running.config.node_name
         if quorate != running.quorate:
             running.quorate = quorate
@@ -353,6 +355,24 @@ class ClusterManager:
             running.is_leader = leader
             self.leader_transitions += 1
             self._bus.emit(LeaderChanged(leader, name, reason, wall, node))
+
+    def _log_changes(
+        self, running: _RunningElection, *, leader: bool, quorate: bool, name: str | None, reason: str
+    ) -> None:
+        """Log the transitions of an election without a lease. The lease driver logs its own, with more detail."""
+        backend, stopping = running.config.backend.name, running.scope.cancel_called
+        if quorate and not running.quorate:
+            self._log.info("cluster: quorum reached (%s)", backend)
+        elif running.quorate and not quorate and not stopping:
+            effect = ": Leader jobs stop here" if running.config.elect_leader else ""
+            self._log.warning("cluster: quorum lost (%s)%s", backend, effect)
+        if leader and not running.is_leader:
+            self._log.info("cluster: this node is the leader (%s)", backend)
+        elif running.is_leader and stopping:
+            self._log.info("cluster: leadership lost: stopping")
+        elif running.is_leader and not leader:
+            cause = "no quorum" if not quorate else f"{name} is elected" if name else reason
+            self._log.warning("cluster: leadership lost: %s", cause)
 
 
 class _ReadyStatus:

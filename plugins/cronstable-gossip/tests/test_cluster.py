@@ -345,7 +345,10 @@ def test_another_job_set_is_syncing_then_drifted_and_back_at_once(cluster: Play)
             return found
 
         await until(lambda: status() is PeerStatus.SYNCING, within=1.5)
-        await until(lambda: status() is PeerStatus.DRIFTED, within=3)
+        await c.pause(2.9)
+        assert status() is PeerStatus.SYNCING
+        await until(lambda: status() is PeerStatus.DRIFTED, within=0.3)
+        assert c.members["a"].election.view().peers[1].mismatch_streak == 3
         assert c.members["a"].leads, "two of three agree"
         assert not c.members["c"].election.view().quorate
         c.members["c"].job_set_id = "v1:0"
@@ -838,3 +841,44 @@ def test_hangups_trigger_at_most_two_polls_per_interval(cluster: Play) -> None:
         await leader(c, "a", within=0.01)
 
     assert cluster(story).double == []
+
+
+@pytest.mark.parametrize("alias_of", ["a", "c"], ids=["itself", "a peer twice"])
+def test_a_second_address_raises_no_conflict_at_start(cluster: Play, alias_of: str, monkeypatch: Any) -> None:
+    async def story(c: Any) -> None:
+        await c.stop("a")
+        await c.pause(3)
+        transport = type(c.members["a"].election._transport)
+        reach = transport._reach
+
+        async def reach_slowly(self: Any, index: int, timeout: float) -> Any:
+            if index < 2:
+                return await reach(self, index, timeout)
+            await c.pause(0.3)
+            return c.network.open[alias_of]
+
+        monkeypatch.setattr(transport, "_reach", reach_slowly)
+        await c.start("a", ["b", "c", "alias"])
+        await leader(c, "a")
+        assert [line for member in c.members.values() for line in member.host.logged("conflict")] == []
+
+    assert cluster(story).double == []
+
+
+@pytest.mark.parametrize(
+    ("names", "options", "cause"),
+    [
+        ("abcde", {}, "c:1 (c) has cluster size 5 != 3"),
+        ("abc", {"node_name": "a"}, "c:1 (a) has the same nodeName as this node"),
+        ("abc", {"node_name": "b"}, "c:1 (b) has the same nodeName as another node"),
+        ("abc", {"distribution": "spread"}, "c:1 (c) has distribution 'spread' != 'single-leader'"),
+    ],
+)
+def test_a_conflict_is_logged_once_with_peer_and_cause(cluster: Play, names: str, options: Any, cause: str) -> None:
+    async def story(c: Any) -> None:
+        await c.stop("c")
+        await c.start("c", names, **options)
+        await c.pause(4)
+        assert len(c.members["a"].host.logged(cause)) == 1
+
+    cluster(story)

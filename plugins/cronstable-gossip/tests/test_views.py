@@ -115,30 +115,28 @@ FAILED = PollFailure("no route", 6.0)
 
 def test_a_peer_with_our_job_set_agrees(me: LocalNode) -> None:
     peer = observe(Peer("a:1"), seen(), me)
-    assert (peer.status, peer.streak, peer.last_seen, peer.evidence) == (PeerStatus.AGREED, 0, 100.0, 5.0)
+    assert (peer.status, peer.mismatch, peer.last_seen, peer.evidence) == (PeerStatus.AGREED, None, 100.0, 5.0)
 
 
-def test_another_job_set_is_syncing_until_it_has_been_so_three_times(me: LocalNode) -> None:
+def differing(sent: float) -> PollSuccess:
+    return replace(seen(job_set_id="v1:1"), sent=sent)
+
+
+def test_another_job_set_is_syncing_for_three_intervals_however_often_it_is_polled(me: LocalNode) -> None:
     peer = Peer("a:1")
-    found = []
-    for _ in range(4):
-        peer = observe(peer, seen(job_set_id="v1:1"), me)
-        found.append((peer.status, peer.streak))
-    assert found == [
-        (PeerStatus.SYNCING, 1),
-        (PeerStatus.SYNCING, 2),
-        (PeerStatus.DRIFTED, 3),
-        (PeerStatus.DRIFTED, 4),
-    ]
-    assert observe(peer, seen(), me).streak == 0
+    for second in range(100):
+        peer = observe(peer, differing(second), me)
+        assert peer.status is (PeerStatus.SYNCING if second < 90 else PeerStatus.DRIFTED)
+    assert observe(peer, seen(), me).mismatch is None
 
 
-def test_a_failure_neither_advances_nor_clears_the_streak(me: LocalNode) -> None:
-    peer = observe(Peer("a:1"), seen(job_set_id="v1:1"), me)
-    peer = observe(observe(peer, FAILED, me), seen(job_set_id="v1:1"), me)
-    assert peer.streak == 2
-    conflict = observe(replace(peer, streak=2), seen(node_name="b", instance_id="other"), me)
-    assert (conflict.status, conflict.streak) == (PeerStatus.CONFLICT, 2)
+def test_a_failure_neither_advances_nor_clears_the_mismatch(me: LocalNode) -> None:
+    peer = Peer("a:1")
+    for outcome in (differing(0), differing(30), PollFailure("no route", 600), differing(630)):
+        peer = observe(peer, outcome, me)
+    assert peer.mismatch == 60
+    conflict = observe(peer, seen(node_name="b", instance_id="other"), me)
+    assert (conflict.status, conflict.mismatch) == (PeerStatus.CONFLICT, 60)
 
 
 def test_another_scheme_is_drifted_at_once(me: LocalNode) -> None:
@@ -147,8 +145,8 @@ def test_another_scheme_is_drifted_at_once(me: LocalNode) -> None:
 
 def test_a_peer_identified_as_this_node_stays_so(me: LocalNode) -> None:
     for instance in ("i-b", None):
-        peer = observe(Peer("a:1", streak=2), seen(node_name="b", instance_id=instance), me)
-        assert (peer.status, peer.streak, peer.is_self) == (PeerStatus.SELF, 0, True)
+        peer = observe(Peer("a:1", mismatch=2), seen(node_name="b", instance_id=instance), me)
+        assert (peer.status, peer.mismatch, peer.is_self) == (PeerStatus.SELF, None, True)
         assert observe(peer, FAILED, me).status is PeerStatus.SELF
     assert count_members([peer, Peer("c:1")]) == 2
 

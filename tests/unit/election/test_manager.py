@@ -519,3 +519,24 @@ def test_removing_the_section_stops_electing() -> None:
     assert not bench.manager.elects
     assert bench.manager.view() is None
     assert bench.created[0].released
+
+
+def test_an_election_without_a_lease_logs_its_transitions(caplog: pytest.LogCaptureFixture) -> None:
+    async def body(bench: Harness) -> None:
+        bench.queue.append(election := FakeElection(leader=True))
+        await bench.manager.reconcile(CONFIG)
+        for healthy in (False, True):
+            election.become(leader=healthy, quorate=healthy)
+            await bench.clock.sleep(1)
+        await bench.manager.stop("the daemon is stopping")
+
+    with caplog.at_level(logging.INFO, LOG.name):
+        scenario(body)
+    gained = ["INFO cluster: quorum reached (fake)", "INFO cluster: this node is the leader (fake)"]
+    assert [f"{record.levelname} {record.message}" for record in caplog.records] == [
+        *gained,
+        "WARNING cluster: quorum lost (fake): Leader jobs stop here",
+        "WARNING cluster: leadership lost: no quorum",
+        *gained,
+        "INFO cluster: leadership lost: stopping",
+    ]

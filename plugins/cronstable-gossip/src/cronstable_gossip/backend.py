@@ -82,6 +82,7 @@ class GossipElection:
             context.distribution,
             context.elect_leader,
             section.drift_after,
+            section.interval,
         )
         self._node = Node(me, [str(peer) for peer in section.peers], self._timing, now=host.clock.now().boot)
         self._transport = make_transport(me.instance_id)
@@ -97,6 +98,7 @@ class GossipElection:
         self._is_replacement = [False] * count
         self._wakes = [anyio.Event() for _ in range(count)]
         self._hangups = [float("-inf")] * count
+        self._results: dict[int, PollSuccess | PollFailure] = {}
         self._changed = anyio.Event()
         self._poll_finished = anyio.Event()
         self._built: tuple[tuple[object, ...], float, payload.Body] | None = None
@@ -218,7 +220,7 @@ class GossipElection:
         self._stale = stale
         if self._node.generation != self._announced:
             self._announced = self._node.generation
-            self._change_log.log_changes(self._node.peers, self._node.get_state())
+            self._change_log.log_changes(self._node.peers, self._node.me, self._node.get_state())
             self._announce()
         elif self._refreshing or stale != before_stale:
             self._announce()
@@ -279,10 +281,23 @@ class GossipElection:
         except Exception as error:  # noqa: BLE001 - one bad response must not stop the election
             outcome = PollFailure(f"its answer cannot be read: {type(error).__name__}: {error}", sent)
             self._change_log.log_unexpected_error(self._node.peers[index].host, error)
+        self._results[index] = outcome
+        if self._node.has_polled or len(self._results) == len(self._node.peers):
+            self._apply_results()
+        elif len(self._results) == 1:
+            # Apply the first results together. An address may lead to this node, or two addresses to one peer. Until
+            # their polls return, the cluster size is too high and would look like a conflict.
+            asyncio.get_running_loop().call_later(self._timing.first_results_wait, self._apply_results)
+
+    def _apply_results(self) -> None:
+        results, self._results = self._results, {}
+        if not results or not self._running:
+            return
         self._poll_finished.set()
         self._node.set_job_set(self._context.job_set_id())
-        if self._node.record_poll(index, outcome, self._now()):
-            self._poll_all_now(excluding=index)
+        for index, outcome in results.items():
+            if self._node.record_poll(index, outcome, self._now()):
+                self._poll_all_now(excluding=index)
         self._settle()
 
     def _read(self, index: int, reply: Reply) -> Report:

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from cronstable.api import PeerStatus
-from cronstable_gossip.cluster_state import ClusterState
-from cronstable_gossip.model import Peer
+from cronstable_gossip.cluster_state import ClusterState, describe_conflicts
+from cronstable_gossip.model import LocalNode, Peer
 from cronstable_gossip.payload import MAX_BODY_BYTES, Body
 
 _LEVELS: Final = {
@@ -33,7 +33,7 @@ class ChangeLog:
         self._decides = decides
         self._elects = elects
         self._status: dict[str, PeerStatus] = {}
-        self._conflict = False
+        self._conflicts: set[str] = set()
         self._truncated = False
         self._warned_two_nodes = False
         self._swapped: tuple[str, ...] = ()
@@ -41,7 +41,7 @@ class ChangeLog:
         self._too_long = False
         self._logged_errors: set[tuple[str, str]] = set()
 
-    def log_changes(self, peers: Iterable[Peer], state: ClusterState) -> None:
+    def log_changes(self, peers: Iterable[Peer], me: LocalNode, state: ClusterState) -> None:
         """Log changes in peer status, conflicts and membership since the previous call."""
         peers = tuple(peers)
         self._warn_if_two_nodes([peer.host for peer in peers if peer.is_self], state.size)
@@ -49,14 +49,13 @@ class ChangeLog:
             if self._status.get(peer.host, PeerStatus.UNKNOWN) is not peer.status:
                 self._status[peer.host] = peer.status
                 self._log_peer(peer)
-        if state.conflict != self._conflict:
-            self._conflict = state.conflict
-            if state.conflict:
-                facts = [*state.conflict_names, *map(str, state.conflicting_sizes), *state.conflicting_policies]
-                rest = ", no Leader job runs here until it ends" if self._decides else ""
-                self._log.error("%s: conflict%s: %s", self._prefix, rest, "; ".join(facts))
-            else:
-                self._log.info("%s: the conflict is over", self._prefix)
+        conflicts = set(describe_conflicts(peers, me, state)) if state.conflict else set()
+        if new := conflicts - self._conflicts:
+            rest = ", no Leader job runs here until it ends" if self._decides else ""
+            self._log.error("%s: conflict%s: %s", self._prefix, rest, "; ".join(sorted(new)))
+        elif self._conflicts and not conflicts:
+            self._log.info("%s: the conflict is over", self._prefix)
+        self._conflicts = conflicts
         if state.swapped != self._swapped:
             self._swapped = state.swapped
             for text in state.swapped:

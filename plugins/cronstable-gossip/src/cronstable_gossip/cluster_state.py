@@ -197,6 +197,26 @@ def find_duplicate_names(peers: Iterable[Peer], me: LocalNode) -> Iterator[str]:
     return (name for name, instances in instances_by_name.items() if len(instances) > 1)
 
 
+def describe_conflicts(peers: tuple[Peer, ...], me: LocalNode, state: ClusterState) -> Iterator[str]:
+    """Yield the peer and the cause of each conflict in ``state``."""
+    local_names = _collect_names(list_members(peers, me), state.size)
+    instances = {me.instance_id, *(report.instance_id for report in _list_reports(peers))}
+    for peer in peers:
+        if peer.is_self or (report := peer.report) is None:
+            continue
+        who = f"{peer.host} ({report.node_name})"
+        if report.node_name in state.conflict_names:
+            yield f"{who} has the same nodeName as {'this' if report.node_name == me.name else 'another'} node"
+        for member in report.members or ():
+            if member.node_name in state.conflict_names and member.instance_id not in instances:
+                yield f"{who} sees another node with the nodeName {member.node_name}"
+        if report.cluster_size in state.conflicting_sizes:
+            yield f"{who} has cluster size {report.cluster_size} != {state.size}"
+        for text, is_conflict in _list_differences(report, me, state.size, local_names):
+            if is_conflict:
+                yield f"{who} has {text}"
+
+
 def _list_reports(peers: Iterable[Peer]) -> Iterator[Report]:
     for peer in peers:
         if peer.fresh and not peer.is_self and peer.report is not None:
@@ -212,22 +232,23 @@ def _compare_policies(peers: tuple[Peer, ...], me: LocalNode, size: int) -> tupl
     swapped: set[str] = set()
     local_names = _collect_names(list_members(peers, me), size)
     for report in _list_reports(peers):
-        if report.distribution not in (None, me.distribution):
-            found.add(f"distribution '{report.distribution}' != '{me.distribution}'")
-        if report.elect_leader not in (None, me.elect_leader):
-            found.add(f"electLeader {_format_bool(report.elect_leader)} != {_format_bool(me.elect_leader)}")
-        peer_names = _collect_names(report.members or (), size)
-        if (
-            local_names is None
-            or peer_names is None
-            or report.cluster_size not in (None, size)
-            or local_names == peer_names
-        ):
-            continue
-        extra, missing = sorted(peer_names - local_names), sorted(local_names - peer_names)
-        text = f"members '{', '.join(extra)}' != '{', '.join(missing)}'"
-        (swapped if len(extra) == 1 else found).add(text)
+        for text, is_conflict in _list_differences(report, me, size, local_names):
+            (found if is_conflict else swapped).add(text)
     return tuple(sorted(found)), tuple(sorted(swapped))
+
+
+def _list_differences(
+    report: Report, me: LocalNode, size: int, local_names: frozenset[str] | None
+) -> Iterator[tuple[str, bool]]:
+    """Yield each difference in policy or members, and whether it is a conflict."""
+    if report.distribution not in (None, me.distribution):
+        yield f"distribution '{report.distribution}' != '{me.distribution}'", True
+    if report.elect_leader not in (None, me.elect_leader):
+        yield f"electLeader {_format_bool(report.elect_leader)} != {_format_bool(me.elect_leader)}", True
+    peer_names = _collect_names(report.members or (), size)
+    if local_names and peer_names and local_names != peer_names and report.cluster_size in (None, size):
+        extra, missing = sorted(peer_names - local_names), sorted(local_names - peer_names)
+        yield f"members '{', '.join(extra)}' != '{', '.join(missing)}'", len(extra) != 1
 
 
 def _format_bool(value: bool | None) -> str:

@@ -76,6 +76,11 @@ class Timing(Struct, frozen=True):
         return min(1.0, self.timeout / 4)
 
     @property
+    def first_results_wait(self) -> Seconds:
+        """The longest time for which the first poll result waits for the others."""
+        return min(2.0, self.timeout / 4)
+
+    @property
     def fast_interval(self) -> Seconds:
         """The poll interval for a peer whose report is expected to change soon."""
         return min(self.interval, max(MIN_FAST_INTERVAL, min(MAX_FAST_INTERVAL, self.interval / 10)))
@@ -118,6 +123,11 @@ class Node:
     def me(self) -> LocalNode:
         """This node's identity, with its current job set."""
         return self._me
+
+    @property
+    def has_polled(self) -> bool:
+        """Whether any poll has been recorded. Before that, the cluster size may count this node twice."""
+        return not self.peers or any(peer.status is not PeerStatus.UNKNOWN for peer in self.peers)
 
     def set_job_set(self, job_set_id: str) -> None:
         """Set the current job set. A change immediately ends agreement with peers that have the old one."""
@@ -357,6 +367,9 @@ class Node:
         pause = self._compute_fast_interval(index, sent, now)
         if pause is None:
             pause = self._timing.interval * (1 - jitter / 10)
+        peer = self.peers[index]
+        if peer.status is PeerStatus.SYNCING and peer.mismatch is not None:
+            pause = min(pause, self._me.drift_time - peer.mismatch + MIN_FAST_INTERVAL)
         return max(0.0, sent + pause - now)
 
     def _compute_fast_interval(self, index: int, sent: float, now: float) -> Seconds | None:
@@ -394,7 +407,7 @@ class Node:
             elect_leader=me.elect_leader,
             distribution=me.distribution,
             settled=False,
-            peers=tuple(_build_peer_view(peer) for peer in self.peers),
+            peers=tuple(_build_peer_view(peer, me.interval) for peer in self.peers),
         )
 
     def _make_view(self, *, stale: bool) -> ClusterView:
@@ -442,7 +455,7 @@ class Node:
             job_set_id=me.job_set_id,
             scheme_version=me.scheme_version,
             instance_id=me.instance_id,
-            cluster_size=found.size,
+            cluster_size=found.size if self.has_polled else None,
             distribution=me.distribution,
             elect_leader=me.elect_leader,
             members=list_members(self.peers, me),
@@ -492,7 +505,7 @@ def parse_scheme(job_set_id: str) -> str:
     return prefix if colon and prefix else "v1"
 
 
-def _build_peer_view(peer: Peer) -> PeerView:
+def _build_peer_view(peer: Peer, interval: Seconds) -> PeerView:
     return PeerView(
         host=peer.host,
         status=peer.status,
@@ -500,7 +513,7 @@ def _build_peer_view(peer: Peer) -> PeerView:
         job_set_id=peer.job_set_id,
         last_seen=peer.last_seen,
         last_error=peer.last_error,
-        mismatch_streak=peer.streak,
+        mismatch_streak=0 if peer.mismatch is None else max(1, int(peer.mismatch / interval)),
         node_stats=None if peer.stats is None else peer.stats.values,
     )
 
@@ -514,5 +527,5 @@ def _is_unchanged(before: Peer, after: Peer) -> bool:
     return (
         after.report is not None
         and after.report is before.report
-        and (after.status, after.streak, after.is_self) == (before.status, before.streak, before.is_self)
+        and (after.status, after.is_self) == (before.status, before.is_self)
     )

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.api import Json, PeerStatus
+from cronstable.api import Json, PeerStatus, Seconds
 
 NOT_SEEN: Final = frozenset({PeerStatus.UNKNOWN, PeerStatus.UNREACHABLE, PeerStatus.UNTRUSTED})
 """Statuses of a peer that was never polled, or whose latest poll failed."""
@@ -65,6 +65,12 @@ class LocalNode(Struct, frozen=True):
     distribution: str
     elect_leader: bool
     drift_after: int = 3
+    interval: Seconds = 30.0
+
+    @property
+    def drift_time(self) -> Seconds:
+        """How long a peer may report a different job set before it has drifted."""
+        return self.drift_after * self.interval
 
 
 class PollSuccess(Struct, frozen=True):
@@ -94,7 +100,8 @@ class StatsSample(Struct, frozen=True):
 class Peer(Struct, frozen=True):
     """The known state of one configured peer. A failed poll clears ``report`` but keeps identity and summaries.
 
-    ``is_self``: the address leads to this node. ``streak``: consecutive reports with a different job set.
+    ``is_self``: the address leads to this node.
+    ``mismatch``: how long it has reported a different job set, or None. A failed poll adds no time.
     ``sent``, ``evidence``: the boot times at which the latest completed poll and the latest successful one were sent.
     ``summaries_at``: the boot time at which the countdowns in ``summaries`` started.
     ``may_lead``: it was a leader or candidate in its last report, or this node's choice when it became unreachable.
@@ -108,7 +115,7 @@ class Peer(Struct, frozen=True):
     instance_id: str | None = None
     job_set_id: str | None = None
     is_self: bool = False
-    streak: int = 0
+    mismatch: Seconds | None = None
     last_seen: float | None = None
     last_error: str | None = None
     sent: float | None = None
@@ -131,11 +138,11 @@ def observe(peer: Peer, outcome: PollSuccess | PollFailure, me: LocalNode) -> Pe
     if isinstance(outcome, PollFailure):
         return _record_failure(peer, outcome)
     report = outcome.report
-    status, streak, is_self = _classify(peer, report, me)
+    status, mismatch, is_self = _classify(peer, outcome, me)
     return replace(
         peer,
         status=status,
-        streak=streak,
+        mismatch=mismatch,
         is_self=is_self,
         report=report,
         node_name=report.node_name,
@@ -154,21 +161,23 @@ def observe(peer: Peer, outcome: PollSuccess | PollFailure, me: LocalNode) -> Pe
     )
 
 
-def _classify(peer: Peer, report: Report, me: LocalNode) -> tuple[PeerStatus, int, bool]:
+def _classify(peer: Peer, outcome: PollSuccess, me: LocalNode) -> tuple[PeerStatus, Seconds | None, bool]:
+    report = outcome.report
     if report.node_name == me.name:
         if report.instance_id is not None and report.instance_id != me.instance_id:
-            return PeerStatus.CONFLICT, peer.streak, False
-        return PeerStatus.SELF, 0, True
+            return PeerStatus.CONFLICT, peer.mismatch, False
+        return PeerStatus.SELF, None, True
     if report.scheme_version != me.scheme_version:
-        return PeerStatus.DRIFTED, peer.streak, False
+        return PeerStatus.DRIFTED, peer.mismatch, False
     if report.job_set_id == me.job_set_id:
-        return PeerStatus.AGREED, 0, False
-    streak = peer.streak + 1
-    return (PeerStatus.DRIFTED if streak >= me.drift_after else PeerStatus.SYNCING), streak, False
+        return PeerStatus.AGREED, None, False
+    # Count time, not polls, because a change in the cluster triggers extra polls.
+    mismatch = 0.0 if peer.mismatch is None or peer.sent is None else peer.mismatch + outcome.sent - peer.sent
+    return (PeerStatus.DRIFTED if mismatch >= me.drift_time else PeerStatus.SYNCING), mismatch, False
 
 
 def _record_failure(peer: Peer, outcome: PollFailure) -> Peer:
-    """Record a failed poll. Keep identity and streak, so that a flapping peer does not look new each time."""
+    """Record a failed poll. Keep identity and mismatch, so that a flapping peer does not look new each time."""
     status = PeerStatus.UNTRUSTED if outcome.untrusted else PeerStatus.UNREACHABLE
     return replace(
         peer,
