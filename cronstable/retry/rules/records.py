@@ -149,7 +149,7 @@ def _format_time(wall: float) -> str:
 def _parse_time(text: Json) -> float:
     if not isinstance(text, str) or (moment := datetime.fromisoformat(text)).tzinfo is None:
         raise ValueError("expected an ISO 8601 time with a zone")
-    return moment.timestamp()
+    return round_to_microseconds(moment.timestamp())  # Raises ValueError outside the years 1 to 9999.
 
 
 def round_to_microseconds(wall: float) -> float:

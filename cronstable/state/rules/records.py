@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
@@ -57,11 +58,20 @@ def encode(data: Mapping[str, Json]) -> bytes:
     return json.dumps(document, separators=(",", ":"), ensure_ascii=True, allow_nan=False).encode("ascii")
 
 
+def _parse_finite(text: str) -> float:
+    if not math.isfinite(number := float(text)):
+        raise ValueError(f"{text} is not a finite number")
+    return number
+
+
+_DECODER: Final = json.JSONDecoder(parse_float=_parse_finite, parse_constant=_parse_finite)
+
+
 def decode(raw: bytes) -> Mapping[str, Json] | None:
     """Return the data of a record, or None if it is corrupt or has an unknown version."""
     # msgspec's JSON parser would reject lone surrogates, which ``encode`` can write.
     try:
-        document = json.loads(raw)
+        document = _DECODER.decode(raw.decode("utf-8-sig", "surrogatepass"))
     except (ValueError, RecursionError):
         return None
     if not isinstance(document, dict) or document.get("schemaVersion") != SCHEMA_VERSION:

@@ -92,7 +92,7 @@ class Lease(Struct, frozen=True):
         if not self.holder:
             runs = coerce(self.term.get("returned"), list[object], [])
             return Vacant(self.fence, tuple(run for run in runs if isinstance(run, str)))
-        duration = float(coerce(self.spec.get("leaseDurationSeconds"), int, ttl))
+        duration = float(min(max(coerce(self.spec.get("leaseDurationSeconds"), int, ttl), -(2**31)), 2**31))
         nonce = self.term.get("nonce")
         if self.term.get("holder") != self.holder or not isinstance(nonce, str) or self.fence is None:
             # Another program, such as kubectl or client-go, wrote the spec without the term annotation.
@@ -135,7 +135,7 @@ def build_create(
 def measure_annotations(body: Mapping[str, Json]) -> int:
     """Return the size of a body's annotations in bytes, as the apiserver counts it."""
     found = _as_mapping(_as_mapping(body.get("metadata")).get("annotations"))
-    return sum(len(key.encode()) + len(coerce(value, str, "").encode()) for key, value in found.items())
+    return sum(len((key + coerce(value, str, "")).encode("utf-8", "surrogatepass")) for key, value in found.items())
 
 
 def build_held_spec(grant: Grant, wall: float, *, transitions: int | None) -> dict[str, Json]:

@@ -405,7 +405,7 @@ def _decode_time(text: str) -> float:
     """Return the Unix time at which an entry was written, or 0 if it is damaged."""
     try:
         return float(json.loads(text)[0])
-    except (ValueError, TypeError, LookupError, RecursionError):
+    except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
         return 0.0
 
 
