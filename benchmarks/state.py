@@ -17,6 +17,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import UTC
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import anyio
 import cronstable_etcd.settings
@@ -38,6 +39,7 @@ from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.lease import StoreUnavailable
+from cronstable.model.open_run import DaemonId, Fate
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Http
 from cronstable.plugin.descriptors import StateStoreBackend
@@ -48,7 +50,8 @@ from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
-from cronstable.state.rules.records import encode, make_stream_name
+from cronstable.state.rules.records import encode, encode_run, make_stream_name
+from cronstable.state.run_lists import RunLists
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
@@ -99,22 +102,31 @@ class Node:
             hub=RecentOutput(),
             log=LOG,
             node=lambda: "node",
-            observers=lambda: (self.inflight,),
+            observers=lambda: (self.lists, self.inflight),
             decisions=DecisionRing(),
         )
         clock = self.host.clock
         self.history = RunHistory(state=self.client, launcher=self.launcher, clock=clock, jobs=lambda: jobs, log=LOG)
+        table, me = ProcTable(), DaemonId(self.host.ids.token(6), "host", (os.getpid(), ""))
+        self.lists = RunLists(
+            state=self.client,
+            table=table,
+            clock=clock,
+            me=me,
+            node=lambda: "node",
+            is_claimed=lambda run_id: False,
+            read_output=AsyncMock(return_value={}),
+        )
         self.inflight = InFlight(
             tasks=tasks,
             state=self.client,
             launcher=self.launcher,
-            history=self.history,
-            table=ProcTable(),
+            lists=self.lists,
+            resolve=AsyncMock(return_value=Fate.FINISHED),
+            table=table,
+            threads=self.host.threads,
             clock=clock,
-            ids=self.host.ids,
             jobs=lambda: jobs,
-            hostname="host",
-            pid=os.getpid(),
             log=LOG,
         )
 
@@ -247,6 +259,7 @@ async def measure_startup(target: Directory | Etcd, jobs: dict[str, Job], rows: 
         tasks.start_soon(node.client.run)
         await node.client.wait_first_open(30)
         opened = time.monotonic()
+        tasks.start_soon(node.lists.run)
         tasks.start_soon(node.inflight.run)
         await node.inflight.wait_restored()
         ready = time.monotonic()

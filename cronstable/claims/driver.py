@@ -14,12 +14,14 @@ from typing import Final, assert_never
 import anyio
 from msgspec import Struct
 
+from cronstable.claims.abandoned import AbandonedClaims, Resolver
 from cronstable.claims.handover import HandoverNotes
 from cronstable.claims.launch import ClaimLauncher, Gate
 from cronstable.claims.overdue import EndCallback, OverdueClaims
 from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.pending import LocalFacts, PendingClaims, should_start_unclaimed
+from cronstable.claims.rules.run_tracker import RunTracker
 from cronstable.claims.rules.session import STAND_DOWN_SECONDS, STORE_RETRY_DELAY, SWEEP_INTERVAL, Session
 from cronstable.claims.rules.sweep import CatchUpMode, compute_auto_window, is_claimable
 from cronstable.claims.rules.types import (
@@ -40,13 +42,14 @@ from cronstable.claims.rules.types import (
     StandDown,
     Start,
 )
+from cronstable.claims.rules.unfinished_runs import RunResult
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown
 from cronstable.model.occurrence import format_scheduled_at
-from cronstable.model.runs import LiveRun
+from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
@@ -85,6 +88,7 @@ class ClaimsDriver(RunObserver):
         on_append: Callable[[Seconds, str], None] = lambda duration, result: None,
         on_retry_refused: Callable[[str], None],
         on_retry_spent: Callable[[str], None],
+        resolver: Callable[[], Resolver],
     ) -> None:
         self._clock = clock
         self._ids = ids
@@ -109,6 +113,15 @@ class ClaimsDriver(RunObserver):
             may_work=self._may_work,
             refused=on_retry_refused,
             wake=self.wake,
+        )
+        self._runs = RunTracker()
+        self._abandoned = AbandonedClaims(
+            resolver=resolver,
+            get_session=lambda: self._session if self._session and self._may_work(self._session) else None,
+            on_resolved=self.wake,
+            launcher=launcher,
+            clock=clock,
+            log=log,
         )
         self._warned_at: dict[str, float] = {}
         self._on_append = on_append
@@ -178,8 +191,25 @@ class ClaimsDriver(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         session = self._session
-        if session is not None and self._pending.record_spawn(session, job.name, run.key.run_id, self._clock.now()):
+        if session is not None and self._pending.record_spawn(session, run.key.run_id, self._clock.now()):
             self.wake()
+
+    def on_recorded(self, record: RunRecord) -> None:
+        run_id, session = record.key.run_id, self._session
+        if not self.is_claimed(run_id):
+            return
+        if session is None:
+            self._runs.end(run_id, RunResult.from_record(record))
+        elif self._pending.record_end(session, run_id, RunResult.from_record(record)):
+            self.wake()
+
+    def is_claimed(self, run_id: str) -> bool:
+        """Return True if this active run has a claim in the log."""
+        return run_id in self._runs.running
+
+    def adopt(self, run_id: str) -> None:
+        """Answer for a run that another process claimed, until it has a history row."""
+        self._runs.begin(run_id)
 
     def load(self) -> None:
         """Load the scheduler's current job set."""
@@ -203,6 +233,13 @@ class ClaimsDriver(RunObserver):
 
     async def run(self) -> None:
         """Claim and launch until cancelled."""
+        if (claims := self._cluster.claims) is not None:
+            await self._abandoned.adopt_survivors(claims)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._abandoned.run)
+            await self._claim_forever()
+
+    async def _claim_forever(self) -> None:
         while True:
             self._wake = anyio.Event()
             try:
@@ -265,6 +302,7 @@ class ClaimsDriver(RunObserver):
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,
+            runs=self._runs,
         )
         self._tokens.append(token)
         return ActiveLog(claims, session, HandoverNotes(claims, session, self._launcher, self._clock, self._ids))
@@ -305,6 +343,7 @@ class ClaimsDriver(RunObserver):
                 # The previous leader's runs may block some jobs, and its notes have not been read yet.
                 await self._back_off(session, answered=False)
                 return True
+            self._abandoned.check(session)
         now = self._clock.now()
         wants = self._pending.plan_append(session, self._local_facts, now)
         self._record_lost(wants.lost)
@@ -397,12 +436,14 @@ class ClaimsDriver(RunObserver):
             if skip.reason == Reason.CLAIMED_NOT_STARTED:
                 due = format_scheduled_at(skip.at)
                 self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
-            self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)))
+            # A provisional decision adds no second history row.
+            has_row = self._abandoned.take_recorded(skip)
+            self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)), provisional=has_row)
 
-    def _record(self, name: str, at: EpochSeconds, decision: Decision) -> None:
+    def _record(self, name: str, at: EpochSeconds, decision: Decision, *, provisional: bool = False) -> None:
         job = self._gate.jobs.get(name)
         if job is not None:
-            self._launcher.record(job, at, decision)
+            self._launcher.record(job, at, decision, provisional=provisional)
 
     def _warn(self, kind: str, text: str) -> None:
         boot = self._boot()
@@ -424,7 +465,9 @@ class ClaimsDriver(RunObserver):
         session.closing = True
         with anyio.move_on_after(STOP_TIMEOUT, shield=True):
             while session.term is not None and session.is_open:
-                commands = session.feed(Ready(self._ids.token(8), flush=True), self._clock.now())
+                commands = session.feed(
+                    Ready(self._ids.token(8), session.runs.plan_stop(), flush=True), self._clock.now()
+                )
                 appends = [command for command in commands if isinstance(command, Append)]
                 if not appends:
                     break
@@ -434,7 +477,7 @@ class ClaimsDriver(RunObserver):
                         self._record_skips(command.skips)
                 if isinstance(appended, Unknown | Full):
                     await self._clock.sleep(STORE_RETRY_DELAY)
-            if session.term is not None:
+            if session.must_hand_over:
                 await active.notes.publish()
         session.state, ids = claim_log.give_back(session.state)
         active.claims.give_back(ids)
@@ -443,11 +486,11 @@ class ClaimsDriver(RunObserver):
 
     async def drain(self) -> None:
         """Keep the handover note up to date while the last runs finish, until cancelled."""
-        if self._active is not None and self._active.session.term is not None:
+        if self._active is not None and self._active.session.must_hand_over:
             await self._active.notes.drain()
 
     async def leave(self) -> None:
         """Write the final handover note after the last run."""
-        if self._active is not None and self._active.session.term is not None:
+        if self._active is not None and self._active.session.must_hand_over:
             with anyio.move_on_after(STOP_TIMEOUT, shield=True):
                 await self._active.notes.publish()

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from cronstable.claims.rules.handover import runs_to_announce
 from cronstable.claims.rules.session import Session
 from cronstable.model.clock import Clock
 from cronstable.plugin.contract.lease_store import Claims
@@ -33,14 +32,13 @@ class HandoverNotes:
         if notes is not None:
             to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
             if to_end is not None:
-                await self._write({}, to_end, ())
+                await self._claims.put_entry(self._handover.encode_note(self._ids.token(8), {}, to_end))
         return self._handover.has_read_notes
 
     async def publish(self) -> None:
         """Write which runs are still active here. Call this before the lease is released, and regularly after."""
-        await self._write(
-            runs_to_announce(self._launcher.get_active_jobs(), self._session.unspawned), (), self._list_unlogged()
-        )
+        active, boot = self._launcher.get_active_jobs(), self._clock.now().boot
+        await self._claims.put_entry(self._session.encode_note(self._ids.token(8), active, boot))
 
     async def drain(self) -> None:
         """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
@@ -50,9 +48,7 @@ class HandoverNotes:
 
     async def refresh_if_due(self) -> None:
         """Refresh this node's note once if that is due. The driver calls this while the node does not lead."""
-        if self._handover.begin_refresh_if_due(
-            self._launcher.get_active_jobs(), self._list_unlogged(), self._clock.now().boot
-        ):
+        if self._session.begin_refresh_if_due(self._launcher.get_active_jobs(), self._clock.now().boot):
             await self._refresh()
 
     async def _refresh(self) -> None:
@@ -62,10 +58,5 @@ class HandoverNotes:
                 notes, self._launcher.get_active_jobs(), self._clock.now().boot
             ):
                 self._launcher.end(job.name, run, "replaced by a run of the current leader")
-        await self.publish()
-
-    async def _write(self, runs: dict[str, str], cancel: tuple[str, ...], started: tuple[str, ...]) -> None:
-        await self._claims.put_entry(self._handover.encode_note(self._ids.token(8), runs, cancel, started))
-
-    def _list_unlogged(self) -> tuple[str, ...]:
-        return self._session.list_unlogged_starts(self._clock.now().boot)
+            self._session.runs.count_announcement()
+            await self.publish()

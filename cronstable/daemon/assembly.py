@@ -18,6 +18,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.fleet.sharing import RunSharing
 from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job
+from cronstable.model.open_run import DaemonId
 from cronstable.model.runs import RunRecord
 from cronstable.monitoring.check_ins import CheckIns
 from cronstable.monitoring.lateness import LatenessWatch
@@ -42,9 +43,12 @@ from cronstable.state.client import StateClient
 from cronstable.state.garbage_collection import GarbageCollector
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight
+from cronstable.state.interruptions import Interruptions
 from cronstable.state.locks import StoreLeases
 from cronstable.state.node_records import Counters, Manifests
 from cronstable.state.output_archive import Archive
+from cronstable.state.run_list_watch import RunListWatch
+from cronstable.state.run_lists import RunLists
 from cronstable.state.slots import Slots
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
@@ -116,6 +120,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         on_append=metrics.record_append,
         on_retry_refused=lambda job: retries.on_claim_refused(job),
         on_retry_spent=lambda job: retries.on_already_claimed(job),
+        resolver=lambda: interruptions,
     )
     guard = LeaseGuard(clock=clock, gate=scheduler, cluster=cluster, launcher=launcher, log=log)
 
@@ -155,17 +160,52 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     history: RunHistory = RunHistory(
         state=state, launcher=launcher, clock=clock, jobs=jobs, log=log, on_restored=on_restored
     )
+    run_lists = RunLists(
+        state=state,
+        table=deps.table,
+        clock=clock,
+        me=DaemonId(ids.token(6), hostname, (deps.pid, deps.table.identify(deps.pid) or "")),
+        node=node,
+        is_claimed=claims.is_claimed,
+        read_output=lambda run_id: archive.prepare_partial(run_id, output.get_live_lines(run_id)),
+    )
     in_flight = InFlight(
         tasks=tasks,
         state=state,
         launcher=launcher,
-        history=history,
+        lists=run_lists,
+        resolve=lambda run: interruptions.resolve(run),
         table=deps.table,
+        threads=threads,
         clock=clock,
-        ids=ids,
         jobs=jobs,
-        hostname=hostname,
-        pid=deps.pid,
+        log=log,
+    )
+
+    def report_interruption(job: Job, record: RunRecord, will_rerun: bool) -> None:
+        reports.report_result(job, record, will_retry=will_rerun)
+        check_ins.on_finished(job, record)
+
+    interruptions: Interruptions = Interruptions(
+        state=state,
+        lists=run_lists,
+        launcher=launcher,
+        clock=clock,
+        jobs=jobs,
+        follower=in_flight,
+        on_claim_adopted=claims.adopt,
+        report=report_interruption,
+        log=log,
+    )
+    list_watch = RunListWatch(
+        state=state,
+        lists=run_lists,
+        interruptions=interruptions,
+        launcher=launcher,
+        clock=clock,
+        jobs=jobs,
+        view=cluster.view,
+        gate=scheduler.recheck,
         log=log,
     )
     pauses: Pauses = Pauses(state=state, scheduler=scheduler, clock=clock)
@@ -182,7 +222,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     counters = Counters(state=state, counts=metrics, clock=clock, node=node)
     manifests = Manifests(state=state, config=lambda: daemon.config, clock=clock, node=node)
     collector = GarbageCollector(state=state, clock=clock, rng=rng, log=log)
-    archive = Archive(tasks=tasks, state=state, host=host, config=lambda: daemon.config, environ=deps.environ)
+    archive: Archive = Archive(tasks=tasks, state=state, host=host, config=lambda: daemon.config, environ=deps.environ)
     markers = BootMarkers(
         state=state, clock=clock, fs=seams.fs, threads=threads, node=node, survives=in_flight.survives
     )
@@ -222,7 +262,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     # The launcher notifies these in order: first those that decide what runs, then those that report and store.
     observers: Sequence[RunObserver] = [
         *(claims, guard, retries, missed),
-        *(lateness, statsd, check_ins, resources, history, archive, in_flight, sharing),
+        *(lateness, statsd, check_ins, resources, history, archive, run_lists, in_flight, list_watch, sharing),
     ]
     components = Components(
         bus=bus,
@@ -248,14 +288,27 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         run_tasks=run_tasks,
         service_loops=[
             part.run
-            for part in (in_flight, history, pauses, counters, manifests, collector, reports, state, metrics, sharing)
+            for part in (
+                run_lists,
+                in_flight,
+                history,
+                pauses,
+                counters,
+                manifests,
+                collector,
+                reports,
+                state,
+                metrics,
+                sharing,
+            )
         ],
-        scheduling_loops=[claims.run, reboot.run, retries.run, scan.run, lateness.run, missed.run],
-        restore_steps=[pauses.wait_restored, history.wait_restored, in_flight.wait_restored],
+        scheduling_loops=[claims.run, reboot.run, retries.run, scan.run, lateness.run, missed.run, list_watch.run],
+        restore_steps=[pauses.wait_restored, history.wait_restored, list_watch.restore, in_flight.wait_restored],
         flush_steps=[
-            part.finish for part in (statsd, check_ins, reports, background, archive, counters, sharing, state)
+            part.finish
+            for part in (statsd, check_ins, reports, background, archive, run_lists, counters, sharing, state)
         ],
-        on_leadership_change=[claims.wake, guard.wake, reboot.wake, scan.wake],
+        on_leadership_change=[claims.wake, guard.wake, reboot.wake, scan.wake, list_watch.wake],
     )
     daemon: Daemon = Daemon(config, deps, components)
     commands = Commands(

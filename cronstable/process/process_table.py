@@ -20,6 +20,15 @@ class ProcessTable(Protocol):
     def is_group_alive(self, pid: int) -> bool:
         """Return True if the process group ``pid`` still has a member."""
 
+    def find_orphans(self, node: str) -> dict[str, tuple[int, str]]:
+        """Return pid and start mark, by run id, of the runs of ``node`` whose parent is no longer a daemon. Blocks."""
+
+
+def is_alive(table: ProcessTable, process: tuple[int, str]) -> bool:
+    """Return True if the process with this pid and start mark still exists."""
+    pid, mark = process
+    return mark != "" and table.identify(pid) == mark
+
 
 class ProcTable:
     """A ``ProcessTable`` for Linux. It identifies a process by the machine's boot id and the process's start tick."""
@@ -50,6 +59,26 @@ class ProcTable:
         except ProcessLookupError:
             return False
         return True
+
+    def find_orphans(self, node: str) -> dict[str, tuple[int, str]]:
+        orphans: dict[str, tuple[int, str]] = {}
+        for pid in sorted(int(path.name) for path in Path(self._root).glob("[0-9]*")):
+            with suppress(OSError):
+                if (run_id := self._read_orphan_id(pid, node)) and (mark := self.identify(pid)):
+                    orphans.setdefault(run_id, (pid, mark))
+        return orphans
+
+    def _read_orphan_id(self, pid: int, node: str) -> str | None:
+        fields = read_stat(pid, self._root)
+        if len(fields) < 3 or int(fields[2]) != pid:
+            # The first process of a run leads its process group.
+            return None
+        variables = os.fsdecode(Path(self._root, str(pid), "environ").read_bytes()).split("\0")
+        if f"CRONSTABLE_NODE={node}" not in variables:
+            return None
+        if b"cronstable" in Path(self._root, fields[1].decode(), "cmdline").read_bytes():
+            return None
+        return next((text.partition("=")[2] for text in variables if text.startswith("CRONSTABLE_RUN_ID=")), None)
 
 
 def read_stat(pid: int, root: str = "/proc") -> list[bytes]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from itertools import islice
 
@@ -84,6 +84,10 @@ class RecentOutput:
             len(self._finished) > 1 and self._finished_size > BYTES_OF_FINISHED
         ):
             self._finished_size -= self._finished.popitem(last=False)[1].measure_memory()
+
+    def get_live_lines(self, run_id: str) -> Sequence[Line]:
+        """Return the buffered lines of an active run. The sequence changes as the run continues."""
+        return self._active[run_id].lines if run_id in self._active else ()
 
     async def read(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
         """Yield the lines after line ``after`` until the run ends. An unknown run yields nothing."""

@@ -1,27 +1,30 @@
-"""Records active runs in the store, so that the runs of a daemon that died can be found."""
+"""Adopts processes that outlived their daemon, and keeps the ``inflight`` streams, which older versions rely on."""
 
 from __future__ import annotations
 
 import logging
 import signal
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
+from cronstable.model.open_run import DaemonId, Fate, OpenRun
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.plugin.contract.system import Ids
-from cronstable.process.process_table import ProcessTable
+from cronstable.plugin.contract.system import Threads
+from cronstable.process.process_table import ProcessTable, is_alive
 from cronstable.runs.launcher import ActiveRun, Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import StateClient
-from cronstable.state.history import RunHistory
 from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.state.run_lists import RunLists
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 """How often an adopted process, which is not our child, is polled."""
@@ -29,19 +32,7 @@ KILL_POLL_INTERVAL: Final[Seconds] = 0.1
 READERS: Final = 8
 KEPT_PER_JOB: Final = RECORDS_KEPT[WriteKind.INFLIGHT]
 LOST = "the daemon that started it died before it ended; how it ended is not known"
-TAKEN_OVER = "its node let its slot run out before it ended; how it ended is not known"
-
-
-class OpenRun(Struct, frozen=True):
-    """A run with a stored start and no stored end. ``daemon`` and ``process`` each hold a pid and its start mark."""
-
-    key: RunKey
-    host: str
-    proc: str
-    node: str | None
-    daemon: tuple[int, str]
-    process: tuple[int, str]
-    started_at: float
+SEARCH_TIMEOUT: Final[Seconds] = 2.0
 
 
 def find_open_runs(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
@@ -69,6 +60,7 @@ class _OpenRecord(Struct, rename="camel"):
     scheduled_at: int | None = None
     attempt: int = 0
     node: str | None = None
+    claimed: bool = False
 
 
 def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
@@ -77,15 +69,14 @@ def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
     except ValidationError:
         return None
     key = RunKey(run.run_id, job, run.scheduled_at, run.attempt, run.trigger)
-    daemon, process = (run.daemon_pid, run.daemon_start), (run.pid, run.process_start)
-    return OpenRun(key, run.host, run.proc, run.node, daemon, process, run.started_at)
+    daemon = DaemonId(run.proc, run.host, (run.daemon_pid, run.daemon_start))
+    return OpenRun(key, run.node, run.started_at, run.claimed, (run.pid, run.process_start), daemon=daemon)
 
 
 class InFlight(RunObserver):
-    """Stores the first active run of each job, and resolves the runs that earlier daemons left open.
+    """Stores the first active run of each job, and passes those that earlier daemons left open to ``resolve``.
 
-    An open run whose process is gone gets a history row with the outcome ``unknown``. One whose process still exists is
-    adopted, and counts as running until the process exits.
+    An adopted run counts as running until its process exits.
     """
 
     def __init__(
@@ -94,26 +85,25 @@ class InFlight(RunObserver):
         tasks: TaskGroup,
         state: StateClient,
         launcher: Launcher,
-        history: RunHistory,
+        lists: RunLists,
+        resolve: Callable[[OpenRun], Awaitable[Fate | None]],
         table: ProcessTable,
+        threads: Threads,
         clock: Clock,
-        ids: Ids,
         jobs: Callable[[], Mapping[str, Job]],
-        hostname: str,
-        pid: int,
         log: logging.Logger,
     ) -> None:
         self._state = state
         self._launcher = launcher
-        self._history = history
+        self._lists = lists
+        self._resolve = resolve
+        self._threads = threads
         self._table = table
         self._clock = clock
         self._jobs = jobs
-        self._hostname = hostname
         self._log = log
-        self._proc = ids.token(6)
-        self._pid = pid
-        self._start = table.identify(pid) or ""
+        self._me = lists.me
+        self._orphans: Mapping[str, tuple[int, str]] = {}
         self._runs: dict[str, set[str]] = {}
         self._digests: dict[str, tuple[Job, str]] = {}
         self._adopted: list[ActiveRun] = []
@@ -122,7 +112,8 @@ class InFlight(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Store an "open" record if this is the job's only active run."""
-        if not self._state.configured:
+        listed = self._lists.get_own(run.key.run_id)
+        if listed is None or listed.process is None:
             return
         run_ids = self._runs.setdefault(job.name, set())
         run_ids.add(run.key.run_id)
@@ -131,13 +122,14 @@ class InFlight(RunObserver):
                 job.name,
                 {
                     "kind": "open",
-                    "host": self._hostname,
-                    "node": self._launcher.node,
-                    "proc": self._proc,
-                    "daemonPid": self._pid,
-                    "daemonStart": self._start,
+                    "host": self._me.host,
+                    "node": listed.node,
+                    "proc": self._me.token,
+                    "daemonPid": self._me.process[0],
+                    "daemonStart": self._me.process[1],
                     "pid": run.pid,
-                    "processStart": self._table.identify(run.pid) or "",
+                    "processStart": listed.process[1],
+                    "claimed": listed.claimed,
                     "runId": run.key.run_id,
                     "scheduledAt": run.key.scheduled_at,
                     "attempt": run.key.attempt,
@@ -161,12 +153,12 @@ class InFlight(RunObserver):
         run_ids.discard(record.key.run_id)
         if not run_ids:
             del self._runs[job.name]
-            self._close(job.name, self._proc, record.key.run_id, "finished")
+            self._close(record.key, self._me, "finished")
 
-    def _close(self, job: str, proc: str, run_id: str, reason: str) -> None:
-        now = self._clock.now().wall
-        closed: dict[str, Json] = {"kind": "closed", "reason": reason, "host": self._hostname}
-        self._write(job, {**closed, "proc": proc, "runId": run_id, "at": now})
+    def _close(self, key: RunKey, daemon: DaemonId | None, reason: str) -> None:
+        if daemon is not None:
+            closed: dict[str, Json] = {"kind": "closed", "reason": reason, "host": self._me.host}
+            self._write(key.job, {**closed, "proc": daemon.token, "runId": key.run_id, "at": self._clock.now().wall})
 
     def _write(self, job: str, record: Mapping[str, Json]) -> None:
         self._state.write(WriteKind.INFLIGHT, make_stream_name("inflight", job), record, keep=KEPT_PER_JOB)
@@ -227,31 +219,27 @@ class InFlight(RunObserver):
                     if self._state.is_open:
                         continue
                     return
-                for open_run in find_open_runs(job.name, records):
-                    await self._resolve(job, open_run)
-                unread.discard(job.name)
+                left = [run for run in find_open_runs(job.name, records) if await self._is_left_over(run)]
+                if all([await self._settle(run, "reconciled-crash") for run in left]):
+                    unread.discard(job.name)
 
         async with anyio.create_task_group() as tasks:
             for _ in range(READERS):
                 tasks.start_soon(read)
         return frozenset(unread)
 
-    async def _resolve(self, job: Job, open_run: OpenRun) -> None:
-        is_local = open_run.host == self._hostname or not self._state.shared
-        if open_run.proc == self._proc or not is_local or self._is_alive(open_run.daemon):
-            return
-        if self._is_alive(open_run.process):
-            self._adopt(job, open_run)
-            return
-        await self._close_as_lost(job, open_run, "reconciled-crash", LOST)
+    async def _is_left_over(self, run: OpenRun) -> bool:
+        if self._state.shared or run.daemon is None or run.daemon.host == self._me.host:
+            return self._lists.is_inherited(run)
+        # This is another container with the same volume. If it is alive, its run list will show that.
+        return await self._lists.find(run.key.run_id) is None
 
-    async def _close_as_lost(self, job: Job, open_run: OpenRun, reason: str, why: str) -> None:
-        """Close the record of a run whose result is lost, and add a history row unless it has one."""
-        self._close(job.name, open_run.proc, open_run.key.run_id, reason)
-        rows = await self._history.read_latest(job.name)
-        if rows is None or all(row.key.run_id != open_run.key.run_id for row in rows):
-            self._launcher.add_row(self._make_lost_record(open_run, Outcome.UNKNOWN, why))
-            self._log.warning("job %s: run %s: %s", job.name, open_run.key.run_id, why)
+    async def _settle(self, run: OpenRun, reason: str) -> bool:
+        """Resolve a run, and close its record unless it is still going. Return False if the store did not answer."""
+        fate = await self._resolve(run)
+        if fate not in (None, Fate.FOLLOWED):
+            self._close(run.key, run.daemon, reason)
+        return fate is not None
 
     def on_slot_takeover(self, job: Job, holder: str) -> None:
         """Close the open run of the node ``holder``, whose expired slot this node has taken over.
@@ -262,42 +250,49 @@ class InFlight(RunObserver):
 
     async def _take_over(self, job: Job, holder: str) -> None:
         records = await self._state.read(make_stream_name("inflight", job.name), limit=KEPT_PER_JOB)
-        for open_run in find_open_runs(job.name, records or ()):
-            is_local = open_run.host == self._hostname
-            lives = is_local and (self._is_alive(open_run.daemon) or self._is_alive(open_run.process))
-            if open_run.node == holder and open_run.proc != self._proc and not lives:
-                await self._close_as_lost(job, open_run, "reconciled-takeover", TAKEN_OVER)
+        for run in find_open_runs(job.name, records or ()):
+            if run.daemon is None or run.daemon == self._me or run.node != holder:
+                continue
+            is_local = run.daemon.host == self._me.host
+            if not (is_local and (self._is_alive(run.daemon.process) or self._is_alive(run.process))):
+                await self._settle(run, "reconciled-takeover")
 
-    def _is_alive(self, process: tuple[int, str]) -> bool:
-        pid, mark = process
-        return mark != "" and self._table.identify(pid) == mark
-
-    def _make_lost_record(self, open_run: OpenRun, outcome: Outcome, why: str = LOST) -> RunRecord:
-        now = self._clock.now().wall
-        return RunRecord(
-            open_run.key, outcome, None, open_run.started_at, now, None, fail_reason=why, node=open_run.node
-        )
+    def _is_alive(self, process: tuple[int, str] | None) -> bool:
+        return process is not None and is_alive(self._table, process)
 
     # -- survivors ----------------------------------------------------------------------------------------------------
 
-    def _adopt(self, job: Job, open_run: OpenRun) -> None:
-        known = any(active.key.run_id == open_run.key.run_id for active in self._adopted)
-        if known or self._launcher.stopping:
-            return
-        pid = open_run.process[0]
-        self._log.warning(
-            "job %s: run %s outlived its daemon and is still running (pid %d)", job.name, open_run.key.run_id, pid
-        )
-        run = LiveRun(open_run.key, pid, open_run.started_at)
-        active = self._launcher.adopt(job, run)
-        self._adopted.append(active)
-        self._tasks.start_soon(self._watch, active, open_run)
+    async def find_orphans(self) -> frozenset[str]:
+        """Return the run ids of this node's processes that have lost their daemon, if no state store lists them."""
+        if not self._state.configured:
+            node = self._launcher.node
+            with suppress(TimeoutError):
+                self._orphans = await self._threads.run(
+                    lambda: self._table.find_orphans(node), timeout=SEARCH_TIMEOUT, lane="spawn"
+                )
+        return frozenset(self._orphans)
+
+    async def follow(self, job: Job, run: OpenRun) -> OpenRun | None:
+        """Adopt a run of an earlier daemon of this node and return it, or return None if its process is gone."""
+        process = run.process if self._lists.is_inherited(run) else self._orphans.get(run.key.run_id)
+        if process is None or not self._is_alive(process):
+            return None
+        started_at = self._clock.now().wall if run.started_at is None else run.started_at
+        run = replace(run, process=process, started_at=started_at)
+        if not self._launcher.stopping:
+            self._log.warning(
+                "job %s: run %s outlived its daemon and is still running (pid %d)", job.name, run.key.run_id, process[0]
+            )
+            active = self._launcher.adopt(job, LiveRun(run.key, process[0], started_at))
+            self._adopted.append(active)
+            self._tasks.start_soon(self._watch, active, run)
+        return run
 
     async def _watch(self, active: ActiveRun, open_run: OpenRun) -> None:
         limit = active.job.options.execution_timeout
         with active.cancellation.scope():
             while self._is_alive(open_run.process) and active in self._adopted:
-                if limit is not None and self._clock.now().wall > open_run.started_at + limit:
+                if limit is not None and self._clock.now().wall > active.at + limit:
                     active.cancellation.request("executionTimeout")
                 await self._clock.sleep(POLL_INTERVAL)
         outcome = Outcome.UNKNOWN
@@ -305,12 +300,13 @@ class InFlight(RunObserver):
             outcome = Outcome.CANCELLED
             await self._end(active, open_run)
         if active in self._adopted:
-            self._close(active.job.name, open_run.proc, open_run.key.run_id, "gone")
-            self._release(active, self._make_lost_record(open_run, outcome))
+            self._close(active.key, open_run.daemon, "gone")
+            now = self._clock.now().wall
+            self._release(active, RunRecord(active.key, outcome, None, active.at, now, None, LOST, node=open_run.node))
 
     async def _end(self, active: ActiveRun, open_run: OpenRun) -> None:
         """Send SIGTERM to the process group of an adopted run, and SIGKILL after the grace period."""
-        pid, grace = open_run.process[0], active.cancellation.grace
+        pid, grace = active.as_live().pid, active.cancellation.grace
         if not self._is_alive(open_run.process):
             return
         timeout = active.job.options.kill_timeout

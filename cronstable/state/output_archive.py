@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from anyio.abc import TaskGroup
@@ -13,7 +13,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.output import measure_output
 from cronstable.model.redaction import find_secret_sources, is_secret_variable, redact
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.runs import Line, LiveRun, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.text_files import read_leniently
 from cronstable.runs.observer import RunObserver
@@ -44,6 +44,7 @@ class Archive(RunObserver):
         self._environ = environ
         self._queue = DeliveryQueue("archived output", tasks=tasks, log=host.log, deadline=READ_TIMEOUT + 1)
         self._secrets_at_start: dict[str, frozenset[str] | None] = {}
+        self._live: dict[str, tuple[Job, int]] = {}  # by run id: the job, and the last line that was prepared
 
     async def finish(self) -> None:
         """Wait briefly for queued output at shutdown."""
@@ -51,17 +52,36 @@ class Archive(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Read the run's secrets now, because they may be rotated before it ends."""
-        if self._state.configured and job.options.raw.get("archiveOutput") and _should_redact(job):
+        if not (self._state.configured and job.options.raw.get("archiveOutput")):
+            return
+        self._live[run.key.run_id] = (job, 0)
+        if _should_redact(job):
             self._secrets_at_start[run.key.run_id] = None
             self._queue.submit(job.name, lambda: self._remember_secrets(job, run.key.run_id))
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         """Queue the captured output for archiving."""
+        self._live.pop(record.key.run_id, None)
         captured = record.stdout is not None or record.stderr is not None
         if captured and self._state.configured and job.options.raw.get("archiveOutput"):
             self._queue.submit(job.name, lambda: self._store(job, record), measure_output(record))
         else:
             self._secrets_at_start.pop(record.key.run_id, None)
+
+    async def prepare_partial(self, run_id: str, lines: Sequence[Line]) -> Mapping[str, str]:
+        """Return an active run's redacted output by stream. It is empty if nothing is new or nothing may be stored."""
+        job, prepared = self._live.get(run_id, (None, 0))
+        if job is None or not job.options.save_limit or not lines or (last := lines[-1].number) == prepared:
+            return {}
+        streams = {line.stream for line in lines}
+        texts = {name: "".join(f"{line.text}\n" for line in lines if line.stream == name) for name in streams}
+        try:
+            texts = await self._redact(job, texts, self._secrets_at_start.get(run_id))
+        except Exception:  # noqa: BLE001 - the same failure is logged when the finished run is archived
+            return {}
+        if run_id in self._live:
+            self._live[run_id] = (job, last)
+        return texts
 
     async def _remember_secrets(self, job: Job, run_id: str) -> None:
         self._secrets_at_start[run_id] = await self._read_secrets(job)
@@ -75,20 +95,22 @@ class Archive(RunObserver):
             [*_find_config_secrets(config, job, self._environ), *_find_environment_secrets(job, self._environ)]
         )
 
+    async def _redact(self, job: Job, texts: dict[str, str], at_start: frozenset[str] | None) -> dict[str, str]:
+        if not _should_redact(job):
+            return texts
+        if at_start is None:
+            raise Refusal("the secrets of a run could not be looked up when it started")
+        known = at_start | await self._read_secrets(job)
+        return await self._threads.run(
+            lambda: {name: redact(text, known) for name, text in texts.items()}, timeout=READ_TIMEOUT, lane="archive"
+        )
+
     async def _store(self, job: Job, record: RunRecord) -> None:
         policy = self._state.policy
         streams = {"stdout": record.stdout, "stderr": record.stderr}
         texts = {name: text for name, text in streams.items() if text is not None}
         at_start = self._secrets_at_start.pop(record.key.run_id, frozenset())
-        if _should_redact(job):
-            if at_start is None:
-                raise Refusal("the secrets of a run could not be looked up when it started")
-            known = at_start | await self._read_secrets(job)
-            texts = await self._threads.run(
-                lambda: {name: redact(text, known) for name, text in texts.items()},
-                timeout=READ_TIMEOUT,
-                lane="archive",
-            )
+        texts = await self._redact(job, texts, at_start)
         data: dict[str, Json] = {"runId": record.key.run_id, "finishedAt": record.finished_at}
         for name, text in texts.items():
             data[name] = keep_tail(text)

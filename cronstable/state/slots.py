@@ -20,7 +20,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.lease import Grant, Observation
-from cronstable.model.runs import LiveRun, RunKey
+from cronstable.model.runs import LiveRun, RunKey, Trigger
 from cronstable.plugin.contract.host import SlotView
 from cronstable.state.client import StateClient
 from cronstable.state.locks import StoreLeases
@@ -65,6 +65,14 @@ class Runs(Protocol):
 def is_shared(job: Job) -> bool:
     """Return True if runs of ``job`` on other nodes count for its ``concurrencyPolicy``."""
     return job.options.raw.get("concurrencyScope") == "cluster" and job.options.concurrency_policy in _POLICIES
+
+
+def _choose_wait_policy(job: Job, key: RunKey) -> WhenOccupied:
+    if key.trigger is Trigger.CATCHUP and key.attempt > 0:
+        # This is a rerun. The node of the interrupted run holds the slot until it expires.
+        return WhenOccupied.WAIT
+    replaces = job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
+    return WhenOccupied.CANCEL_HOLDER if replaces else WhenOccupied.GIVE_UP
 
 
 class Slots:
@@ -129,8 +137,7 @@ class Slots:
         """
         try:
             async with self._get_lock(job.name):
-                replaces = job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
-                entry = await self._acquire(job, WhenOccupied.CANCEL_HOLDER if replaces else WhenOccupied.GIVE_UP)
+                entry = await self._acquire(job, _choose_wait_policy(job, key))
                 if isinstance(entry, Occupied):
                     return self._refuse(job, entry)
                 if isinstance(entry, NoAnswer):

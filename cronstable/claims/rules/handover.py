@@ -7,7 +7,7 @@ from typing import Final
 
 from cronstable.claims.rules import unfinished_runs
 from cronstable.claims.rules.sweep import is_exclusive
-from cronstable.claims.rules.unfinished_runs import NotesByToken, UnfinishedRuns, find_active_runs, observe
+from cronstable.claims.rules.unfinished_runs import NotesByToken, RunResult, UnfinishedRuns, find_active_runs, observe
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 
@@ -33,13 +33,21 @@ class Handover:
         self._cancel: tuple[str, ...] = ()
         self._refreshed_at: float | None = None
         self._has_note = False
+        self._listed_at: dict[str, float] = {}  # by run id: when a note that lists the run as active last changed
+        self.results: dict[str, RunResult] = {}  # by run id, from the notes last read
 
     def encode_note(
-        self, nonce: str, runs: Mapping[str, str], cancel: tuple[str, ...] = (), begun: tuple[str, ...] = ()
+        self,
+        nonce: str,
+        runs: Mapping[str, str],
+        cancel: tuple[str, ...] = (),
+        begun: tuple[str, ...] = (),
+        active: tuple[str, ...] = (),
+        results: Mapping[str, RunResult] | None = None,
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
-        self._has_note = bool(runs or cancel or begun)
-        note = UnfinishedRuns(self._token, nonce, dict(runs), cancel, begun)
+        self._has_note = bool(runs or cancel or begun or active or results)
+        note = UnfinishedRuns(self._token, nonce, dict(runs), cancel, begun, active, dict(results or {}))
         return unfinished_runs.encode(note) if self._has_note else b""
 
     def is_quiet(self, boot: float) -> bool:
@@ -81,7 +89,8 @@ class Handover:
         report_deadline = self._term_began_at + self._ttl
         if self._read_at < report_deadline <= boot:
             return True
-        return boot >= self._read_at + (ACTIVE_NOTE_INTERVAL if self._is_handover_active(boot) else every)
+        is_active = bool(self._listed_at) or self._is_handover_active(boot)
+        return boot >= self._read_at + (ACTIVE_NOTE_INTERVAL if is_active else every)
 
     def record_notes(self, stored: Iterable[bytes], asked: float, boot: float) -> tuple[str, ...] | None:
         """Record the notes from a read sent at ``asked``.
@@ -90,6 +99,9 @@ class Handover:
         """
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
         self._read_at = asked
+        self.results = {run: end for observed in self._notes.values() for run, end in observed.note.results.items()}
+        for observed in sorted(self._notes.values(), key=lambda observed: observed.since):
+            self._listed_at.update(dict.fromkeys(observed.note.active, observed.since))
         remote_runs = self._find_remote_runs(boot)
         to_cancel = tuple(sorted(run for job in self._cancel_requested_at for run in remote_runs.get(job, ())))
         # A note left from before this term must be removed, because the leader knows its own runs.
@@ -98,9 +110,26 @@ class Handover:
         self._cancel = to_cancel
         return to_cancel
 
+    def has_listed(self, run_id: str) -> bool:
+        """Return True if a note has listed the run as active."""
+        return run_id in self._listed_at
+
+    def is_abandoned(self, run_id: str) -> bool:
+        """Return True if no live process has listed the run for one ttl of this term."""
+        since = max(self._term_began_at, self._listed_at.get(run_id, self._term_began_at))
+        return self._read_at is not None and self._read_at >= since + self._ttl
+
+    def forget_closed(self, open_runs: Collection[str]) -> None:
+        """Stop tracking the listed runs that are not among ``open_runs``."""
+        self._listed_at = {run: at for run, at in self._listed_at.items() if run in open_runs}
+
+    def runs_elsewhere(self, job: str, boot: float) -> bool:
+        """Return True if a live note lists a run of this Forbid or Replace job."""
+        return job in self._find_remote_runs(boot)
+
     def is_blocked(self, job: Job, boot: float) -> bool:
         """Return True if a run on another node forces the current occurrence of ``job`` to be skipped."""
-        if job.name not in self._find_remote_runs(boot):
+        if not self.runs_elsewhere(job.name, boot):
             return False
         if job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
             return not self.is_awaiting_cancel(job, boot)
@@ -132,14 +161,14 @@ class Handover:
         """Seconds between refreshes of this process's note."""
         return min(ACTIVE_NOTE_INTERVAL, self._ttl / 3)
 
-    def begin_refresh_if_due(self, running: Mapping[str, Job], begun: tuple[str, ...], boot: float) -> bool:
+    def begin_refresh_if_due(self, running: Mapping[str, Job], unlogged: tuple[str, ...], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
 
-        ``begun`` holds the run ids that it started but could not log.
+        ``unlogged`` holds the run ids whose start or end it cannot log.
         """
         if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_interval:
             return False
-        if not self._has_note and not begun and not runs_to_announce(running):
+        if not self._has_note and not unlogged and not runs_to_announce(running):
             return False
         self._refreshed_at = boot
         return True

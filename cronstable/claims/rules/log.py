@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.known_jobs import load_job_set, merge_known_times
+from cronstable.claims.rules.open_claims import keep_readable
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
@@ -37,6 +38,7 @@ from cronstable.claims.rules.types import (
     Record,
     RecordReceived,
     Refused,
+    RunChanges,
     Skip,
     SpanReceived,
     Spawn,
@@ -53,10 +55,9 @@ from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.lease import Fenced, Full, Span, Taken, Unknown, Won
 
-FLUSH_AFTER: Final = 5.0
-"""Seconds that started run ids wait to be included in another append before they get their own."""
-RERUN_FLUSH_AFTER: Final = 0.25
-"""Seconds that started run ids of ``rerun`` jobs wait at most for the rest of their chunk to be spawned."""
+FLUSH_AFTER: Final = 0.25
+"""Seconds that starts and ends of runs wait to be included in another append before they get their own."""
+ENDS_PER_APPEND: Final = 1000
 LATE_WRITE_LIMIT: Final = 30.0
 """Seconds within which an unanswered append can still take effect. Until then only the same append is retried."""
 CLOCK_TOLERANCE: Final = 5
@@ -218,7 +219,11 @@ def _handle_read(state: ClaimState, number: int, data: bytes | None, now: Instan
         return state, ()
     if data is None and number > term.last:
         return replace(state, term=replace(term, phase=Phase.OPENING)), ()
-    ledger = replace(state.ledger, last=number) if record is None else claim_records.apply(state.ledger, number, record)
+    if record is None:
+        # The record may have closed any of the open claims.
+        ledger = replace(state.ledger, last=number, open=MappingProxyType({}))
+    else:
+        ledger = claim_records.apply(state.ledger, number, record)
     after = number + 1 if term.unread < MAX_UNREADABLE_RECORDS else max(number + 1, term.last)
     term = replace(term, cursor=after, last=max(term.last, number), raise_floor=term.raise_floor or record is None)
     return replace(state, term=term, ledger=ledger), alarms
@@ -315,8 +320,9 @@ def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, n
 
 
 def _send(state: ClaimState, number: int, record: Record) -> Result:
+    record = keep_readable(state.ledger, record, is_full=state.full)
     data = claim_records.encode(record)
-    return replace(state, flight=PendingAppend(number, record, data)), (Append(number, data),)
+    return replace(state, flight=PendingAppend(number, record, data), full=False), (Append(number, data),)
 
 
 # -- working ----------------------------------------------------------------------------------------------------------
@@ -347,11 +353,12 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
         state.ledger, now.wall, state.store_at, state.window, _find_oldest_waiting(state, event.wants, starts)
     )
     head = _make_head(state, term, event.nonce, floor, now)
-    record = Record(head, starts, skips, (*state.begun, *started_elsewhere)[:IDS_PER_APPEND])
+    begun, ended = (*state.begun, *started_elsewhere)[:IDS_PER_APPEND], event.wants.ended
+    record = Record(head, starts, skips, begun, changes=RunChanges(ended[:ENDS_PER_APPEND]))
     if state.full and (state.begun or any(at <= floor for at in state.ledger.firsts)):
         # A record without claims is small and lets old records be trimmed. Otherwise a full log would stay full.
-        record = Record(head, begun=state.begun[:CLAIMS_PER_APPEND])
-    state, sent = _send(replace(state, full=False), state.ledger.last + 1, record)
+        record = Record(head, begun=state.begun[:CLAIMS_PER_APPEND], changes=RunChanges(ended[:CLAIMS_PER_APPEND]))
+    state, sent = _send(state, state.ledger.last + 1, record)
     return state, (*commands, *sent)
 
 
@@ -369,37 +376,36 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     ]
     # Spawns in progress count as started, because the daemon waits for them before it exits.
     begun = (*state.begun, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
-    if not begun and not returned and not skips:
+    claims = state.ledger.open
+    changes = RunChanges(
+        ended=tuple(run for run in event.wants.ended if run in claims)[:ENDS_PER_APPEND],
+        draining=tuple(run for run in event.wants.draining if run in claims and not claims[run].draining)[
+            :ENDS_PER_APPEND
+        ],
+    )
+    if not (begun or returned or skips or changes.ended or changes.draining):
         return state, ()
     head = _make_head(state, term, event.nonce, state.ledger.floor, now)
-    return _send(state, state.ledger.last + 1, Record(head, (), skips, begun, returned))
+    return _send(state, state.ledger.last + 1, Record(head, (), skips, begun, returned, changes))
 
 
 def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
-    """Return True if started run ids need their own append now.
-
-    Jobs with ``onUnfinishedClaim: rerun`` are urgent: a successor repeats any start that is missing from the log.
-    """
-    if state.begun_at is None:
-        return False
-    unstarted = state.ledger.unstarted
-    reruns = any(run in unstarted and unstarted[run][0] in wants.rerun for run in state.begun)
-    gathered = not state.spawning or now.boot >= state.begun_at + RERUN_FLUSH_AFTER
-    return (reruns and gathered) or now.boot >= state.begun_at + FLUSH_AFTER
+    """Return True if starts or ends of runs need their own append now."""
+    return wants.urgent or (state.begun_at is not None and now.boot >= state.begun_at + FLUSH_AFTER)
 
 
-def _collect_own_runs(state: ClaimState) -> set[str]:
+def collect_own_runs(state: ClaimState) -> set[str]:
     """Return the run ids that this process will spawn, is spawning, or has spawned but not logged."""
     return {claim.run_id for claim in state.pending} | {*state.spawning, *state.begun}
 
 
 def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str, ...]:
     """Return the run ids that other processes report as started but could not log. This leader logs them instead."""
-    excluded = _collect_own_runs(state) | state.dropped.keys() | _collect_returned(state)
+    excluded = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
     return tuple(sorted(run for run in wants.begun if run in state.ledger.unstarted and run not in excluded))
 
 
-def _collect_returned(state: ClaimState) -> frozenset[str]:
+def collect_returned(state: ClaimState) -> frozenset[str]:
     """Return the run ids that earlier holders gave back.
 
     They were never spawned, even if a handover note lists them.
@@ -428,8 +434,8 @@ def _split_claimable(
 
 def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tuple[tuple[Start, ...], tuple[Skip, ...]]:
     """Turn each dropped, returned or abandoned claim into a new start or a skip with a reason."""
-    own_runs = _collect_own_runs(state)
-    returned = _collect_returned(state)
+    own_runs = collect_own_runs(state)
+    returned = collect_returned(state)
     starts: list[Start] = []
     skips: list[Skip] = []
     for run_id, (job, at) in state.ledger.unstarted.items():
@@ -440,7 +446,7 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
             skips.append(Skip(job, at, state.dropped[run_id]))
         elif run_id in returned:
             starts.append(Start(job, at, attempt, late=True))
-        elif not wants.settled:
+        elif not wants.settled or run_id in wants.unresolved:
             continue
         elif job in wants.rerun:
             starts.append(Start(job, at, attempt + 1, late=True))

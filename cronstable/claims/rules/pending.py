@@ -30,6 +30,7 @@ from cronstable.claims.rules.types import (
     SweepResult,
     WaitingInLauncher,
 )
+from cronstable.claims.rules.unfinished_runs import RunResult
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
@@ -167,9 +168,17 @@ class PendingClaims:
         )
         waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
-        return structs.replace(
+        wants = structs.replace(
             left, starts=left.starts[:CLAIMS_PER_APPEND], skips=left.skips[:IDS_PER_APPEND], waiting=oldest
         )
+
+        def is_busy(name: str) -> bool:
+            if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
+                return False
+            is_due = any(start.job == name for start in left.starts)
+            return is_due or facts.occupied(name) or session.handover.runs_elsewhere(name, now.boot)
+
+        return session.runs.extend_plan(wants, session.state, session.handover, is_busy, now.boot)
 
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         jobs = session.jobs
@@ -266,18 +275,24 @@ class PendingClaims:
             if not may_work or not claim_log.may_spawn(session.state, claim):
                 return Decision(Verdict.DEFER, Reason.FENCED)
             session.feed(Spawned(claim.run_id, lives=False), now)
+            session.runs.begin(claim.run_id)
             self._retries.pop(make_claim_key(claim.start), None)
             self._launching.pop(claim.run_id, None)
             return gate
         return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
 
-    def record_spawn(self, session: Session, job: str, run_id: str, now: Instant) -> bool:
-        """Record that a run's process exists. Return True if the log needs an update now to prevent a rerun."""
+    def record_spawn(self, session: Session, run_id: str, now: Instant) -> bool:
+        """Record that a run's process exists. Return True if the driver must plan an append for it."""
         if run_id not in session.state.spawning:
             return False
         session.feed(Spawned(run_id), now)
-        # The starts of `rerun` jobs may have been waiting for this last spawn of the chunk.
-        return job in session.rerun or (bool(session.rerun) and not session.state.spawning)
+        return len(session.state.begun) == 1
+
+    def record_end(self, session: Session, run_id: str, result: RunResult) -> bool:
+        """Record the end of a run. Return True if the next append is now due earlier."""
+        before = session.runs.compute_flush_time(session.state)
+        session.runs.end(run_id, result)
+        return session.runs.compute_flush_time(session.state) < before
 
     def finish_launch(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
         """Record that the launcher has finished with a claim. Return True if the driver now has work to do.
@@ -287,7 +302,7 @@ class PendingClaims:
         self._launching.pop(claim.run_id, None)
         self._retries.pop(make_claim_key(claim.start), None)
         # A failed spawn counts as a start, so that it is not repeated.
-        must_log = self.record_spawn(session, claim.start.job, claim.run_id, now)
+        must_log = self.record_spawn(session, claim.run_id, now)
         if all(pending.run_id != claim.run_id for pending in session.state.pending):
             return must_log
         if refusal is not None and refusal.verdict is Verdict.DEFER:

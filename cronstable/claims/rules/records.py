@@ -10,7 +10,8 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct, ValidationError, convert, field, to_builtins
 from msgspec.structs import replace
 
-from cronstable.claims.rules.types import Head, KnownSince, Ledger, Mark, MarkState, Record, Skip, Start
+from cronstable.claims.rules import open_claims
+from cronstable.claims.rules.types import Head, KnownSince, Ledger, Mark, MarkState, Record, RunChanges, Skip, Start
 from cronstable.model.clock import EpochSeconds
 
 VERSION: Final = 1
@@ -56,11 +57,15 @@ def encode(record: Record) -> bytes:
         starts=tuple((start.job, start.at, start.attempt) for start in record.starts),
         skips=tuple((skip.job, skip.at, skip.reason) for skip in record.skips),
         begun=record.begun,
-        returned=record.returned,
+        # Older versions reject an unknown key, but ignore a returned run id that they do not know.
+        returned=record.returned if record.changes is None else (*record.returned, _dump(record.changes)),
     )
+    return _dump(stored).encode("utf-8", "surrogatepass")
+
+
+def _dump(value: Struct) -> str:
     # Names may contain lone surrogates, which msgspec.json rejects.
-    text = json.dumps(to_builtins(stored), sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-    return text.encode("utf-8", "surrogatepass")
+    return json.dumps(to_builtins(value), sort_keys=True, separators=(",", ":"), ensure_ascii=False)
 
 
 def decode(data: bytes) -> Record:
@@ -70,16 +75,18 @@ def decode(data: bytes) -> Record:
         if isinstance(document, dict) and document.get("v") != VERSION:
             raise ValueError(f"version {document.get('v')!r} is unknown")
         stored = convert(document, _StoredRecord)
+        returned, changes = stored.returned, None
+        if returned and returned[-1].startswith("{"):
+            returned, changes = returned[:-1], convert(json.loads(returned[-1]), RunChanges)
     except (ValueError, ValidationError, RecursionError) as error:
         raise DamagedRecordError(f"not a claim record: {error}") from None
     digest, since, changed = stored.known
     known = KnownSince(digest, since, MappingProxyType(changed))
     head = Head(stored.nonce, stored.term, stored.fence, *stored.writer, stored.at, stored.floor, stored.low, known)
     starts, skips = tuple(Start(*row) for row in stored.starts), tuple(Skip(*row) for row in stored.skips)
-    record = Record(head, starts, skips, stored.begun, stored.returned)
-    if encode(record) != data:
+    if _dump(stored).encode("utf-8", "surrogatepass") != data:
         raise DamagedRecordError("not a claim record as it is written")
-    return record
+    return Record(head, starts, skips, stored.begun, returned, changes)
 
 
 def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
@@ -121,6 +128,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         unstarted=MappingProxyType(unstarted),
         returned=ledger.returned.union(record.returned).intersection(unstarted),
         low=head.low,
+        open=MappingProxyType(open_claims.apply_record(ledger.open, number, record)),
     )
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from cronstable.claims.rules import log as claim_log
-from cronstable.claims.rules.handover import Handover
-from cronstable.claims.rules.sweep import CatchUpMode, DueOccurrences, is_claimable, make_claimable, should_rerun
+from cronstable.claims.rules.handover import Handover, runs_to_announce
+from cronstable.claims.rules.run_tracker import RunTracker
+from cronstable.claims.rules.sweep import CatchUpMode, DueOccurrences, is_claimable, make_claimable
 from cronstable.claims.rules.types import (
     IDS_PER_APPEND,
     ClaimState,
@@ -22,6 +23,7 @@ from cronstable.claims.rules.types import (
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
+from cronstable.model.open_run import OpenRun, should_rerun
 from cronstable.scheduler.rules.missed import identify_schedule
 
 SWEEP_INTERVAL: Final[Seconds] = 1.0
@@ -51,7 +53,9 @@ class Session:
         window: Seconds,
         mode: CatchUpMode = CatchUpMode.ALL,
         limit: int = 100,
+        runs: RunTracker | None = None,
     ) -> None:
+        self.runs = runs or RunTracker()
         self.handover = handover
         self.mode = mode
         self.limit = limit
@@ -107,6 +111,25 @@ class Session:
         announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
         return (*self.state.begun, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
 
+    def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
+        """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
+        blocking, begun = runs_to_announce(active, self.unspawned), self.list_unlogged_starts(boot)
+        return self.handover.encode_note(nonce, blocking, (), begun, tuple(self.runs.running), self.runs.results)
+
+    def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
+        """Return True if a former leader must write or remove its note now."""
+        unlogged = (*self.list_unlogged_starts(boot), *self.runs.running, *self.runs.results)
+        return self.handover.begin_refresh_if_due(active, unlogged, boot)
+
+    @property
+    def must_hand_over(self) -> bool:
+        """Whether a stopping process has to keep a handover note."""
+        return self.term is not None or not self.runs.is_idle
+
+    def find_abandoned(self) -> list[OpenRun]:
+        """Return the open claims whose fate this leader has to find out."""
+        return self.runs.find_abandoned(self.state, self.handover) if self.is_open else []
+
     @property
     def unspawned(self) -> frozenset[str]:
         """The run ids of pending and returned claims, which the handover note must not list as running."""
@@ -134,8 +157,7 @@ class Session:
             return longest
         if not self.is_open or not may_work:
             return STORE_RETRY_DELAY
-        if self.rerun and self.state.begun and self.state.spawning:
-            longest = min(longest, claim_log.RERUN_FLUSH_AFTER)
+        longest = max(0.001, min(longest, self.runs.compute_flush_time(self.state) - now.boot))
         next_at = self.horizon.next_at
         return longest if next_at is None else max(0.001, min(longest, next_at - now.wall))
 

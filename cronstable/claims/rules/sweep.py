@@ -71,11 +71,6 @@ def make_claimable(job: Job, order: int) -> ClaimableJob:
     return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), read_starting_deadline(job.options.raw))
 
 
-def should_rerun(job: Job) -> bool:
-    """Return True if a claim of ``job`` with no known start is tried again (``onUnfinishedClaim: rerun``)."""
-    return job.options.raw.get("onUnfinishedClaim") == "rerun"
-
-
 class DueOccurrences:
     """The due occurrences of all jobs that are still undecided, as far as this process knows.
 

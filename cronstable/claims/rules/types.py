@@ -70,6 +70,27 @@ class Head(Struct, frozen=True):
         return self.nonce == self.term
 
 
+class OpenClaim(Struct, frozen=True, array_like=True):
+    """A claim whose run has no logged end."""
+
+    job: str
+    at: EpochSeconds
+    attempt: int
+    node: str
+    since: int  # wall time of the start, or of the claim if the start is not logged
+    number: int  # the last record that describes it
+    started: bool = False
+    draining: bool = False  # its process released the lease in order, and waits for the run
+
+
+class RunChanges(Struct, frozen=True, omit_defaults=True):
+    """The part of a record that tracks runs to their end. All strings are run ids."""
+
+    ended: tuple[str, ...] = field(name="e", default=())
+    draining: tuple[str, ...] = field(name="d", default=())
+    carried: dict[str, OpenClaim] = field(name="c", default={})  # copies from records that may now be trimmed
+
+
 class Record(Struct, frozen=True):
     """The content of one append to the claim log."""
 
@@ -78,6 +99,7 @@ class Record(Struct, frozen=True):
     skips: tuple[Skip, ...] = ()
     begun: tuple[str, ...] = ()  # run ids spawned since the previous record
     returned: tuple[str, ...] = ()  # run ids given back unstarted; the next leader starts the same attempt
+    changes: RunChanges | None = None  # None if the writer is a version that logs no ends
 
     def derive_run_id(self, index: int) -> str:
         """Return the run id of ``starts[index]``, derived from the record's nonce."""
@@ -124,6 +146,7 @@ class Ledger(Struct, frozen=True):
     unstarted: Mapping[str, tuple[str, EpochSeconds]] = field(default_factory=lambda: MappingProxyType({}))
     returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
     low: int = 0  # from the last readable record; lower numbers may be trimmed
+    open: Mapping[str, OpenClaim] = field(default_factory=lambda: MappingProxyType({}))  # by run id
 
     def get_mark(self, job: str, at: EpochSeconds) -> Mark | None:
         """Return the latest decision about an occurrence, or None if the log does not list it."""
@@ -250,6 +273,10 @@ class SweepResult(Struct, frozen=True):
     begun: frozenset[str] = frozenset()  # run ids that other processes report as started in handover notes
     settled: bool = True  # former holders had time to report, so any other unstarted claim is abandoned
     lost: tuple[tuple[str, EpochSeconds], ...] = ()  # occurrences that left the window undecided; only reported
+    ended: tuple[str, ...] = ()  # run ids that have a result or are recorded as interrupted
+    urgent: bool = False  # `ended` must not wait for another append
+    unresolved: frozenset[str] = frozenset()  # other processes' run ids that must be neither skipped nor rerun yet
+    draining: tuple[str, ...] = ()  # run ids that this stopping process waits for
 
 
 class Ready(Struct, frozen=True):

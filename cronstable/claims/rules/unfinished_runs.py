@@ -9,8 +9,33 @@ from typing import Final, TypeAlias
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 
 from cronstable.model.clock import Seconds
+from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 VERSION: Final = 1
+MAX_REASON_LENGTH: Final = 200
+
+
+class RunResult(Struct, frozen=True, array_like=True):
+    """How a run ended, without its output."""
+
+    outcome: Outcome
+    exit_code: int | None = None
+    started_at: float | None = None
+    finished_at: float = 0.0
+    duration: Seconds | None = None
+    fail_reason: str | None = None
+
+    @classmethod
+    def from_record(cls, record: RunRecord) -> RunResult:
+        """Extract the result from a history row."""
+        reason = record.fail_reason and record.fail_reason[:MAX_REASON_LENGTH]
+        return cls(record.outcome, record.exit_code, record.started_at, record.finished_at, record.duration, reason)
+
+    def make_record(self, key: RunKey) -> RunRecord:
+        """Return the history row of the run ``key``."""
+        return RunRecord(
+            key, self.outcome, self.exit_code, self.started_at, self.finished_at, self.duration, self.fail_reason
+        )
 
 
 class UnfinishedRuns(Struct, frozen=True, omit_defaults=True):
@@ -21,6 +46,8 @@ class UnfinishedRuns(Struct, frozen=True, omit_defaults=True):
     runs: dict[str, str] = field(name="r")  # run id to job, for runs still active in this process
     cancel: tuple[str, ...] = field(name="c")  # run ids that other processes are asked to end
     begun: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
+    active: tuple[str, ...] = field(name="a", default=())  # run ids of all claimed runs that are still active
+    results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
 
 
 def encode(note: UnfinishedRuns) -> bytes:

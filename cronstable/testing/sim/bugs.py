@@ -15,7 +15,7 @@ from unittest.mock import patch
 from msgspec import Struct, field, structs
 
 from cronstable.claims.rules import log as claim_log
-from cronstable.claims.rules import sweep
+from cronstable.claims.rules import open_claims, sweep
 from cronstable.claims.rules import types as claim_types
 from cronstable.claims.rules.pending import PendingClaims
 from cronstable.claims.rules.session import Session
@@ -27,7 +27,9 @@ from cronstable.claims.rules.types import (
     Head,
     KnownSince,
     Ledger,
+    OpenClaim,
     Phase,
+    Record,
     Start,
     SweepResult,
     Term,
@@ -75,6 +77,7 @@ _sweep: Final = sweep.sweep
 _head: Final = claim_log._make_head
 _leftovers: Final = claim_log._resolve_unstarted
 _own: Final = claim_log._carry_over_claims
+_apply_to_open: Final = open_claims.apply_record
 
 
 # -- the lease --------------------------------------------------------------------------------------------------------
@@ -204,6 +207,11 @@ def keep_old_fence(state: ClaimState, fence: int) -> ClaimState:
     )
 
 
+def start_closes_the_claim(before: Mapping[str, OpenClaim], number: int, record: Record) -> dict[str, OpenClaim]:
+    """Stop tracking a run when its start is logged, instead of its end."""
+    return {run: claim for run, claim in _apply_to_open(before, number, record).items() if not claim.started}
+
+
 # -- the sweep, and the spawn -----------------------------------------------------------------------------------------
 
 
@@ -257,6 +265,7 @@ BUGS: Final[tuple[Bug, ...]] = (
         backend="kubernetes",
         kinds=(Kind.CLOCK, Kind.STORE),
     ),
+    Bug("start-closes-the-claim", open_claims.apply_record, start_closes_the_claim, kinds=(Kind.KILL,)),
     Bug("only-from-now-on", sweep.sweep, skip_catch_up),
     Bug("start-without-a-last-look", PendingClaims.permit, skip_final_check),
     Bug("store-renews-anything", store=planted.RenewsAnything),

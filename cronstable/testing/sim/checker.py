@@ -64,6 +64,7 @@ class Checker:
         self._head: Head | None = None
         self._floor: EpochSeconds | None = None
         self._log_deleted_at: float | None = None
+        self._last_deletion = -1.0
         self._covered: list[tuple[float, EpochSeconds]] = []
         self._ahead_of_time: set[tuple[str, EpochSeconds]] = set()
         self._request_times: dict[tuple[str, str], list[float]] = {}
@@ -75,6 +76,9 @@ class Checker:
         self._two_leaders_until = 0.0
         self._abstain_until = 0.0
         self._thawed_at: dict[str, float] = {}
+        self._open_runs: dict[str, tuple[Process, RunKey]] = {}  # claimed runs with neither result nor interruption
+        self._interrupted: set[str] = set()
+        self._died_at: dict[int, float] = {}  # by process number
 
     def _report(self, invariant: str, text: str) -> None:
         self._world.log("!!", f"{invariant} {text}")
@@ -217,6 +221,8 @@ class Checker:
 
     def record_log_deleted(self) -> None:
         """Record that the claim log was deleted. Occurrences up to the next log's floor then count as claimed."""
+        self._open_runs.clear()
+        self._last_deletion = self._world.engine.at
         if self._log_deleted_at is None:
             self._log_deleted_at = self._world.wall
 
@@ -269,6 +275,8 @@ class Checker:
             self._report("S2", f"{node.name} started {label} without a claim in the log")
         elif claim.given_up and self._thawed_at.get(node.name, -1.0) < claim.landed and not self._allows_two_leaders():
             self._report("S2", f"{node.name} started {label} after it was written off")
+        if claim is not None and claim.landed > self._last_deletion and key.run_id not in self._interrupted:
+            self._open_runs[key.run_id] = (process, key)
         others = [name for attempt, name in before if attempt == key.attempt]
         if others and (job.name, at) not in self._ahead_of_time:
             self.counts.duplicates += 1
@@ -294,6 +302,31 @@ class Checker:
         elif decision.verdict is Verdict.SKIP and not (self._world.elects and is_claimable(job)):
             self.counts.skips[decision.reason] = self.counts.skips.get(decision.reason, 0) + 1
             self._decided.add((job.name, at))
+
+    # -- ends ---------------------------------------------------------------------------------------------------------
+
+    def record_result(self, key: RunKey) -> None:
+        self._open_runs.pop(key.run_id, None)
+
+    def record_interruption(self, node: Node, key: RunKey) -> None:
+        self._world.log(node.name, f"records {key.job} {self._format_time(key.scheduled_at or 0)} as interrupted")
+        self._interrupted.add(key.run_id)
+        self._open_runs.pop(key.run_id, None)
+
+    def record_death(self, process: Process) -> None:
+        self._died_at[process.number] = self._world.engine.at
+
+    def check_all_ended(self) -> None:
+        """Check that each claimed run of a dead process has a result or is recorded as interrupted (O2).
+
+        A leader must have had time to notice. Call this after ``check_all_decided``.
+        """
+        needed = max(timing.ttl for timing in self._world.timings.values()) + CATCH_UP_TIME
+        for process, key in self._open_runs.values():
+            died_at = self._died_at.get(process.number, math.inf)
+            if any(until - max(since, died_at) >= needed for since, until in self._working_periods):
+                label = f"{key.job} {self._format_time(key.scheduled_at or 0)} attempt {key.attempt}"
+                self._report("O2", f"{label} started on {process.node.name} and has no result and no interruption")
 
     # -- liveness -----------------------------------------------------------------------------------------------------
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cronstable.claims.rules.handover import runs_to_announce
 from cronstable.claims.rules.session import Session
 from cronstable.model.lease import Fenced, Full, Span, Taken, Unknown, Won
 from cronstable.testing.sim.engine import Reply, Steps, StoreCall, pause
@@ -113,13 +112,12 @@ class SimHandoverNotes:
         if entries is not None:
             to_end = self._handover.record_notes(entries, boot, self._process.now().boot)
             if to_end is not None:
-                yield from self._write_entry({}, to_end, ())
+                yield from self._log.put_entry(self._handover.encode_note(self._rng.token(8), {}, to_end))
         return self._handover.has_read_notes
 
     def publish(self) -> Steps[None]:
-        yield from self._write_entry(
-            runs_to_announce(self._runs.active, self._session.unspawned), (), self._list_unlogged_starts()
-        )
+        note = self._session.encode_note(self._rng.token(8), self._runs.active, self._process.now().boot)
+        yield from self._log.put_entry(note)
 
     def drain(self) -> Steps[None]:
         while True:
@@ -127,9 +125,7 @@ class SimHandoverNotes:
             yield from self._refresh()
 
     def refresh_if_due(self) -> Steps[None]:
-        if self._handover.begin_refresh_if_due(
-            self._runs.active, self._list_unlogged_starts(), self._process.now().boot
-        ):
+        if self._session.begin_refresh_if_due(self._runs.active, self._process.now().boot):
             yield from self._refresh()
 
     def _refresh(self) -> Steps[None]:
@@ -138,10 +134,5 @@ class SimHandoverNotes:
             running = self._runs.active
             for job, run in self._handover.find_cancelled_runs(entries, running, self._process.now().boot):
                 self._runs.cancel(job.name, run)
-        yield from self.publish()
-
-    def _write_entry(self, runs: dict[str, str], cancel: tuple[str, ...], begun: tuple[str, ...]) -> Steps[None]:
-        yield from self._log.put_entry(self._handover.encode_note(self._rng.token(8), runs, cancel, begun))
-
-    def _list_unlogged_starts(self) -> tuple[str, ...]:
-        return self._session.list_unlogged_starts(self._process.now().boot)
+            self._session.runs.count_announcement()
+            yield from self.publish()

@@ -25,12 +25,14 @@ from cronstable.claims.rules.types import (
     Spawn,
     Start,
 )
+from cronstable.claims.rules.unfinished_runs import RunResult
 from cronstable.election.rules.lease import is_quorate
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown, Won
-from cronstable.model.runs import Trigger
+from cronstable.model.open_run import Fate
+from cronstable.model.runs import Outcome, Trigger
 from cronstable.testing.sim.claim_log_access import SimClaimLog, SimHandoverNotes
 from cronstable.testing.sim.engine import Signal, Steps, pause
 from cronstable.testing.sim.faults import Moment
@@ -87,8 +89,12 @@ class SimClaims:
     def forget_retries(self, job: str) -> None:
         self._pending.forget_retries(self._session, job, self._process.now())
 
-    def record_start(self, job: Job, run_id: str) -> None:
-        if self._pending.record_spawn(self._session, job.name, run_id, self._process.now()):
+    def record_start(self, run_id: str) -> None:
+        if self._pending.record_spawn(self._session, run_id, self._process.now()):
+            self.wake()
+
+    def record_end(self, run_id: str) -> None:
+        if self._pending.record_end(self._session, run_id, RunResult(Outcome.SUCCESS)):
             self.wake()
 
     def wake(self) -> None:
@@ -102,8 +108,8 @@ class SimClaims:
         return self._session.may_work(self._lease.is_leader()) and not self._process.stopping
 
     @property
-    def had_term(self) -> bool:
-        return self._session.term is not None
+    def must_hand_over(self) -> bool:
+        return self._session.must_hand_over
 
     def _is_quorate(self) -> bool:
         return is_quorate(self._lease.state, self._process.now().boot)
@@ -137,13 +143,10 @@ class SimClaims:
         """Return the longest time to sleep. In a coarse simulation an idle process sleeps longer than the daemon."""
         state, boot = self._session.state, self._process.now().boot
         leading = self._session.term is not None
-        if not self._world.idle_interval or state.pending or (not leading and self._runs.active):
+        has_note = not leading and (self._runs.active or not self._session.runs.is_idle)
+        if not self._world.idle_interval or state.pending or has_note:
             return SWEEP_INTERVAL
-        until_poll = self.find_next_poll(boot) - boot
-        if not leading or not state.begun or state.begun_at is None:
-            return until_poll
-        flush = state.begun_at + claim_log.FLUSH_AFTER - boot
-        return min(until_poll, flush if flush > 0 else SWEEP_INTERVAL)
+        return self.find_next_poll(boot) - boot
 
     def find_next_poll(self, boot: float) -> float:
         """Return the boot time of the next idle poll. Polls are at fixed times, so skipping does not shift them."""
@@ -184,13 +187,14 @@ class SimClaims:
             or state.flight is not None
             or not (self._pending.is_idle and session.handover.is_quiet(now.boot))
             or session.list_unlogged_starts(now.boot)
+            or not session.runs.is_idle
         ):
             return False
         if session.term is None:
             return state.term is None
         return (
             self.can_claim()
-            and not (state.pending or state.begun or state.ledger.unstarted)
+            and not (state.pending or state.begun or state.ledger.unstarted or state.ledger.open)
             and not (left.starts or left.skips or left.waiting)
             and (ahead is None or ahead > now.wall)
             and not session.handover.has_changed(self._peek_entries(), now.boot)
@@ -211,6 +215,10 @@ class SimClaims:
             if not known:
                 yield from self._back_off(answered=False)
                 return True
+            for run in session.find_abandoned():
+                self._checker.record_interruption(self._node, run.key)
+                fate = Fate.MAY_HAVE_STARTED if run.started_at is None else Fate.INTERRUPTED
+                session.runs.record_fate(run.key.run_id, fate)
         now = self._process.now()
         wants = self._pending.plan_append(session, self._local_facts, now)
         for name, at in wants.lost:
@@ -367,7 +375,9 @@ class SimClaims:
         session.closing = True
         until = self._process.now().boot + STOP_TIMEOUT
         while session.term is not None and session.is_open and self._process.now().boot < until:
-            commands = session.feed(Ready(self._rng.token(8), flush=True), self._process.now())
+            commands = session.feed(
+                Ready(self._rng.token(8), session.runs.plan_stop(), flush=True), self._process.now()
+            )
             appends = [command for command in commands if isinstance(command, Append)]
             if not appends:
                 break
@@ -377,7 +387,7 @@ class SimClaims:
                     self._record_skips(command.skips)
             if isinstance(appended, Unknown | Full):
                 yield from pause(self._node, STORE_RETRY_DELAY)
-        if session.term is not None:
+        if session.must_hand_over:
             yield from self.notes.publish()
         self._lease.claims_settled = session.state.flight is None and session.is_open
         session.state, ids = claim_log.give_back(session.state)

@@ -46,7 +46,7 @@ class SimDaemon:
         while not releasing.over and process.now().boot < until:
             yield from pause(self.node, 0.02)
         releasing.cancel()
-        draining = process.start(claims.notes.drain()) if claims.had_term else None
+        draining = process.start(claims.notes.drain()) if claims.must_hand_over else None
         until = process.now().boot + DRAIN_TIMEOUT
         while self.runs.active and process.now().boot < until:
             yield from pause(self.node, 0.1)

@@ -38,7 +38,8 @@ class Claimer(Protocol):
     def submit(self, job: Job, scheduled_at: EpochSeconds) -> bool: ...
     def submit_retry(self, job: Job, scheduled_at: EpochSeconds, attempt: int, first_run_id: str) -> bool: ...
     def forget_retries(self, job: str) -> None: ...
-    def record_start(self, job: Job, run_id: str) -> None: ...
+    def record_start(self, run_id: str) -> None: ...
+    def record_end(self, run_id: str) -> None: ...
 
 
 class _ActiveRun(Struct, eq=False):
@@ -221,10 +222,12 @@ class SimScheduler:
             self.record(run.job, run.key.scheduled_at, decision)
             self._checker.check_start(self._process, run.job, run.key, run.fence)
             if self._world.elects:
-                self._get_claimer().record_start(run.job, run.key.run_id)
+                self._get_claimer().record_start(run.key.run_id)
             self._world.on_moment(self._node, Moment.STARTED)
             yield from self._wait_for_exit(run)
             self._finish(run, None)
+            self._checker.record_result(run.key)
+            self._get_claimer().record_end(run.key.run_id)
             self._on_run_ended(run)
         else:
             self.record(run.job, run.key.scheduled_at, refusal)

@@ -75,6 +75,7 @@ class Simulation:
             until = int(setup.start + (setup.seconds - world.window / 4))
             due = {job.name: job.schedule.fires(int(setup.start), until, until) for job in self._claimable}
             checker.check_all_decided(due, setup.seconds)
+            checker.check_all_ended()
         return Result(setup, plan, tuple(checker.violations), checker.counts, tuple(world.lines), engine.events)
 
     def _list_fault_periods(self) -> list[tuple[Seconds, Seconds]]:
@@ -206,6 +207,8 @@ class Simulation:
         self._kill(daemon.node, downtime)
 
     def _kill(self, node: Node, downtime: Seconds) -> None:
+        if node.process is not None:
+            self.checker.record_death(node.process)
         node.kill()
         self.daemons.pop(node, None)
         self.engine.call_fixed(downtime, partial(self._boot, node))

@@ -17,6 +17,7 @@ import pytest
 
 from cronstable.claims.driver import ClaimsDriver
 from cronstable.claims.rules import records as claim_records
+from cronstable.claims.rules import unfinished_runs
 from cronstable.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.claims.rules.pending import PendingClaims
 from cronstable.cron.expression import Schedule
@@ -26,6 +27,7 @@ from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
 from cronstable.model.lease import Appended, Full, Grant, StoreUnavailable
+from cronstable.model.open_run import Fate
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.commands import Pause
 from cronstable.plugin.contract.lease_store import Claims
@@ -98,6 +100,16 @@ class Start:
     run_id: str
 
 
+class Resolver:
+    """Finds no trace of any abandoned run."""
+
+    async def find_orphans(self):
+        return frozenset()
+
+    async def resolve_claim(self, run):
+        return Fate.MAY_HAVE_STARTED if run.started_at is None else Fate.INTERRUPTED
+
+
 class Node:
     """One daemon without its services."""
 
@@ -150,6 +162,7 @@ class Node:
             cluster=cast("Any", self.members),
             launcher=self.launcher,
             log=LOG,
+            resolver=lambda: Resolver(),
             on_retry_refused=lambda job: self.retries.on_claim_refused(job),
             on_retry_spent=lambda job: self.retries.on_already_claimed(job),
         )
@@ -307,7 +320,7 @@ def test_an_occurrence_is_claimed_before_it_starts_and_knows_its_fence() -> None
             opened, claimed, *_ = f.records()
             assert opened.head.is_opening
             assert start.fence == str(opened.head.fence)
-            assert claimed.run_id(0) == start.run_id
+            assert claimed.derive_run_id(0) == start.run_id
             assert f.nodes[0].decision("minutely", START) == (Verdict.RUN, Reason.LEADER)
 
     run_virtual(scenario)
@@ -750,7 +763,8 @@ def test_forbid_counts_a_run_on_a_draining_node() -> None:
             assert second.decision("long", START + 20) == (Verdict.SKIP, Reason.CONCURRENCY_FORBID)
             await f.until_wall(45)
             assert [(start.node, start.at - START) for start in f.starts][-1] == ("b", 40)
-            assert f.lease.entries == {}
+            (note,) = map(unfinished_runs.decode, f.lease.entries.values())
+            assert (note.runs, note.active, list(note.results)) == ({}, (), [f.starts[0].run_id])
 
     run_virtual(scenario)
 
@@ -833,7 +847,7 @@ def test_a_run_on_a_reconnected_node_counts_for_concurrency() -> None:
             assert second.decision("long", START + 20) == (Verdict.SKIP, Reason.CONCURRENCY_FORBID)
             await f.until_wall(45)
             assert [(start.node, start.at - START) for start in f.starts][-1] == ("b", 40)
-            assert f.lease.entries == {}
+            await until(lambda: not f.lease.entries, within=35)
 
     run_virtual(scenario)
 
@@ -899,18 +913,13 @@ def test_a_reload_in_an_outage_does_not_mark_started_runs_as_lost() -> None:
     run_virtual(scenario)
 
 
-def test_the_start_of_a_rerun_job_is_logged_immediately() -> None:
+@pytest.mark.parametrize(("lasts", "expected"), [(0.01, [(1, 1)]), (0.4, [(1, 0), (0, 1)])])
+def test_start_and_end_are_logged_promptly_and_together_if_the_run_is_short(lasts, expected) -> None:
     async def scenario() -> None:
-        jobs = (job("again", "0 * * * * * *", onUnfinishedClaim="rerun"), job("once", "30 * * * * * *"))
-        async with fleet(jobs=jobs) as f:
+        async with fleet(jobs=(job("once", "0 * * * * * *"),), lasts=lasts) as f:
             await f.node()
-            await f.until_wall(0.3)
-            (start,) = f.starts
-            assert f.records()[-1].begun == (start.run_id,)
-            await f.until_wall(34)
-            assert f.records()[-1].begun == ()
-            await f.until_wall(37)
-            assert f.records()[-1].begun == (f.starts[-1].run_id,)
+            await f.until_wall(lasts + 0.05)
+            assert [(len(record.begun), len(record.changes.ended)) for record in f.records()[2:]] == expected
 
     run_virtual(scenario)
 

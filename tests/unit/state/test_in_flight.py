@@ -10,7 +10,7 @@ from datetime import UTC
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
@@ -22,6 +22,7 @@ from cronstable.config.model import StateConfig
 from cronstable.cron.expression import Schedule
 from cronstable.model.decision import Decision, DecisionRing, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job, JobOptions
+from cronstable.model.open_run import DaemonId
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredRecord, StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
@@ -33,7 +34,9 @@ from cronstable.runs.runner import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight, find_open_runs
+from cronstable.state.interruptions import Interruptions
 from cronstable.state.rules.records import decode, decode_run
+from cronstable.state.run_lists import RunLists
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost, SeededIds, SeededRng
@@ -130,20 +133,23 @@ class World:
         self.history = RunHistory(
             state=self.client, launcher=self.launcher, clock=self.clock, jobs=lambda: named, log=self.host.log
         )
-        self.inflight = InFlight(
-            tasks=self.tasks,
+        me = DaemonId(f"proc-{self.pid}", hostname, (self.pid, machine.marks[self.pid]))
+        lists = RunLists(
             state=self.client,
-            launcher=self.launcher,
-            history=self.history,
             table=machine,
             clock=self.clock,
-            ids=SeededIds(f"proc-{self.pid}"),
-            jobs=lambda: named,
-            hostname=hostname,
-            pid=self.pid,
-            log=self.host.log,
+            me=me,
+            node=lambda: "node-a",
+            is_claimed=lambda run_id: False,
+            read_output=AsyncMock(return_value={}),
         )
-        self.observers = [self.history, self.inflight]
+        common = {"state": self.client, "launcher": self.launcher, "lists": lists, "clock": self.clock}
+        common |= {"jobs": lambda: named, "log": self.host.log}
+        self.inflight = InFlight(
+            tasks=self.tasks, resolve=lambda run: resolver.resolve(run), table=machine, threads=Mock(), **common
+        )
+        resolver = Interruptions(follower=self.inflight, on_claim_adopted=Mock(), report=Mock(), **common)
+        self.observers = [self.history, lists, self.inflight]
 
     async def _execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]

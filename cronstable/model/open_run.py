@@ -1,0 +1,63 @@
+"""Describes a run that has no recorded end, and what can become of it. See docs/design/interrupted-runs.md."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from cronstable.model.job import Job
+from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord
+
+
+class DaemonId(Struct, frozen=True):
+    """Identifies one daemon process. ``process`` holds its pid and start mark."""
+
+    token: str
+    host: str
+    process: tuple[int, str]
+
+
+class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """A run that was claimed or started, and has no recorded end. Run lists store it in this form."""
+
+    key: RunKey
+    node: str | None
+    started_at: float | None  # None if only its claim is known
+    claimed: bool = False  # a claim log tracks it
+    process: tuple[int, str] | None = None  # pid and start mark
+    output: dict[str, str] = {}  # the end of each archived stream, already redacted
+    daemon: DaemonId | None = None  # None if the source does not name it
+
+    def make_interrupted_record(self, now: float) -> RunRecord:
+        """Return the history row for an interruption that was noticed at wall time ``now``."""
+        return RunRecord(
+            self.key,
+            Outcome.UNKNOWN,
+            exit_code=None,
+            started_at=self.started_at,
+            finished_at=now,
+            duration=None,
+            fail_reason=INTERRUPTED if self.started_at is not None else f"{INTERRUPTED}: may have started",
+            stdout=self.output.get("stdout"),
+            stderr=self.output.get("stderr"),
+            node=self.node,
+        )
+
+
+class Fate(Enum):
+    """What became of an open run whose daemon is gone."""
+
+    FINISHED = auto()
+    """It has a result."""
+    FOLLOWED = auto()
+    """It is still running, and this daemon will record its end."""
+    INTERRUPTED = auto()
+    """It started, and is recorded as interrupted."""
+    MAY_HAVE_STARTED = auto()
+    """Only its claim is known, and it is recorded as interrupted."""
+
+
+def should_rerun(job: Job) -> bool:
+    """Return True if an interrupted run of ``job`` is started again (``onUnfinishedClaim: rerun``)."""
+    return job.options.raw.get("onUnfinishedClaim") == "rerun"

@@ -1,0 +1,162 @@
+"""Finds the run lists of dead daemons, has their runs resolved, and starts the reruns that no claim log covers."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import anyio
+
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.cluster_view import SPREAD, ClusterView
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.open_run import Fate, OpenRun
+from cronstable.model.runs import LiveRun, Trigger
+from cronstable.runs.launcher import SILENT_SKIPS, Launcher
+from cronstable.runs.observer import RunObserver
+from cronstable.state.client import MAX_RETRY_DELAY, StateClient
+from cronstable.state.interruptions import Interruptions, needs_rerun
+from cronstable.state.run_lists import REFRESH_INTERVAL, RunLists, StoredList
+
+DEAD_AFTER: Final[Seconds] = 5 * REFRESH_INTERVAL
+"""How long a list must stay unchanged before its daemon counts as dead."""
+VIEW_INTERVAL: Final[Seconds] = 5.0
+"""How often the cluster view, which is in memory, is checked for changes."""
+RESCAN_AFTER: Final[Seconds] = 30.0
+"""The shortest time between two scans that are caused by this node's own runs."""
+
+
+class RunListWatch(RunObserver):
+    """Reads the run lists at startup, when the cluster changes and when this node starts runs.
+
+    The leader then polls until the runs that it found have ended. ``gate`` decides whether a job may start here now.
+    """
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        lists: RunLists,
+        interruptions: Interruptions,
+        launcher: Launcher,
+        clock: Clock,
+        jobs: Callable[[], Mapping[str, Job]],
+        view: Callable[[], ClusterView | None],
+        gate: Callable[[Job], Decision],
+        log: logging.Logger,
+    ) -> None:
+        self._state = state
+        self._lists = lists
+        self._interruptions = interruptions
+        self._launcher = launcher
+        self._clock = clock
+        self._jobs = jobs
+        self._view = view
+        self._gate = gate
+        self._log = log
+        self._wake = anyio.Event()
+        self._situation: object = None
+        self._scan_wanted = False
+        self._scanned_at = -math.inf
+        self._failed_at = -math.inf
+        self._watched: set[str] = set()  # run ids
+        self._seen_at: dict[tuple[str, str], float] = {}  # by name and version of a list
+
+    def wake(self) -> None:
+        """Check the cluster view now."""
+        self._wake.set()
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        # A lease does not show the death of a follower, which may have been running the same job.
+        if self._state.shared and self._clock.now().boot >= self._scanned_at + RESCAN_AFTER:
+            self._scan_wanted = True
+
+    async def restore(self) -> None:
+        """Resolve the runs of this node's earlier daemons, so that survivors are known before the first start."""
+        for stored in await self._lists.read_others() or ():
+            for run in filter(self._lists.is_inherited, stored.runs):
+                await self._interruptions.resolve(run)
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        while True:
+            generation = await self._state.wait_open()
+            self._wake = anyio.Event()
+            try:
+                await self._step(generation)
+            except Exception:  # noqa: BLE001 - the view comes from a plugin
+                self._log.exception("state: the check for interrupted runs failed")
+                await self._clock.sleep(RESCAN_AFTER)
+            idle = time_until_next_tick(VIEW_INTERVAL, self._clock.now())
+            with anyio.move_on_after(REFRESH_INTERVAL if self._watched else idle):
+                await self._wake.wait()
+
+    async def _step(self, generation: int) -> None:
+        view = self._view()
+        leads = view is None or not view.elect_leader or view.is_leader or view.distribution == SPREAD
+        leads = leads or not self._state.shared
+        members = (view.owners, [peer.status for peer in view.peers]) if view is not None and leads else None
+        situation = (generation, view is not None and view.is_leader, members)
+        is_new = situation != self._situation or (leads and self._scan_wanted)
+        if not is_new and not self._watched:
+            return
+        asked_at = self._clock.now().boot
+        lists = await self._lists.read_others()
+        now = self._clock.now().boot
+        if lists is None or (self._watched and now > self._scanned_at + DEAD_AFTER):
+            self._failed_at = now
+        if lists is None:
+            return
+        self._situation, self._scan_wanted = situation, False
+        self._seen_at = {(s.name, s.version): self._seen_at.get((s.name, s.version), now) for s in lists}
+        dead = [stored for stored in lists if self._is_dead(stored, asked_at)]
+        alive = {run.key.run_id for stored in lists if stored not in dead for run in stored.runs}
+        self._watched = set() if not leads else set(alive) if is_new else self._watched & alive
+        for stored in dead:
+            # A run that is also in a live list has been adopted.
+            done = [await self._settle(run) for run in stored.runs if run.key.run_id not in alive]
+            if all(done) and await self._lists.write():
+                await self._state.flush()
+                await self._state.delete(stored.name, stored.version)
+        self._scanned_at = self._clock.now().boot
+
+    def _is_dead(self, stored: StoredList, now: float) -> bool:
+        if any(map(self._lists.is_inherited, stored.runs)):
+            return True
+        # After an outage, the other daemon needs time to reopen the store.
+        return now >= max(self._seen_at[stored.name, stored.version], self._failed_at + MAX_RETRY_DELAY) + DEAD_AFTER
+
+    async def _settle(self, run: OpenRun) -> bool:
+        """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
+        fate = await self._interruptions.resolve(run)
+        job = self._jobs().get(run.key.job)
+        if fate is not None:
+            if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run):
+                return True
+            is_foreign = job.options.cluster_policy is ClusterPolicy.EVERY_NODE and run.node != self._launcher.node
+            decision = self._gate(job)
+            if (is_foreign and self._state.shared) or decision.reason in SILENT_SKIPS:
+                return False
+            if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
+                return True
+        self._watched.add(run.key.run_id)
+        return False
+
+    async def _rerun(self, job: Job, run: OpenRun) -> bool:
+        """Start the next attempt unless another node has. Return False if that has to wait."""
+        if job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._launcher.is_active(job.name):
+            return False
+        is_first = await self._interruptions.mark_once(f"{run.key.run_id}/rerun")
+        if is_first:
+            self._launcher.start(
+                job,
+                Decision(Verdict.RUN, Reason.CATCH_UP),
+                scheduled_at=run.key.scheduled_at,
+                trigger=Trigger.CATCHUP,
+                recheck=lambda: self._gate(job),
+                attempt=run.key.attempt + 1,
+            )
+        return is_first is not None

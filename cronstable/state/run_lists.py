@@ -1,0 +1,184 @@
+"""Run lists: each daemon keeps one document with its active runs, and rewrites it regularly as a sign of life."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Mapping
+from itertools import islice
+from typing import Final
+
+import anyio
+from msgspec import Struct, to_builtins
+from msgspec.structs import replace
+
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Job
+from cronstable.model.open_run import DaemonId, OpenRun
+from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.process.process_table import ProcessTable, is_alive
+from cronstable.runs.observer import RunObserver
+from cronstable.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored
+
+PREFIX: Final = "running/"
+REFRESH_INTERVAL: Final[Seconds] = 2.0
+WRITE_PAUSE: Final[Seconds] = 0.1
+"""The pause after each write, so that simultaneous starts and ends share the next one."""
+CACHE_SECONDS: Final[Seconds] = 1.0
+OUTPUT_TIMEOUT: Final[Seconds] = 1.0
+MAX_RUNS: Final = 2000
+MAX_OUTPUT: Final = 12_000
+"""Characters of output per stream, shared among the runs of a list. With ``MAX_RUNS`` it bounds the document's size."""
+
+
+class RunList(Struct, frozen=True):
+    """The stored list of one daemon's active runs."""
+
+    daemon: DaemonId
+    runs: tuple[OpenRun, ...]
+
+
+class StoredList(Struct, frozen=True):
+    """A run list with the name and version of its document."""
+
+    name: str
+    version: str
+    runs: tuple[OpenRun, ...]
+
+
+def _with_output(run: OpenRun, output: Mapping[str, str], length: int) -> OpenRun:
+    return replace(run, output={stream: text[-length:] for stream, text in output.items()})
+
+
+class RunLists(RunObserver):
+    """Writes this daemon's run list and reads those of the others. A daemon without runs has no list.
+
+    ``is_claimed`` and ``read_output`` take a run id. The latter returns the output to store, if it has changed.
+    """
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        table: ProcessTable,
+        clock: Clock,
+        me: DaemonId,
+        node: Callable[[], str],
+        is_claimed: Callable[[str], bool],
+        read_output: Callable[[str], Awaitable[Mapping[str, str]]],
+    ) -> None:
+        self.me = me
+        self._state = state
+        self._table = table
+        self._clock = clock
+        self._node = node
+        self._is_claimed = is_claimed
+        self._read_output = read_output
+        self._name = PREFIX + me.token
+        self._runs: dict[str, OpenRun] = {}
+        self._version: str | None = None
+        self._may_exist = False
+        self._writing = anyio.Lock()
+        self._changed = anyio.Event()
+        self._others: dict[str, OpenRun] = {}
+        self._read_at = -math.inf
+
+    # -- this daemon's list -------------------------------------------------------------------------------------------
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        if self._state.configured:
+            process = (run.pid, self._table.identify(run.pid) or "")
+            self.add(OpenRun(run.key, self._node(), run.started_at, self._is_claimed(run.key.run_id), process))
+
+    def on_recorded(self, record: RunRecord) -> None:
+        if self._runs.pop(record.key.run_id, None) is not None:
+            self._changed.set()
+
+    def add(self, run: OpenRun) -> None:
+        """List a run until it has a history row."""
+        self._runs[run.key.run_id] = replace(run, daemon=None)
+        self._changed.set()
+
+    def get_own(self, run_id: str) -> OpenRun | None:
+        """Return a run of this daemon's list."""
+        return self._runs.get(run_id)
+
+    async def run(self) -> None:
+        """Keep the stored list up to date, until cancelled."""
+        while True:
+            with anyio.move_on_after(REFRESH_INTERVAL if self._runs or self._may_exist else None):
+                await self._changed.wait()
+            await self._state.wait_open()
+            self._changed = anyio.Event()
+            await self.write()
+            await self._clock.sleep(WRITE_PAUSE)
+
+    async def finish(self) -> None:
+        """Write the list at shutdown. Adopted runs stay in it for the next daemon."""
+        with anyio.move_on_after(FLUSH_TIMEOUT):
+            await self.write()
+
+    async def write(self) -> bool:
+        """Store the list now, or delete it if it is empty. Return True on success."""
+        async with self._writing:
+            if not self._runs and not self._may_exist:
+                return True
+            if self._may_exist and self._version is None:
+                # An answer was lost, or another node took this daemon for dead and deleted the list.
+                found = await self._state.get(self._name)
+                if not isinstance(found, Stored | Absent):
+                    return False
+                self._version = found.version if isinstance(found, Stored) else None
+            version, self._version, self._may_exist = self._version, None, True
+            if not self._runs:
+                is_gone = version is None or isinstance(await self._state.delete(self._name, version), Absent)
+                self._may_exist = not is_gone
+                return is_gone
+            written = await self._state.put(self._name, to_builtins(await self._build()), version)
+            if isinstance(written, Conflict):
+                self._changed.set()
+            self._version = written.version if isinstance(written, Stored) else None
+            return self._version is not None
+
+    async def _build(self) -> RunList:
+        # Slow redaction must not delay the sign of life.
+        with anyio.move_on_after(OUTPUT_TIMEOUT):
+            for run_id in list(islice(self._runs, MAX_RUNS)):
+                if (output := await self._read_output(run_id)) and run_id in self._runs:
+                    self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
+        runs = list(islice(self._runs.values(), MAX_RUNS))
+        share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
+        listed = (_with_output(run, run.output, share) for run in runs)
+        return RunList(self.me, tuple(listed))
+
+    # -- other daemons ------------------------------------------------------------------------------------------------
+
+    async def read_others(self) -> list[StoredList] | None:
+        """Return the readable lists of all other daemons, or None if the store did not answer."""
+        names = await self._state.names("documents", PREFIX)
+        lists = []
+        for name in names or ():
+            found = None if name == self._name else await self._state.get(name)
+            if isinstance(found, Stored) and (content := decode_as(RunList, found.data)) is not None:
+                runs = tuple(replace(run, daemon=content.daemon) for run in content.runs)
+                lists.append(StoredList(name, found.version, runs))
+        if names is None or not self._state.is_open:
+            return None
+        self._others = {run.key.run_id: run for stored in lists for run in stored.runs}
+        self._read_at = self._clock.now().boot
+        return lists
+
+    async def find(self, run_id: str) -> OpenRun | None:
+        """Return a run as another daemon lists it."""
+        if self._clock.now().boot >= self._read_at + CACHE_SECONDS:
+            await self.read_others()
+        return self._others.get(run_id)
+
+    def is_inherited(self, run: OpenRun) -> bool:
+        """Return True if the run's daemon ran as this node and has exited."""
+        daemon = run.daemon
+        if daemon is None or daemon.token == self.me.token:
+            return False
+        matches = (daemon.host == self.me.host, run.node in (None, self._node()))
+        is_local = all(matches) if self._state.shared else any(matches)
+        return is_local and not is_alive(self._table, daemon.process)
