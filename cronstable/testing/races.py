@@ -99,6 +99,7 @@ class Races:
         """Interrupt ``first`` with ``rival``. A result is None for ``StoreUnavailable``, which a conflict may cause."""
         pausing = _PausingThreads(self._threads, self._packages, self._round - 1, self._pause)
         results: list[T | None] = []
+        answer: U | None = None
 
         async def run_first() -> None:
             results.append(await _attempt(first, pausing))
@@ -112,7 +113,6 @@ class Races:
             # A rival that takes much longer than in its fastest round is waiting for a lock.
             self._pause = min(self._pause, MIN_PAUSE + 3 * (anyio.current_time() - start))
 
-        answer: U | None = None
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(run_first)
             tasks.start_soon(run_rival)

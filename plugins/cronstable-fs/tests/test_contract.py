@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import os
 import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -69,6 +70,10 @@ class Harness:
 
     async def delete(self) -> None:
         self.file.unlink()
+
+    async def pass_time(self, seconds: float) -> None:
+        for entry in Path(self.layout.entries).iterdir():
+            os.utime(entry, (entry.stat().st_mtime - seconds,) * 2)
 
     async def garble(self) -> None:
         self.file.write_bytes(b'{"holder": "x#')
