@@ -58,6 +58,12 @@ class FencedClaimLog:
         self._failing_since: dict[str, float] = {}
         self._warned_at = -LOG_INTERVAL
         self.returned: tuple[str, ...] = ()
+        self._errors: dict[str, tuple[float, str]] = {}
+
+    @property
+    def error(self) -> str | None:
+        """The error of a call that failed within the last ttl and has not succeeded since, or None."""
+        return next((text for until, text in self._errors.values() if self._host.clock.now().boot < until), None)
 
     @property
     def term(self) -> HeldTerm | None:
@@ -113,7 +119,9 @@ class FencedClaimLog:
                     self._host.log.error("cluster: a bug in the claim log of the store", exc_info=error)
             else:
                 self._failing_since.pop(action, None)
+                self._errors.pop(action, None)
                 return answer
+        self._errors[action] = (self._host.clock.now().boot + self.ttl, f"claim log: {reason}")
         self._log_failure(action, reason)
         return None
 

@@ -40,6 +40,7 @@ from cronstable.election.rules.lease_state import (
     make_initial_state,
 )
 from cronstable.election.rules.returned_claims import ReturnedClaims
+from cronstable.election.rules.store_health import StoreHealth
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
@@ -117,6 +118,7 @@ class LeaseBackend:
             else None
         )
         self._returned_claims = ReturnedClaims()
+        self._health = StoreHealth()
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -133,6 +135,7 @@ class LeaseBackend:
             is_leader=lease.is_leader(state, boot),
             available=lease.is_available(state, boot),
             deadline=state.deadline,
+            store_error=self._health.error or (self._claims.error if self._claims is not None else None),
             lease=LeaseView(
                 identity=state.me.name,
                 holder=state.holder.name if state.holder is not None else None,
@@ -339,7 +342,9 @@ class LeaseBackend:
         self._state, commands = lease.step(before, event, now)
         for command in commands:
             self._log.log_command(command)
-        if isinstance(event, Answered) and event.observation is not None and not self._state.failures:
+        self._health = self._health.apply(event, before, self._state)
+        answered = isinstance(event, Answered) and event.observation is not None
+        if answered and not self._state.failures and self._health.error is None:
             self._log.log_recovery()
         if self._summarise(before, now) != self._summarise(self._state, now):
             self._notify()

@@ -83,6 +83,7 @@ class ClusterView:
     owns under both sets did not move.
     ``twins``: one entry per node that shares this node's name and takes precedence for PreferLeader jobs. Each entry
     lists the nodes which that node agrees with.
+    ``store_error``: why the lease or the claim log cannot be read or written, or None.
     """
 
     backend: str
@@ -111,6 +112,7 @@ class ClusterView:
     since_before: float | None = None
     twins: tuple[tuple[str, ...], ...] = ()
     lease: LeaseView | None = None
+    store_error: str | None = None
 
     @property
     def conflict(self) -> bool:

@@ -42,6 +42,7 @@ CALL_TIMEOUT: Final[Seconds] = 10.0
 FLUSH_TIMEOUT: Final[Seconds] = 5.0
 """How long queued writes may take when the daemon stops or a reload replaces the store."""
 CLOSE_TIMEOUT: Final[Seconds] = 3.0
+WRITE_OPERATIONS: Final = ("append", "put")
 WORKERS: Final = 8
 WRITE_TRIES: Final = 3
 """How often a write is tried before it is dropped, so that it cannot block its stream forever."""
@@ -108,6 +109,7 @@ class StateClient:
         self._store: StateStore | None = None
         self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
         self._healthy = False
+        self._write_error: str | None = None
         self._warned: set[str] = set()
         self.policy: StateConfig | None = None
         self.info: StoreInfo | None = None
@@ -144,6 +146,7 @@ class StateClient:
             backend=self.policy.backend.name,
             info=self.info,
             error=self.error,
+            write_error=self._write_error,
             fail_closed=self.policy.fail_closed,
             pending=len(self._queue),
             dropped=MappingProxyType(dict(self._dropped)),
@@ -337,12 +340,14 @@ class StateClient:
                 started_at = self._clock.now().boot
                 answer = await call(store)
             failed = False
-            self._mark_healthy(store)
+            self._mark_healthy(store, wrote=op in WRITE_OPERATIONS)
             return answer
         except RecordsUnreadable as error:
             self._warn_once(f"records {error}", str(error))
             raise _NoAnswer(error.readable) from None
         except StoreUnavailable as error:
+            if op in WRITE_OPERATIONS and store is self._store:
+                self._write_error = str(error)
             self._mark_failed(store, str(error))
         except TimeoutError:
             self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
@@ -356,10 +361,10 @@ class StateClient:
             self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
         raise _NoAnswer
 
-    def _mark_healthy(self, store: StateStore) -> None:
-        """Mark a newly opened store as healthy after its first answer, which enables concurrent writes."""
-        if store is self._store and not self._healthy:
-            self._healthy = True
+    def _mark_healthy(self, store: StateStore, *, wrote: bool) -> None:
+        """Enable concurrent writes after a store's first answer. After a failed write, only a write counts."""
+        if store is self._store and not self._healthy and (wrote or self._write_error is None):
+            self._healthy, self._write_error = True, None
             self._wake_waiters()
             if self._warned:
                 self._log.info("state: the store answers again")
@@ -470,6 +475,7 @@ class StateClient:
             return self._record_open_error(type(error).__name__)
         if fresh:
             self.generation += 1
+            self._write_error = None
             self._grown.clear()
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
             self._warned.clear()

@@ -10,11 +10,11 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
-from cronstable.cli.remote.client import Node, NodeError, build_job_path
+from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due, is_in_dst_gap
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
-from cronstable.cli.terminal import show_json
+from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.reasons import VERDICT_TEXTS, because
 
@@ -121,8 +121,10 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
             else:
                 _print_lines(format_not_due(job, asked, schedule, in_gap=in_gap))
             return
+    conditions = _fetch_conditions(node)
+    notes = [f"now on this node: {sanitize(row.get('message'))}" for row in conditions]
     if not matches:
-        raise NodeError(_explain_no_match(node, job, moment, answer, entry, now))
+        raise NodeError("\n".join([_explain_no_match(node, job, moment, answer, entry, now), *notes]))
     history = _fetch_history(node, job, answer.filter_local(matches))
     if as_json:
         entries: list[Json] = [
@@ -133,14 +135,22 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
             }
             for row in matches
         ]
-        show_json({"job": job, "decisions": entries, **answer.fleet})
+        show_json({"job": job, "decisions": entries, **answer.fleet, **({"conditions": conditions} if notes else {})})
         return
     groups = _group_by_time(matches)
     for group in groups[:MAX_TIMES_SHOWN]:
         _print_lines(_format_group(job, group, history, answer))
     if len(groups) > MAX_TIMES_SHOWN:
         click.echo(f"and {len(groups) - MAX_TIMES_SHOWN} earlier ones; --json shows all")
-    _print_lines(_format_unanswered(answer))
+    _print_lines([*_format_unanswered(answer), *notes])
+
+
+def _fetch_conditions(node: Node) -> list[dict[str, Json]]:
+    """Fetch the node's current conditions, such as a full store. The decisions are worth showing without them."""
+    try:
+        return to_rows(node.get("/cluster").get("conditions", []))
+    except NodeError:
+        return []
 
 
 def _print_lines(lines: Iterable[str]) -> None:

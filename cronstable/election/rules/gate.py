@@ -51,7 +51,7 @@ def _decide_leader(job: str, view: ClusterView, boot: float, due: float | None) 
     if view.conflict:
         return _skip(Reason.CONFLICT, **_describe_conflict(view))
     if not view.quorate:
-        return _skip(Reason.NO_QUORUM, **_describe_quorum(view))
+        return _skip(Reason.NO_QUORUM, **_describe_quorum(view), **_describe_store(view))
     if view.deadline is not None and boot >= view.deadline:
         return _skip(Reason.DEADLINE_PASSED, deadline=view.deadline, boot=boot, **_describe_holder(view))
     if view.distribution == SPREAD:
@@ -106,7 +106,11 @@ def _describe_holder(view: ClusterView) -> dict[str, _Fact]:
     facts: dict[str, _Fact] = {"leader": view.leader}
     if view.lease is not None:
         facts |= {"holder": view.lease.holder, "fence": view.lease.fence, "expiry": view.lease.expiry}
-    return facts
+    return facts | _describe_store(view)
+
+
+def _describe_store(view: ClusterView) -> dict[str, _Fact]:
+    return {} if view.store_error is None else {"store_error": view.store_error}
 
 
 def _describe_quorum(view: ClusterView) -> dict[str, _Fact]:

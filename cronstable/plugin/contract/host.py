@@ -54,6 +54,7 @@ class StateStatus:
     ``throttled``: operations delayed by ``maxOpsPerSecond``. ``throttle_wait``: their total delay.
     ``workers``: the limit on concurrent writes. ``inflight``: operations in progress. ``peak``: their maximum.
     ``locks``: None if the store takes no locks.
+    ``write_error``: why the latest write failed, or None. A full store can be open and still refuse writes.
     """
 
     backend: str
@@ -69,6 +70,7 @@ class StateStatus:
     inflight: int = 0
     peak: int = 0
     locks: LockCount | None = None
+    write_error: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

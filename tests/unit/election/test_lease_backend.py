@@ -13,7 +13,7 @@ import pytest
 
 from cronstable.election.rules.lease_state import LeaseTiming
 from cronstable.leadership import LeaseBackend
-from cronstable.model.lease import Holder, LeaseRecord, Observation
+from cronstable.model.lease import Holder, LeaseRecord, Observation, StoreUnavailable
 from cronstable.plugin.contract.election import Election, ElectionContext, Observable, RebootLedger
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.descriptors import Capability
@@ -472,5 +472,25 @@ def test_marks_are_kept_in_memory_if_the_store_has_none() -> None:
             assert rig.backend.reboot_ran("job") is True
             current[0] = "set-2"
             assert rig.backend.reboot_ran("job") is False
+
+    run_virtual(scenario)
+
+
+@pytest.mark.parametrize("winner", ["node-a", "stranger"])
+def test_a_store_that_only_reads_stays_failed_until_a_node_writes(winner: str) -> None:
+    async def scenario() -> None:
+        faults = {"acquire": Raise(StoreUnavailable("No space left on device"))}
+        async with start_rig(lambda operation, number: faults.get(operation)) as rig:
+            for _ in range(150):
+                assert rig.backend.view().store_error == "No space left on device"
+                await rig.clock.sleep(1)
+            assert len(rig.host.logged("election round")) == 3
+            if winner == "node-a":
+                faults.clear()
+            else:
+                await MemoryLeaseStore(rig.lease, clock=rig.clock).acquire(STRANGER, TTL, nonce="n")
+            await until(lambda: rig.backend.view().leader == winner, within=5)
+            assert rig.backend.view().store_error is None
+            assert len(rig.host.logged("rounds work again")) == 1
 
     run_virtual(scenario)

@@ -493,3 +493,20 @@ async def test_the_next_write_of_a_stream_waits_for_the_one_before() -> None:
     assert await queue.take() is second
     assert first.landed
     assert len(queue) == 2
+
+
+def test_reads_from_a_full_store_are_no_recovery() -> None:
+    async def scenario(world: World) -> None:
+        world.store.full = True
+        for _ in range(60):
+            await world.client.read("runs/a")
+            await world.client.put("a", {}, None)
+            await world.clock.sleep(2)
+            assert world.client.status().write_error == "no space left"
+        assert (len(world.host.logged("the store failed")), len(world.host.logged("answers again"))) == (1, 0)
+        world.store.full = False
+        world.client.write(RUNS, "runs/a", {})
+        await until(lambda: world.client.status().write_error is None, within=30)
+        assert len(world.host.logged("answers again")) == 1
+
+    play(scenario)

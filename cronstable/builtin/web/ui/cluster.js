@@ -12,6 +12,7 @@ const LEASE_LABELS = { holder: "Holder", fence: "Fence", expiry: "Expires", iden
 /** Return the label, colour tone and icon for this node's role. */
 export function describeRole(cluster) {
   if (!cluster) return { text: "", tone: "dim", icon: "waiting" };
+  if (cluster.conditions?.some(({ reason }) => reason === "stopping")) return { text: "stopping", tone: "dim", icon: "waiting" };
   if (!cluster.enabled) return { text: "single node", tone: "dim", icon: "ok" };
   if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
   if (cluster.conflict) return { text: "conflict", tone: "bad", icon: "warn" };

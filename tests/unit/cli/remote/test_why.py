@@ -308,7 +308,7 @@ def test_a_unix_socket_is_asked_by_path_and_by_url(on_a_socket: tuple[Path, Fake
     served.decisions = [decision(None, "run", "manual")]
     assert why("backup", "--socket", str(path)).exit_code == 0
     assert why("backup", "--url", f"unix://{path}").exit_code == 0
-    assert len(served.asked) == 6
+    assert len(served.asked) == 8
 
 
 def test_the_first_listener_of_a_configuration_is_asked(served: FakeNode, tmp_path: Path) -> None:
