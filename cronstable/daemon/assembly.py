@@ -16,6 +16,8 @@ from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
 from cronstable.fleet.sharing import RunSharing
+from cronstable.idempotency.starts import IdempotentStarts
+from cronstable.idempotency.stores import KeyStores
 from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job
 from cronstable.model.open_run import DaemonId
@@ -318,6 +320,9 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         shutdown=daemon.request_stop,
         set_pause=pauses.set,
         cancel_retry=retries.cancel,
+        idempotent=IdempotentStarts(
+            choose_store=KeyStores(cluster, state).choose, background=background, clock=clock, ids=ids, log=log
+        ),
     )
     access: DaemonAccess = DaemonAccess(
         daemon.snapshot, commands.do, launcher.decisions, history.runs, state.names, claims.get_window

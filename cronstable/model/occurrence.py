@@ -41,13 +41,13 @@ def build_occurrence_env(
     the term that claimed the run; without one, CRONSTABLE_FENCE is omitted. ``first_run_id`` identifies the occurrence
     when a run without a scheduled time is retried.
     """
-    if key.scheduled_at is None:
+    if key.nominal_time is None:
         occurrence = hashlib.sha256(f"run:{first_run_id or key.run_id}".encode()).hexdigest()[:32]
     else:
-        occurrence = make_occurrence_id(deployment, key.job, key.scheduled_at)
+        occurrence = make_occurrence_id(deployment, key.job, key.nominal_time)
     variables = {
         "CRONSTABLE_JOB_NAME": key.job,
-        "CRONSTABLE_SCHEDULED_AT": format_scheduled_at(key.scheduled_at),
+        "CRONSTABLE_SCHEDULED_AT": format_scheduled_at(key.nominal_time),
         "CRONSTABLE_OCCURRENCE_ID": occurrence,
         "CRONSTABLE_ATTEMPT": str(key.attempt),
         "CRONSTABLE_RUN_ID": key.run_id,

@@ -41,6 +41,7 @@ class RunKey:
     """The identity of a run, which is one attempt at one occurrence of a job.
 
     ``run_id`` is unique. ``scheduled_at`` is None for manual and @reboot runs. ``attempt`` counts from 0.
+    ``requested_for`` is the scheduled time that the caller of a manual start gave. It never affects the job's schedule.
     """
 
     run_id: str
@@ -48,6 +49,12 @@ class RunKey:
     scheduled_at: EpochSeconds | None
     attempt: int = 0
     trigger: Trigger = Trigger.SCHEDULE
+    requested_for: EpochSeconds | None = None
+
+    @property
+    def nominal_time(self) -> EpochSeconds | None:
+        """The scheduled time that the job and its users see."""
+        return self.requested_for if self.scheduled_at is None else self.scheduled_at
 
 
 @dataclass(frozen=True, slots=True)

@@ -95,6 +95,7 @@ class SavedRetries:
             hash_job(job),
             round_to_microseconds(now.wall + max(0.0, wait.due - now.boot)),
             round_to_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
+            sequence.first.requested_for,
         )
         voids = () if previous is None else list_revoked_tokens(previous.pending, previous.tries)
         if previous is not None:

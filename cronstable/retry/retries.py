@@ -302,6 +302,7 @@ class Retries(RunObserver):
             recheck=lambda: self._scheduler.recheck(job),
             attempt=action.attempt,
             first_run_id=sequence.first.run_id,
+            requested_for=first.requested_for,
         )
         if isinstance(started, Decision):
             self._step(name, Refused(None, Answer.NOT_NOW))

@@ -154,7 +154,7 @@ class RetryScan:
 
     def _resume(self, job: Job, place: PlannedAttempt, delay: Seconds, runs: Sequence[RunRecord]) -> None:
         trigger = Trigger.MANUAL if place.scheduled_at is None else Trigger.SCHEDULE
-        first = RunKey(place.first_run_id, job.name, place.scheduled_at, 0, trigger)
+        first = RunKey(place.first_run_id, job.name, place.scheduled_at, 0, trigger, place.requested_for)
         before = [r for r in runs if r.outcome is Outcome.FAILURE and r.key.scheduled_at == place.scheduled_at]
         policy = read_retry_policy(job.options.raw)
         self._context.retries.resume(job, Resumed(first, policy, place.attempt, delay), before[-1] if before else None)

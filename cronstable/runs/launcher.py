@@ -277,6 +277,7 @@ class Launcher:
         run_id: str | None = None,
         variables: Mapping[str, str] = MappingProxyType({}),
         on_over: Callable[[Decision | None], None] | None = None,
+        requested_for: EpochSeconds | None = None,
     ) -> str | Decision:
         """Start a run of ``job``. Return its run id, or the recorded decision that refused it.
 
@@ -293,7 +294,7 @@ class Launcher:
             return refused
         queued = isinstance(verdict, Enqueue)
         ahead = tuple(runs) if isinstance(verdict, Replace) or queued else ()
-        key = RunKey(run_id or self._ids.token(8), job.name, scheduled_at, attempt, trigger)
+        key = RunKey(run_id or self._ids.token(8), job.name, scheduled_at, attempt, trigger, requested_for)
         at = self._clock.now().wall
         active = ActiveRun(
             job,

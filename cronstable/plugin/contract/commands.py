@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TypeAlias
+from dataclasses import dataclass, field
+from typing import Literal, TypeAlias
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,9 +16,15 @@ class Actor:
 
 @dataclass(frozen=True, slots=True)
 class StartRun:
-    """A command to start a job now, whichever node leads. ``concurrencyPolicy`` still applies."""
+    """A command to start a job now, whichever node leads. ``concurrencyPolicy`` still applies.
+
+    Commands with the same ``idempotency_key`` start one run. Without a key, so do those with the same ``scheduled_at``,
+    a Unix time that the job gets in ``CRONSTABLE_SCHEDULED_AT``.
+    """
 
     job: str
+    idempotency_key: str | None = field(default=None, repr=False)
+    scheduled_at: int | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +66,15 @@ Command: TypeAlias = StartRun | CancelRun | Pause | Resume | Shutdown
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The command succeeded. ``detail`` is the id of the started run, or the number of cancelled runs."""
+    """The command succeeded. ``detail`` is the id of the started run, or the number of cancelled runs.
+
+    After an idempotent start, ``duplicate`` is True if an earlier command started the run. ``idempotency_scope`` says
+    where a repetition is recognised.
+    """
 
     detail: str | int | None = None
+    duplicate: bool = field(default=False, repr=False)
+    idempotency_scope: Literal["cluster", "node"] | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,9 +86,10 @@ class NoSuchJob:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The command was refused. ``reason`` may be shown to the caller."""
+    """The command was refused. ``reason`` may be shown to the caller. ``temporary`` blames a store, not the job."""
 
     reason: str
+    temporary: bool = field(default=False, repr=False)
 
 
 CommandOutcome: TypeAlias = Done | NoSuchJob | Refused

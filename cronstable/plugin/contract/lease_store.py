@@ -172,5 +172,27 @@ class RebootMarks(Protocol):
         ...
 
 
+@runtime_checkable
+class StartKeys(Protocol):
+    """A ``ClaimLog`` that also keeps the idempotency keys of manual starts, in 16 shards of opaque ASCII text.
+
+    Every node reads and writes them, without holding the lease. They must outlive terms and processes. Calls may
+    overlap with any other call, may be cancelled, and may raise only ``StoreUnavailable``.
+    """
+
+    @property
+    def start_keys_limit(self) -> int:
+        """The most bytes in one shard. Use 32 KiB unless the store lacks the room."""
+        ...
+
+    async def read_start_keys(self, shard: int) -> bytes:
+        """Return the content of a shard, which is empty before its first write."""
+        ...
+
+    async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
+        """Write ``after`` atomically and durably if the shard holds ``before``. After False, the host reads again."""
+        ...
+
+
 # Older public name.
 Claimant = HasClaimLog

@@ -54,6 +54,7 @@ class PlannedAttempt(Struct, frozen=True, rename="camel"):
     job_digest: str
     not_before: float
     armed_at: float
+    requested_for: EpochSeconds | None = None
 
 
 class Pending(Struct, frozen=True, rename="camel"):
@@ -111,6 +112,7 @@ def encode(record: RetryRecord) -> dict[str, Json]:
             "attempt": place.attempt,
             "firstRunId": place.first_run_id,
             "scheduledAt": None if place.scheduled_at is None else _format_time(place.scheduled_at),
+            "requestedFor": place.requested_for,
             "jobDigest": place.job_digest,
             "notBefore": _format_time(place.not_before),
         }

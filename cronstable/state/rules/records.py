@@ -94,6 +94,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
     row: dict[str, Json] = {
         "runId": record.key.run_id,
         "scheduledAt": record.key.scheduled_at,
+        "requestedFor": record.key.requested_for,
         "attempt": record.key.attempt,
         "trigger": record.key.trigger.value,
         "node": record.node or node,
@@ -131,6 +132,7 @@ class _StoredRun(Struct, rename="camel"):
     finished_at: float
     run_id: str = ""
     scheduled_at: _Whole | None = None
+    requested_for: int | None = None
     attempt: _Whole = 0
     trigger: Trigger = Trigger.SCHEDULE
     exit_code: _Whole | None = None
@@ -151,7 +153,12 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
     resources = Resources(used.cpu_user, used.cpu_system, int(used.max_rss), taken=int(used.samples)) if used else None
     return RunRecord(
         RunKey(
-            run.run_id, job, None if run.scheduled_at is None else int(run.scheduled_at), int(run.attempt), run.trigger
+            run.run_id,
+            job,
+            None if run.scheduled_at is None else int(run.scheduled_at),
+            int(run.attempt),
+            run.trigger,
+            run.requested_for,
         ),
         run.outcome,
         None if run.exit_code is None else int(run.exit_code),

@@ -176,6 +176,24 @@ class EtcdLeaseStore:
         handle = await self._find_term_handle(grant)
         return handle is not None and await self._reboot_marks.create(handle, grant, job_set_id, job, nonce)
 
+    # -- StartKeys
+
+    start_keys_limit = 32 * 1024
+
+    async def read_start_keys(self, shard: int) -> bytes:
+        """See ``StartKeys.read_start_keys``."""
+        found = await self._client.get(self._keys.locate_start_keys(shard))
+        return b"" if found is None else found.value
+
+    async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
+        """See ``StartKeys.swap_start_keys``."""
+        key = self._keys.locate_start_keys(shard)
+        found = await self._client.get(key)
+        if (b"" if found is None else found.value) != before:
+            return False
+        unchanged = wire.compare_absent(key) if found is None else wire.compare_mod(key, found.mod)
+        return (await self._client.transact((unchanged,), (wire.put(key, after),))).succeeded
+
     # -- ClaimLog
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:

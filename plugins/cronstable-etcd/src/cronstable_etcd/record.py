@@ -63,6 +63,10 @@ class Keys(Struct, frozen=True):
             runs=leader + b"/runs/",
         )
 
+    def locate_start_keys(self, shard: int) -> bytes:
+        """Return the key of one shard of the idempotency keys."""
+        return self.leader + b"/start-keys/%d" % shard
+
     def locate_marks(self, job_set_id: str) -> bytes:
         """Return the key prefix of a job set's reboot marks."""
         return self.marks + quote(job_set_id, safe="", errors="surrogatepass").encode("ascii") + b"/"

@@ -31,6 +31,7 @@ from cronstable_fs.layout import Layout, LockedPaths
 from cronstable_fs.locked_file import Attempt, LockLostError, Section
 from cronstable_fs.process_locks import ProcessLocks
 from cronstable_fs.reboot import RebootMarkFiles
+from cronstable_fs.start_keys import StartKeyFiles
 
 LANE: Final = "cronstable-fs"
 """The election's own thread lane, so that it never queues behind slow reads."""
@@ -69,6 +70,7 @@ class FilesystemLeaseStore:
         )
         self._reboot_marks = RebootMarkFiles(host.fs, layout)
         self._claims = ClaimFiles(host.fs, layout, partial(host.log.warning, "cluster: %s"))
+        self._start_keys = StartKeyFiles(host, layout, election, platform)
         self._platform = platform
         self._process_locks = (
             ProcessLocks(host.fs, layout.life, host.ids.token) if use_process_locks and platform == "linux" else None
@@ -275,6 +277,18 @@ class FilesystemLeaseStore:
             await self._run_unlocked("prune reboot marks", lambda: self._reboot_marks.prune(job_set_id))
         except StoreUnavailable as error:
             self._host.log.debug("cluster: old reboot marks stay for now: %s", error)
+
+    # -- StartKeys
+
+    start_keys_limit = 32 * 1024
+
+    async def read_start_keys(self, shard: int) -> bytes:
+        """See ``StartKeys.read_start_keys``."""
+        return await self._start_keys.read(shard)
+
+    async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
+        """See ``StartKeys.swap_start_keys``."""
+        return await self._start_keys.swap(shard, before, after)
 
     # -- ClaimLog
 

@@ -53,6 +53,9 @@ RELEASE_RETRY_INTERVAL: Seconds = 0.5
 ENTRY_MAX_AGE: Seconds = 86_400.0
 """Seconds after which the unfinished-runs entry of another process is removed."""
 
+START_KEYS: Final = f"{record.PREFIX}start-keys-"
+START_KEYS_PAUSE: Seconds = 0.05
+
 MAX_ENTRY_BYTES: Final = 1 << 20
 
 
@@ -95,6 +98,7 @@ class KubernetesLeaseStore:
         self._followed = False
         self._no_watch_before = -math.inf
         self._forbidden = 0
+        self._start_keys_lock = anyio.Lock()
         self._unpacked: tuple[str | None, claim_log.Log] = (None, claim_log.Log())
 
     # -- LeaseStore
@@ -210,6 +214,29 @@ class KubernetesLeaseStore:
             return Write(body, lambda lease: True)
 
         return await self._update(decide)
+
+    # -- StartKeys
+
+    start_keys_limit = 2 * 1024
+
+    async def read_start_keys(self, shard: int) -> bytes:
+        """See ``StartKeys.read_start_keys``."""
+        return _get_start_keys(await self._leases.get(), shard)
+
+    async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
+        """See ``StartKeys.swap_start_keys``."""
+        # Paced writes leave room for the leader's renewals, which update the same object.
+        async with self._start_keys_lock:
+            await self._host.clock.sleep(START_KEYS_PAUSE)
+            found = await self._leases.get()
+            if isinstance(found, Absent):
+                raise StoreUnavailable("the Lease does not exist yet")
+            if _get_start_keys(found, shard) != before:
+                return False
+            body = found.build_update({}, {f"{START_KEYS}{shard}": after.decode()})
+            if record.measure_annotations(body) > record.ANNOTATIONS_LIMIT:
+                raise StoreUnavailable("the annotations of the Lease have no room for idempotency keys")
+            return isinstance(await self._leases.replace(body), Lease)
 
     # -- ClaimLog
 
@@ -389,6 +416,10 @@ class KubernetesLeaseStore:
     def _give_up_watching(self, seconds: Seconds, reason: str) -> None:
         self._no_watch_before = self._host.clock.now().boot + seconds
         self._host.log.debug("cluster: no watch for %g s, polling: %s", seconds, reason)
+
+
+def _get_start_keys(found: ReadResult, shard: int) -> bytes:
+    return b"" if isinstance(found, Absent) else found.annotations.get(f"{START_KEYS}{shard}", "").encode()
 
 
 def _is_same(left: Observation | None, right: Observation | None) -> bool:

@@ -1,0 +1,1 @@
+"""Turns repeated deliveries of one start request into one run."""

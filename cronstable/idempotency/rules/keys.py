@@ -1,0 +1,83 @@
+"""The stored form of idempotency keys, and how long they are kept.
+
+Keys are hashed into a fixed number of shards. Each write drops a shard's expired keys, so nothing needs collecting.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+
+from cronstable.model.clock import EpochSeconds, Seconds
+
+SHARDS: Final = 16
+RETENTION: Final[Seconds] = 24 * 3600.0
+MIN_RETENTION: Final[Seconds] = 3600.0
+"""How long a key is kept in a full shard. Until then, new keys are refused."""
+
+
+class Entry(msgspec.Struct, frozen=True, array_like=True):
+    """A key that was reserved for a run at the wall time ``at``. ``started`` is set once the start is confirmed."""
+
+    run_id: str
+    at: EpochSeconds
+    started: bool = False
+
+
+Shard: TypeAlias = Mapping[str, Entry]
+
+
+class _StoredShard(msgspec.Struct):
+    v: int
+    keys: dict[str, Entry]
+
+
+def hash_key(job: str, key: str | None, scheduled_at: EpochSeconds | None) -> str:
+    """Return the identity of a start request. The scheduled time counts only if there is no key."""
+    return hashlib.sha256(json.dumps([job, scheduled_at if key is None else key]).encode()).hexdigest()[:16]
+
+
+def locate_shard(digest: str) -> int:
+    """Return the number of the shard that holds a hashed key."""
+    return int(digest, 16) % SHARDS
+
+
+def encode(shard: Shard) -> bytes:
+    """Serialise a shard as ASCII JSON."""
+    return msgspec.json.encode(_StoredShard(1, dict(shard)))
+
+
+def decode(data: bytes, now: float) -> Shard | None:
+    """Return the keys that have not expired, or None if the shard is damaged."""
+    try:
+        keys = msgspec.json.decode(data.decode("ascii"), type=_StoredShard).keys if data else {}
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    # A key from a clock that was far ahead must expire too.
+    return {digest: entry for digest, entry in keys.items() if now - RETENTION < entry.at < now + RETENTION}
+
+
+def reserve(shard: Shard, digest: str, entry: Entry, max_bytes: int) -> Shard:
+    """Return the shard with the key added. It is unchanged if it has the key already, or no room for it."""
+    if digest in shard:
+        return shard
+    grown = {**shard, digest: entry}
+    while len(encode(grown)) > max_bytes:
+        oldest = min(grown, key=lambda other: grown[other].at)
+        if grown.pop(oldest).at > entry.at - MIN_RETENTION:
+            return shard
+    return grown
+
+
+def settle(shard: Shard, digest: str, run_id: str, *, started: bool) -> Shard:
+    """Return the shard with the run's reservation confirmed, or removed if the run did not start."""
+    entry = shard.get(digest)
+    if entry is None or entry.run_id != run_id:
+        return shard
+    if started:
+        return {**shard, digest: Entry(run_id, entry.at, started=True)}
+    return {other: kept for other, kept in shard.items() if other != digest}

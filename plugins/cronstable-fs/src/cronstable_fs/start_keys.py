@@ -1,0 +1,47 @@
+"""Idempotency keys: one file per shard. They have their own locks and threads, so they never delay the lease."""
+
+from __future__ import annotations
+
+import os.path
+from typing import Final
+
+from cronstable.api import Host, Seconds
+from cronstable_fs import disk
+from cronstable_fs.access import Access
+from cronstable_fs.layout import Layout, LockedPaths, encode_name
+from cronstable_fs.locked_file import Section
+from cronstable_fs.record import MAX_BYTES
+
+LANE: Final = "cronstable-fs-start-keys"
+TIMEOUT: Final[Seconds] = 4.0
+
+
+class StartKeyFiles:
+    """The idempotency keys of one election. Their directory is created by the first write."""
+
+    def __init__(self, host: Host, layout: Layout, election: str, platform: str) -> None:
+        self._fs = host.fs
+        self._tmp = layout.tmp
+        self._directory = os.path.join(layout.root, "start-keys", encode_name(election))
+        directories = (self._directory, layout.tmp)
+        self._access = Access(
+            host, layout.root, directories, op_timeout=TIMEOUT, lane=LANE, platform=platform, created=True
+        )
+
+    async def read(self, shard: int) -> bytes:
+        """See ``StartKeys.read_start_keys``."""
+        path = self._locate(shard).file
+        return await self._access.run_unlocked("read", path, lambda: disk.read_file(self._fs, path, MAX_BYTES) or b"")
+
+    async def swap(self, shard: int, before: bytes, after: bytes) -> bool:
+        """See ``StartKeys.swap_start_keys``."""
+
+        def body(section: Section) -> bool:
+            found = section.read()
+            return (found or b"") == before and section.write(found, after, durable=True) == after
+
+        return await self._access.run_locked("write", self._locate(shard), body)
+
+    def _locate(self, shard: int) -> LockedPaths:
+        path = os.path.join(self._directory, str(shard))
+        return LockedPaths(self._directory, path, f"{path}.lock", self._tmp, MAX_BYTES)
