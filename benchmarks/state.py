@@ -29,10 +29,10 @@ from cronstable_etcd import wire
 from cronstable_etcd.client import Client
 from cronstable_etcd.gateway import Gateway
 from cronstable_etcd.layout import Layout, format_record_name
-from cronstable_etcd.tls import Tls
 from cronstable_fs.state_layout import StateLayout
 from support import read_rss_mib, start_etcd
 
+from cronstable.api import TlsLoader
 from cronstable.config.model import StateConfig
 from cronstable.cron.expression import Schedule
 from cronstable.daemon.host import DaemonHost, Seams
@@ -213,7 +213,7 @@ class Etcd:
     async def fill(self, names: Sequence[str], rows: int) -> None:
         """Write records directly in the store's format, 100 per transaction."""
         host = build_host(SystemFiles(), self.create_http())
-        tls = Tls(self.settings.tls, host, "benchmark")
+        tls = TlsLoader(self.settings.tls, host, "benchmark")
         client = Client(host, Gateway(host, self.settings.endpoints, post_timeout=30, tls=tls))
         store = self.make(self.settings, host)
         while True:

@@ -11,8 +11,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 import trustme
-from cronstable_etcd.settings import TlsFiles
-from cronstable_etcd.tls import Tls
 from cronstable_k8s import official_client
 from cronstable_k8s.access import Access
 from cronstable_k8s.settings import parse
@@ -21,7 +19,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from cronstable.api import PluginError
+from cronstable.api import PluginError, TlsFiles, TlsLoader
 from cronstable.system.clock import SystemClock
 from cronstable.testing.host import FakeHost
 
@@ -133,7 +131,11 @@ async def test_a_ca_without_a_key_identifier_still_verifies_chain_and_name(clien
         if client == "official client":
             assert await get_status(await official_client.connect(host, configure(name))) == 200
             return
-        source = Tls(TlsFiles(str(tmp_path / "ca.pem")), host) if client == "etcd" else Access(configure(name), host)
+        source = (
+            TlsLoader(TlsFiles(str(tmp_path / "ca.pem")), host)
+            if client == "etcd"
+            else Access(configure(name), host, "cluster.etcd")
+        )
         await source.load()
         with socket.create_connection(server.server_address) as plain:
             source.context.wrap_socket(plain, server_hostname=name).close()

@@ -17,10 +17,8 @@ import anyio
 import pytest
 from cronstable_etcd.gateway import Credentials, Gateway
 from cronstable_etcd.lease import EtcdLeaseStore
-from cronstable_etcd.settings import TlsFiles
-from cronstable_etcd.tls import Tls
 
-from cronstable.api import Grant, Held, Holder, HttpResponse, HttpStream, SecretSource
+from cronstable.api import Grant, Held, Holder, HttpResponse, HttpStream, SecretSource, TlsFiles, TlsLoader
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
 
@@ -360,7 +358,7 @@ class Node:
         if "password" in kw:
             credentials = Credentials("cron", SecretSource(value=kw["password"]))
         members_ = [f"http://member-{i + 1}:2379" for i in range(members)]
-        self.tls = Tls(TlsFiles(), self.host)
+        self.tls = TlsLoader(TlsFiles(), self.host, "cluster.etcd")
         self.gateway = Gateway(self.host, members_, post_timeout=1.8, tls=self.tls, credentials=credentials)
         self.store = EtcdLeaseStore(self.host, self.gateway, "cronstable/leader", ttl=ttl, watch=watch)
 

@@ -11,9 +11,9 @@ from typing import Any
 import jsonschema
 import pytest
 from cronstable_etcd import cronstable_check_config, cronstable_election_backends, cronstable_state_stores
-from cronstable_etcd.settings import EtcdSettings, StateSettings, TlsFiles, parse, parse_state, redact
+from cronstable_etcd.settings import EtcdSettings, StateSettings, parse, parse_state
 
-from cronstable.api import Capability, InvalidSettings, SecretSource, Severity
+from cronstable.api import Capability, InvalidSettings, SecretSource, Severity, TlsFiles, redact_url
 
 SECURE: dict[str, Any] = {"endpoints": ["https://etcd:2379"]}
 
@@ -80,7 +80,7 @@ def test_a_password_in_an_endpoint_is_refused_and_not_repeated(url: str) -> None
     message = refused({"endpoints": [url]})[("endpoints", 0)]
     assert "do not belong in the URL" in message
     assert "hunter2" not in message
-    assert "***@" in redact(url)
+    assert "***@" in redact_url(url)
 
 
 @pytest.mark.parametrize("value", [[], None, "http://etcd"])

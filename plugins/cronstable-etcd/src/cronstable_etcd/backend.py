@@ -6,13 +6,12 @@ from dataclasses import replace
 
 import anyio
 
-from cronstable.api import Claims, ClusterView, ElectionContext, Host, PluginError, Seconds, Started
+from cronstable.api import Claims, ClusterView, ElectionContext, Host, PluginError, Seconds, Started, TlsLoader
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable_etcd import CAPABILITIES
 from cronstable_etcd.gateway import Credentials, Gateway
 from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.settings import EtcdSettings
-from cronstable_etcd.tls import Tls
 
 POSTS_PER_ROUND = 5
 """Requests that must fit in one round: two for a renewal, the rest for failover and a new auth token."""
@@ -44,7 +43,7 @@ class EtcdElection:
         self._settings = settings
         self._node_name = context.node_name
         timing, post_timeout = compute_timing(settings.ttl, context.connect_timeout)
-        self._tls = Tls(settings.tls, host)
+        self._tls = TlsLoader(settings.tls, host, "cluster.etcd")
         credentials = Credentials.of(settings.username, settings.password)
         gateway = Gateway(host, settings.endpoints, post_timeout=post_timeout, tls=self._tls, credentials=credentials)
         self._store = EtcdLeaseStore(host, gateway, settings.election, ttl=settings.ttl, watch=timing.watch)

@@ -13,9 +13,8 @@ from typing import Final
 import anyio
 from msgspec import Struct
 
-from cronstable.api import Host, HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable
+from cronstable.api import Host, HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable, TlsLoader
 from cronstable_etcd import wire
-from cronstable_etcd.tls import Tls
 
 UNAUTHENTICATED: Final = 16
 NOT_FOUND: Final = 5
@@ -102,7 +101,7 @@ class Gateway:
         endpoints: Sequence[str],
         *,
         post_timeout: Seconds,
-        tls: Tls,
+        tls: TlsLoader,
         credentials: Credentials | None = None,
         where: str = "cluster.etcd",
         watch_files: bool = False,

@@ -8,7 +8,17 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import urlsplit
 
-from cronstable.api import InvalidSettings, Json, Problem, Seconds, SecretSource, Section, Severity
+from cronstable.api import (
+    InvalidSettings,
+    Json,
+    Problem,
+    Seconds,
+    SecretSource,
+    Section,
+    Severity,
+    TlsFiles,
+    redact_url,
+)
 
 MIN_TTL: Final = 3.0
 """Shortest ttl in seconds. A holder acts until ttl - 1 and renews every max(1, ttl / 3), so less allows no renewal."""
@@ -20,18 +30,6 @@ DEFAULT_TTL: Final = 15.0
 DEFAULT_ENDPOINTS: Final = ("http://127.0.0.1:2379",)
 DEFAULT_ELECTION: Final = "cronstable/leader"
 DEFAULT_PREFIX: Final = "cronstable/state"
-
-
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
-    """Optional paths of TLS files. ``cert`` and ``key`` are both set or both None."""
-
-    ca: str | None = None
-    cert: str | None = None
-    key: str | None = None
-
-    def __bool__(self) -> bool:
-        return any((self.ca, self.cert, self.key))
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,21 +89,12 @@ def find_advisories(section: Section) -> Iterator[Problem]:
         )
 
 
-def redact(url: str) -> str:
-    """Replace the user and password in ``url`` with asterisks."""
-    userinfo, at, rest = url.rpartition("@")
-    if not at:
-        return url
-    scheme, slashes, _ = userinfo.partition("//")
-    return f"{scheme}//***@{rest}" if slashes else f"***@{rest}"
-
-
 def _parse_connection(
     problems: list[Problem], section: Section
 ) -> tuple[tuple[str, ...], str | None, SecretSource | None, TlsFiles]:
     endpoints = _parse_endpoints(problems, section.get("endpoints", list(DEFAULT_ENDPOINTS)))
     username, password = _parse_credentials(problems, section)
-    tls = _parse_tls(problems, section.get("tls"))
+    tls = TlsFiles.parse(section.get("tls"), problems)
     problems += _check_encryption(endpoints, username is not None or password is not None, tls)
     return endpoints, username, password, tls
 
@@ -131,7 +120,7 @@ def _parse_endpoints(problems: list[Problem], value: Json) -> tuple[str, ...]:
         error = _check_url(url)
         if error is not None:
             hint = "write http://HOST:PORT or https://HOST:PORT"
-            problems.append(Problem(("endpoints", i), f"{redact(url)!r} is not usable: {error}", hint=hint))
+            problems.append(Problem(("endpoints", i), f"{redact_url(url)!r} is not usable: {error}", hint=hint))
         elif url.rstrip("/") not in urls:
             urls.append(url.rstrip("/"))
     return tuple(urls)
@@ -177,25 +166,6 @@ def _parse_credentials(problems: list[Problem], section: Section) -> tuple[str |
     if username is None and password is not None:
         problems.append(Problem(("password",), "password has no username", hint="name the etcd user in username"))
     return username if isinstance(username, str) else None, password
-
-
-def _parse_tls(problems: list[Problem], value: Json) -> TlsFiles:
-    if not isinstance(value, dict):
-        return TlsFiles()
-    paths: dict[str, str | None] = {}
-    for key in ("ca", "cert", "key"):
-        path = value.get(key)
-        if path is not None and (not isinstance(path, str) or not path.strip()):
-            problems.append(Problem(("tls", key), f"tls.{key} must not be blank", hint="leave the key out"))
-            path = None
-        paths[key] = path if isinstance(path, str) else None
-    files = TlsFiles(**paths)
-    for present, required in (("cert", "key"), ("key", "cert")):
-        if paths[present] is not None and value.get(required) is None:
-            problems.append(
-                Problem(("tls", present), f"tls.{present} needs tls.{required}", hint="give both or neither")
-            )
-    return files
 
 
 def _check_encryption(endpoints: Sequence[str], auth: bool, tls: TlsFiles) -> Iterator[Problem]:

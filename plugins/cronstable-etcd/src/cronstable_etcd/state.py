@@ -17,6 +17,7 @@ from cronstable.api import (
     StoredRecord,
     StoreInfo,
     StoreUnavailable,
+    TlsLoader,
     Topology,
 )
 from cronstable_etcd import wire
@@ -34,7 +35,6 @@ from cronstable_etcd.layout import (
 )
 from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.settings import StateSettings
-from cronstable_etcd.tls import Tls
 from cronstable_etcd.wire import Comparison, KeyValue
 
 SECTION: Final = "state.etcd"
@@ -68,7 +68,7 @@ def make(settings: object, host: Host) -> EtcdStateStore:
     """Create the store without accessing files or the network."""
     if not isinstance(settings, StateSettings):
         raise PluginError(f"cronstable-etcd: {SECTION} was not parsed by this plugin: {type(settings).__name__}")
-    tls = Tls(settings.tls, host, SECTION)
+    tls = TlsLoader(settings.tls, host, SECTION)
     gateway = Gateway(
         host,
         settings.endpoints,
@@ -99,7 +99,7 @@ class EtcdStateStore:
     starts with a nonce, so a resent request recognises its own write.
     """
 
-    def __init__(self, host: Host, gateway: Gateway, tls: Tls, prefix: str, location: str) -> None:
+    def __init__(self, host: Host, gateway: Gateway, tls: TlsLoader, prefix: str, location: str) -> None:
         self._host = host
         self._gateway = gateway
         self._tls = tls

@@ -15,10 +15,8 @@ import anyio
 import pytest
 from cronstable_etcd.gateway import Gateway
 from cronstable_etcd.lease import EtcdLeaseStore
-from cronstable_etcd.settings import TlsFiles
-from cronstable_etcd.tls import Tls
 
-from cronstable.api import Holder, LeaseRecord
+from cronstable.api import Holder, LeaseRecord, TlsFiles, TlsLoader
 from cronstable.system.clock import SystemClock, SystemIds
 from cronstable.system.http import HttpxClient
 from cronstable.testing.host import FakeHost
@@ -151,7 +149,7 @@ class RealNode:
         self.client = HttpxClient()
         self.host = FakeHost(SystemClock(), "real", http=self.client)
         self.host.ids = SystemIds()  # type: ignore[assignment]
-        self.tls = Tls(kw.get("files", TlsFiles()), self.host)
+        self.tls = TlsLoader(kw.get("files", TlsFiles()), self.host, "cluster.etcd")
         self.gateway = Gateway(
             self.host, urls, post_timeout=post_timeout, tls=self.tls, credentials=kw.get("credentials")
         )

@@ -15,7 +15,7 @@ import pytest
 import trustme
 from cronstable_etcd.backend import make
 from cronstable_etcd.gateway import Credentials
-from cronstable_etcd.settings import TlsFiles, parse
+from cronstable_etcd.settings import parse
 from cronstable_etcd.state import EtcdStateStore
 
 from cronstable.api import (
@@ -27,6 +27,7 @@ from cronstable.api import (
     Seen,
     StoreUnavailable,
     Taken,
+    TlsFiles,
     Vacant,
     Won,
 )

@@ -9,10 +9,9 @@ from typing import Any
 import anyio
 import pytest
 import trustme
-from cronstable_etcd.settings import TlsFiles
-from cronstable_etcd.tls import FILE_POLL_INTERVAL, LANE, READ_TIMEOUT, Tls
 
-from cronstable.api import PluginError
+from cronstable.api import PluginError, TlsFiles
+from cronstable.plugin.tls import FILE_POLL_INTERVAL, LANE, READ_TIMEOUT, TlsLoader
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
 
@@ -58,7 +57,7 @@ def run(function: Any) -> None:
 
 def test_without_files_there_is_no_context(host: FakeHost) -> None:
     async def scenario() -> None:
-        tls = Tls(TlsFiles(), host)
+        tls = TlsLoader(TlsFiles(), host, "cluster.etcd")
         await tls.load()
         await tls.poll_files()
         assert tls.context is None
@@ -68,7 +67,7 @@ def test_without_files_there_is_no_context(host: FakeHost) -> None:
 
 def test_unchanged_files_keep_their_context(files: Files, host: FakeHost) -> None:
     async def scenario() -> None:
-        tls = Tls(files.settings, host)
+        tls = TlsLoader(files.settings, host, "cluster.etcd")
         await tls.load()
         before = tls.context
         await tls.refresh()
@@ -80,7 +79,7 @@ def test_unchanged_files_keep_their_context(files: Files, host: FakeHost) -> Non
 
 def test_rotated_files_give_a_new_context(files: Files, host: FakeHost) -> None:
     async def scenario() -> None:
-        tls = Tls(files.settings, host)
+        tls = TlsLoader(files.settings, host, "cluster.etcd")
         await tls.load()
         before = tls.context
         files.issue()
@@ -99,7 +98,7 @@ def test_a_half_written_rotation_changes_nothing_and_is_tried_again(
     files: Files, host: FakeHost, tmp_path: Path, damage: str
 ) -> None:
     async def scenario() -> None:
-        tls = Tls(files.settings, host)
+        tls = TlsLoader(files.settings, host, "cluster.etcd")
         await tls.load()
         before = tls.context
         files.issue()
@@ -136,7 +135,7 @@ def test_a_swapped_symlink_is_a_rotation(tmp_path: Path, host: FakeHost) -> None
             Files(tmp_path / version)
         link = tmp_path / "current"
         link.symlink_to("one")
-        tls = Tls(TlsFiles(ca=str(link / "ca.pem")), host)
+        tls = TlsLoader(TlsFiles(ca=str(link / "ca.pem")), host, "cluster.etcd")
         await tls.load()
         before = tls.context
         link.unlink()
@@ -150,7 +149,7 @@ def test_a_swapped_symlink_is_a_rotation(tmp_path: Path, host: FakeHost) -> None
 def test_files_are_polled_twice_a_minute(files: Files) -> None:
     async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a")
-        tls = Tls(files.settings, host)
+        tls = TlsLoader(files.settings, host, "cluster.etcd")
         await tls.load()
         before = tls.context
         async with anyio.create_task_group() as tasks:
@@ -165,7 +164,7 @@ def test_files_are_polled_twice_a_minute(files: Files) -> None:
 def test_hung_disk_fails_startup_but_later_keeps_the_old_context(files: Files) -> None:
     async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a")
-        tls = Tls(files.settings, host)
+        tls = TlsLoader(files.settings, host, "cluster.etcd")
         host.threads.hang.add(LANE)
         with pytest.raises(PluginError, match="no answer from the disk"):
             await tls.load()
@@ -185,6 +184,15 @@ def test_invalid_certificate_or_key_is_named_in_the_error(files: Files, host: Fa
     async def scenario() -> None:
         getattr(files, which).write_text("hello")
         with pytest.raises(PluginError, match=str(getattr(files, which))):
-            await Tls(files.settings, host).load()
+            await TlsLoader(files.settings, host, "cluster.etcd").load()
 
     run(scenario)
+
+
+def test_get_context_loads_on_first_use_and_follows_a_rotation(host: FakeHost, files: Files) -> None:
+    tls = TlsLoader(files.settings, host, "cluster.etcd")
+    first = run_virtual(tls.get_context)
+    assert first is run_virtual(tls.get_context) is not None
+    files.issue()
+    host.clock.advance(FILE_POLL_INTERVAL)
+    assert run_virtual(tls.get_context) not in (first, None)
