@@ -10,7 +10,7 @@ import anyio
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, HeldTerm, Span, StoreUnavailable, Unknown
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.lease_store import ClaimLog
+from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
 
 T = TypeVar("T")
 
@@ -49,6 +49,7 @@ class FencedClaimLog:
         worst_handover: Seconds,
     ) -> None:
         self._claim_log = log
+        self.start_keys: StartKeys | None = log if isinstance(log, StartKeys) else None
         self._holder = holder
         self._host = host
         self._op_timeout = op_timeout
