@@ -67,6 +67,7 @@ from cronstable.model.metrics import Metrics as Metrics
 from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
+from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.quorum import elect_leader as elect_leader
 from cronstable.model.quorum import hrw_owner as hrw_owner
 from cronstable.model.quorum import quorum_size as quorum_size
@@ -171,5 +172,6 @@ from cronstable.plugin.errors import NotDelivered as NotDelivered
 from cronstable.plugin.errors import PluginError as PluginError
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.secret import SecretSource as SecretSource
+from cronstable.plugin.text_files import read_text_file as read_text_file
 from cronstable.plugin.tls import TlsLoader as TlsLoader
 from cronstable.plugin.variables import template_variables as template_variables

@@ -66,7 +66,7 @@ _IDENTITY: Final[JsonSchema] = {
 }
 
 _BASICS: Final[JsonSchema] = {
-    "enabled": _flag("If false, the job is validated but never started.", True),
+    "enabled": _flag("If false, the job never starts, and a missing user, file or secret is only a warning.", True),
     "shell": _text("The shell that runs a string command. Empty means the system's shell.", "/bin/bash"),
     "utc": _flag("Use UTC for a schedule without `timezone`. If false, use the host's local time.", True),
     "timezone": _optional_text("The IANA time zone of the schedule. Overrides `utc`.", "Europe/Berlin"),
@@ -86,8 +86,8 @@ _BASICS: Final[JsonSchema] = {
     },
     "env_file": _optional_text("A file of KEY=VALUE lines, relative to this file. Read at each start.", "backup.env"),
     "workingDirectory": _optional_text("The directory to run in. Not checked until a run starts.", "/srv/app"),
-    "user": _define(["string", "integer"], "The user name or ID to run as. POSIX only; needs root.", "www-data"),
-    "group": _define(["string", "integer"], "The group name or ID to run as. POSIX only; needs root.", "www-data"),
+    "user": _define(["string", "integer"], "The user name or ID to run as. Switching needs root.", "www-data"),
+    "group": _define(["string", "integer"], "The group name or ID to run as. Switching needs root.", "www-data"),
     "priority": {
         "type": "string",
         "enum": ["idle", "below-normal", "normal", "above-normal", "high"],
@@ -114,8 +114,7 @@ _RUNS: Final[JsonSchema] = {
     "killTimeout": _number("Seconds between SIGTERM and SIGKILL.", 30, minimum=0),
     "failsWhen": _mapping(
         "The conditions under which a run counts as failed.",
-        {"producesStdout": False, "producesStderr": False},
-        required=["producesStdout"],
+        {"producesStderr": False},
         producesStdout=_flag("Fail if output was captured on stdout.", False),
         producesStderr=_flag("Fail if output was captured on stderr.", True),
         nonzeroReturn=_flag("Fail if the exit status is not 0.", True),

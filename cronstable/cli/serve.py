@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings
 from cronstable.config import ClusterConfig, Config, LoadResult
+from cronstable.config.format import format_advisories
 from cronstable.config.model import StateConfig
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.components import Dependencies, Supervisor
@@ -21,7 +22,6 @@ from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
 from cronstable.daemon.run_factory import make_execute
 from cronstable.model.clock import Seconds
-from cronstable.model.finding import Severity
 from cronstable.monitoring.tracing import RunSpans, create_tracer
 from cronstable.plugin.contract.election import Election, ElectionContext
 from cronstable.plugin.contract.host import Host, Service
@@ -79,9 +79,8 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
     if first.config is None:
         print_findings(first, options.form)
         return 1
-    for finding in first.findings:
-        if finding.severity is Severity.ADVISORY:
-            log.warning("%s:%d: %s", finding.file, finding.line, finding.message)
+    for advisory in format_advisories(first.findings):
+        log.warning("%s", advisory)
     configure = _LoggingConfigurator(options.level)
     spawner = PosixSpawner()
     configure(first.config.logging)

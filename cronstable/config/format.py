@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Literal
 
 from cronstable.model.finding import Finding, Severity, format_key_path
@@ -14,6 +14,13 @@ def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = 
     if fmt == "json":
         return json.dumps([_to_json(finding) for finding in findings], indent=2, ensure_ascii=False)
     return "\n".join(_format_line(finding) for finding in findings)
+
+
+def format_advisories(findings: Iterable[Finding]) -> Iterator[str]:
+    """Yield a line for the daemon's log for each advisory."""
+    for finding in findings:
+        if finding.severity is Severity.ADVISORY:
+            yield f"{finding.file}:{finding.line}: {finding.message}" + (f"; {finding.hint}" if finding.hint else "")
 
 
 def _format_line(finding: Finding) -> str:

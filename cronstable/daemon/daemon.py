@@ -15,10 +15,10 @@ from anyio.abc import TaskGroup
 
 from cronstable import __version__
 from cronstable.config import Config, LoadResult
+from cronstable.config.format import format_advisories
 from cronstable.daemon.components import Components, Dependencies, Phase
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
-from cronstable.model.finding import Severity
 from cronstable.model.job import Job
 from cronstable.plugin.contract.host import HostSnapshot
 
@@ -208,9 +208,8 @@ class Daemon:
         self._announce("reloading")
         before = self.config
         self._set_config(config)
-        for finding in result.findings:
-            if finding.severity is Severity.ADVISORY:
-                self._log.warning("%s: %s", finding.file, finding.message)
+        for advisory in format_advisories(result.findings):
+            self._log.warning("%s", advisory)
         await self._reconcile_cluster(config)
         self.parts.scheduler.load(config.jobs)
         self.parts.claims.load()

@@ -20,12 +20,13 @@ _MARKS: Final = {
 _UNMARKED_UTF16: Final = rb"(?:[^\0]\0){2}|(?:\0[^\0]){2}"
 
 
-def read_text_file(path: str) -> str:
-    """Read a file of at most 1 MiB, such as a secret. It may be UTF-8, or UTF-16 or UTF-32 with a byte order mark.
+def read_text_file(path: str, *, limit: int = MAX_SMALL_FILE_BYTES) -> str:
+    """Read a file such as a secret. It may be UTF-8, or UTF-16 or UTF-32 with a byte order mark.
 
-    This blocks. Raise ``OSError`` if the file is unusable. Its ``strerror`` names the cause, never the content.
+    This blocks. Raise ``OSError`` if the file is unusable or has more than ``limit`` bytes. Its ``strerror`` names the
+    cause, never the content.
     """
-    text = read_leniently(path)
+    text = read_leniently(path, limit)
     if has_bad_bytes(text):
         raise OSError(errno.EILSEQ, "it is not UTF-8; save it as UTF-8")
     return text

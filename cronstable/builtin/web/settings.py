@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import hmac
 import itertools
 import math
@@ -15,14 +14,12 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct, convert
 
-from cronstable.api import InvalidSettings, Json, KeyPath, Problem, Section
+from cronstable.api import InvalidSettings, Json, KeyPath, Problem, Section, read_text_file
 
 VIEW: Final = "view"
 CONTROL: Final = "control"
 ALL_SCOPES: Final = frozenset({VIEW, CONTROL})
 ANONYMOUS: Final = "anonymous"
-_MAX_SECRET_BYTES: Final = 1 << 20
-"""Maximum size of a secret file in bytes. A device such as /dev/zero would never end."""
 
 DEFAULT_PORTS: Final[Mapping[str, int]] = {"http": 80, "https": 443}
 
@@ -144,15 +141,6 @@ def parse(section: Section) -> WebSettings:
     return settings
 
 
-def read_text_file(path: str) -> str:
-    """Read a UTF-8 file and strip its byte order mark. Raises ``OSError`` or ``UnicodeDecodeError``."""
-    with open(path, "rb") as file:
-        data = file.read(_MAX_SECRET_BYTES + 1)
-    if len(data) > _MAX_SECRET_BYTES:
-        raise OSError(errno.EFBIG, f"it has more than {_MAX_SECRET_BYTES} bytes", path)
-    return data.decode("utf-8-sig")
-
-
 def resolve_secret(
     secret: Secret, environ: Mapping[str, str] = os.environ, read: Callable[[str], str] = read_text_file
 ) -> str | Problem:
@@ -166,8 +154,6 @@ def resolve_secret(
         source, key = f"file {secret.from_file}", "fromFile"
         try:
             text = read(secret.from_file).strip()
-        except UnicodeDecodeError:
-            return Problem(path=(*secret.path, key), message=f"the {source} is not UTF-8 text")
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
             return Problem(path=(*secret.path, key), message=f"the {source} cannot be read: {reason}")

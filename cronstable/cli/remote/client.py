@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
+from cronstable.plugin.text_files import read_leniently
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""
@@ -258,12 +259,9 @@ def create_socket_client(path: str, token: str | None = None) -> Node:
 def read_token(path: str) -> str:
     """Read a token from a file. Raise ``NodeError`` unless the file holds one line of printable ASCII."""
     try:
-        with open(path, "rb") as file:
-            text = file.read(MAX_TOKEN_BYTES).decode("ascii").strip()
+        text = read_leniently(path, MAX_TOKEN_BYTES).strip()
     except OSError as error:
         raise NodeError(f"the token file {path} cannot be read: {error.strerror or error}") from None
-    except UnicodeDecodeError:
-        raise NodeError(f"the token file {path} holds an invalid token") from None
-    if not text or not text.isprintable():
+    if not text or not text.isascii() or not text.isprintable():
         raise NodeError(f"the token file {path} holds {'an invalid token' if text else 'no token'}")
     return text

@@ -94,7 +94,6 @@ def test_ten_mistakes_in_three_files_are_ten_findings(load_files: Any, errors: E
         ("environment: [{key: A=B, value: x}]", "without `=`"),
         ("environment: [{key: '${E:-}', value: x}]", "the name is empty"),
         ('environment: [{key: A, value: "x\\0"}]', "the entry has a NUL"),
-        ("failsWhen: {always: true}", "`producesStdout` is missing"),
         ("monitorResources: {interval: 0.01}", "must be at least 0.1"),
         ("statsd: {prefix: 'a:b', host: h, port: 1}", "without `:` or `|`."),
         ("statsd: {prefix: a, host: h, port: 70000}", "must be at most 65535"),

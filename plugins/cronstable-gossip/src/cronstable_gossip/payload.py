@@ -10,14 +10,14 @@ import hashlib
 import json
 import sys
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
-from cronstable.api import Json
+from cronstable.api import Json, is_printable
 from cronstable_gossip.model import Claim, Member, Report
 
 MAX_BODY_BYTES: Final = 262_144
@@ -188,9 +188,9 @@ def _convert_or_none(value: Json, target: Any) -> Any:
         return None
 
 
-def is_valid_name(value: object, max_bytes: int) -> bool:
+def is_valid_name(value: object, max_bytes: int, printable: Callable[[str], bool] = str.isprintable) -> bool:
     """Return whether ``value`` is a printable, non-blank string of at most ``max_bytes`` in UTF-8."""
-    return isinstance(value, str) and bool(value.strip()) and value.isprintable() and len(value.encode()) <= max_bytes
+    return isinstance(value, str) and bool(value.strip()) and printable(value) and len(value.encode()) <= max_bytes
 
 
 def require_names(struct: Struct, max_bytes: int, *fields: str) -> None:
@@ -202,13 +202,18 @@ def require_names(struct: Struct, max_bytes: int, *fields: str) -> None:
 
 def limit_reboot_names(names: object) -> frozenset[str]:
     """Return the @reboot job names that fit into a report."""
-    return _parse_names(names, MAX_REBOOT_NAME_BYTES, MAX_REBOOT_NAMES)
+    return _parse_names(names, MAX_REBOOT_NAME_BYTES, MAX_REBOOT_NAMES, is_printable)
 
 
-def _parse_names(value: object, max_bytes: int = MAX_NAME_BYTES, limit: int = MAX_SET_ENTRIES) -> frozenset[str]:
+def _parse_names(
+    value: object,
+    max_bytes: int = MAX_NAME_BYTES,
+    limit: int = MAX_SET_ENTRIES,
+    printable: Callable[[str], bool] = str.isprintable,
+) -> frozenset[str]:
     """Return the lowest ``limit`` valid names, so that the result does not depend on their order."""
     names = value if isinstance(value, list | set) else ()
-    return frozenset(sorted({name for name in names if is_valid_name(name, max_bytes)})[:limit])
+    return frozenset(sorted({name for name in names if is_valid_name(name, max_bytes, printable)})[:limit])
 
 
 def _parse_members(entries: list[Json] | None) -> tuple[Member, ...] | None:
@@ -221,7 +226,7 @@ def _parse_members(entries: list[Json] | None) -> tuple[Member, ...] | None:
 def _parse_summaries(value: Json) -> Mapping[str, Json] | None:
     if not isinstance(value, dict):
         return None
-    names = sorted(_parse_names(list(value), MAX_SUMMARY_NAME_BYTES, MAX_SUMMARIES))
+    names = sorted(_parse_names(list(value), MAX_SUMMARY_NAME_BYTES, MAX_SUMMARIES, is_printable))
     summaries = {name: summary for name in names if (summary := _convert_or_none(value[name], _Summary))}
     return MappingProxyType(msgspec.to_builtins(summaries))
 

@@ -20,7 +20,6 @@ from cronstable.builtin.web.settings import (
     Unix,
     normalize_origin,
     parse,
-    read_text_file,
     resolve_secret,
 )
 
@@ -162,12 +161,10 @@ def test_a_token_that_is_configured_and_missing_is_an_error(source: dict[str, An
 
 def test_an_undecodable_or_empty_token_file_is_an_error(tmp_path: Path) -> None:
     binary, empty = tmp_path / "binary", tmp_path / "empty"
-    binary.write_bytes(b"\xff\xfe\xfd")
+    binary.write_bytes(b"\xfd\xfe\xff")
     empty.write_text("\n")
     assert "not UTF-8" in problems(authToken={"fromFile": str(binary)})[0].message
     assert "empty" in problems(authToken={"fromFile": str(empty)})[0].message
-    with pytest.raises(UnicodeDecodeError):
-        read_text_file(str(binary))
 
 
 def test_a_token_from_a_device_that_never_ends_is_an_error() -> None:

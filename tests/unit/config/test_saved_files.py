@@ -1,0 +1,105 @@
+"""Files as editors save them and as web pages change them."""
+
+import pytest
+
+from cronstable.config import format_findings
+from cronstable.config.envfile import parse_env_file, read_env_file
+from cronstable.plugin.text_files import read_text_file
+
+JOB = "jobs:\n  - name: a\n    schedule: 0 3 * * *\n"
+FILES = {
+    "a.yaml": f"# Müller\n{JOB}    env_file: env\n    command: |\n      echo größe\nweb:\n"
+    "  listen: ['http://127.0.0.1:1']\n  authToken:\n    fromFile: secret\n",
+    "crontab": "# Müller\nA=ü\n0 3 * * * echo größe\n",
+    "env": "# Müller\nA=größe\nB='b' # Müller\n",
+    "secret": "token\n",
+}
+FORMS = {
+    "utf-8 with a mark": lambda text: text.encode("utf-8-sig"),
+    "utf-16 with crlf": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "utf-16-be": lambda text: f"\ufeff{text}".encode("utf-16-be"),
+    "utf-32": lambda text: text.encode("utf-32"),
+    "cr": lambda text: text.replace("\n", "\r"),
+    "nel": lambda text: text.replace("\n", "\x85"),
+    "latin-1 comments": lambda text: text.encode().replace("Mü".encode(), b"M\xfc"),
+    "no-break layout": lambda text: text.replace("  ", "\xa0 ").replace("e: ", "e:\xa0").replace(" *", "\xa0*"),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_saved_file_equals_the_clean_one(load_files, tmp_path, form):
+    clean = load_files(FILES, path=".").config
+    result = load_files({name: FORMS[form](text) for name, text in FILES.items()}, path=".")
+    assert result.config is not None, format_findings(result.findings)
+    assert (result.config.jobs, result.config.settings) == (clean.jobs, clean.settings)
+    assert read_env_file(str(tmp_path / "env")) == {"A": "größe", "B": "b"}
+    assert read_text_file(str(tmp_path / "secret")).strip() == "token"
+
+
+@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize(("encoding", "says"), [("latin-1", "not UTF-8"), ("utf-16-le", "UTF-16 without a byte order")])
+def test_an_ambiguous_encoding_is_named(load_files, name, encoding, says):
+    result = load_files(FILES | {name: FILES[name].replace("token", "töken").encode(encoding)}, path=".")
+    assert result.config is None
+    assert says in format_findings(result.findings)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "says"),
+    [
+        ("crontab", "@daily /a /data\xa0--dry-run", "U+00A0 (no-break space)"),
+        ("crontab", "@daily /a \u2013dry-run", "U+2013 (en dash)"),
+        ("crontab", "TITLE=\u201chunter2\u201d", "type a plain quote"),
+        ("crontab", "# note\r@daily /a\n", "U+000D (carriage return) does not end the line"),
+        ("a.yaml", f"{JOB}    command: \u201cecho done\u201d", "U+201C"),
+        ("a.yaml", f"{JOB}    command: [a, \u2014all]", "U+2014"),
+        ("a.yaml", f"{JOB}    command: a\n    workingDirectory: \u2018/a\u2019", "U+2018"),
+        ("env", "A=\u201ehunter2\u201c", "line 1: the value of A contains U+201E"),
+        ("env", "A=hunter2 # note", "includes ` #`"),
+        ("secret", "hunter2\u200b", "U+200B (zero width space)"),
+    ],
+)
+def test_a_lookalike_is_named_without_its_value(load_files, name, text, says):
+    result = load_files(FILES | {name: text}, path=".")
+    assert result.config is not None
+    assert says in format_findings(result.findings)
+    assert "hunter2" not in format_findings(result.findings)
+
+
+def test_commands_are_not_changed(load_files):
+    files = {"a.yaml": f"{JOB}    command: |\n      a\n      \xa0b\n", "crontab": "@daily tr -d '\r\xa0'\n"}
+    assert [job.command for job in load_files(files, path=".").config.jobs] == ["a\n\xa0b\n", "tr -d '\r\xa0'"]
+
+
+@pytest.mark.parametrize(
+    ("written", "value", "warnings"),
+    [
+        ('"a b" # note', "a b", 0),
+        ("'a # b'\t# it's 'c'", "a # b", 0),
+        ('"a"#note', "a", 0),
+        ('"a\\" #b"', 'a\\" #b', 0),
+        ("#fff", "#fff", 0),
+        ("a # b", "a # b", 1),
+        (" # b", "# b", 1),
+        ('"a', '"a', 1),
+    ],
+)
+def test_comments_in_an_env_file(written, value, warnings):
+    said = []
+    assert parse_env_file(f"A={written}\n", said.append) == {"A": value}
+    assert len(said) == warnings
+
+
+@pytest.mark.parametrize(
+    "name", ["日次\u3000バックアップ", "پشتیبان\u200cگیری", "👩\u200d🔬", "גיבוי\u200f", "\U0001fae9"]
+)
+def test_names_in_any_script(load_files, name):
+    result = load_files(f"jobs: [{{name: '{name}', command: a, schedule: '@daily'}}]")
+    assert (result.config.jobs[0].name, result.findings) == (name, ())
+
+
+@pytest.mark.parametrize("code", ["001B", "2028", "202E"])
+def test_a_refused_character_in_a_name_is_named(load_files, code):
+    result = load_files(f'jobs: [{{name: "a\\u{code}b", command: a, schedule: "@daily"}}]')
+    assert result.config is None
+    assert f"remove U+{code}" in format_findings(result.findings)
