@@ -126,6 +126,7 @@ from cronstable.plugin.contract.lease_store import Claims as Claims
 from cronstable.plugin.contract.lease_store import HasClaimLog as HasClaimLog
 from cronstable.plugin.contract.lease_store import LeaseStore as LeaseStore
 from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
+from cronstable.plugin.contract.lease_store import StartKeys as StartKeys
 from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
 from cronstable.plugin.contract.notifier import Bounded as Bounded
 from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout

@@ -104,6 +104,7 @@ class WebSettings(Struct, frozen=True):
     ui: bool = True
     metrics: Metrics = Metrics()
     node_history: NodeHistory = NodeHistory()
+    scheduled_at_header: str | None = None
 
 
 def parse(section: Section) -> WebSettings:
@@ -132,7 +133,11 @@ def parse(section: Section) -> WebSettings:
         ui=section.get("ui") is not False,
         metrics=convert(_expand_switch(section.get("metrics")), Metrics),
         node_history=convert(_expand_switch(section.get("nodeHistory")), NodeHistory, strict=False),
+        scheduled_at_header=convert(section.get("scheduledAtHeader"), str | None),
     )
+    if settings.scheduled_at_header and not _HEADER_NAME.fullmatch(settings.scheduled_at_header):
+        hint = "write only the name, such as X-CloudScheduler-ScheduleTime"
+        problems.append(Problem(path=("scheduledAtHeader",), message="this is not the name of a header", hint=hint))
     if not all(low < high for low, high in itertools.pairwise((0, *settings.metrics.buckets, math.inf))):
         message = "the buckets must be finite, above 0 and in increasing order"
         problems.append(Problem(path=("metrics", "durationBuckets"), message=message))

@@ -64,7 +64,7 @@ def _describe_parameters(route: Route) -> Iterator[Json]:
     for query in route.query:
         yield {
             "name": query.name,
-            "in": "query",
+            "in": query.location,
             "required": query.required,
             "description": query.description,
             "schema": dict(query.schema),

@@ -25,10 +25,11 @@ from cronstable.api import (
     because,
 )
 from cronstable.builtin.web.documents import as_json
+from cronstable.builtin.web.endpoints.start_request import KEY_HEADER, parse_start
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import fail, respond_json
-from cronstable.builtin.web.server.routes import post
+from cronstable.builtin.web.server.routes import Query, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
 SLOT_TIMEOUT: Final = 5.0
@@ -36,6 +37,7 @@ SLOT_TIMEOUT: Final = 5.0
 MAX_PAUSE_SECONDS: Final = 2_592_000
 MAX_NOTE_LENGTH: Final = 500
 MAX_NAME_LENGTH: Final = 100
+_KEY: Final = Query(KEY_HEADER, "Requests with the same key start one run", {"type": "string"}, location="header")
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
 
 
@@ -47,9 +49,22 @@ class ActionEndpoints:
         self._events = events
         self._start_locks: dict[str, anyio.Lock] = {}
 
-    @post("/jobs/{name}/start", "Start a job on this node now", "Started", 404, 409)
+    @post(
+        "/jobs/{name}/start", "Start a job on this node now", "Started", 400, 404, 409, 503, body="Start", query=(_KEY,)
+    )
     async def _start(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
+        command = await parse_start(request, self._context.settings.scheduled_at_header)
+        if command != StartRun(name):
+            done = await self._context.run_command(request, command)
+            return respond_json(
+                {
+                    "started": name,
+                    "run_id": done.detail,
+                    "duplicate": done.duplicate,
+                    "idempotency_scope": done.idempotency_scope,
+                }
+            )
         snapshot = self._context.host.snapshot()
         job = snapshot.jobs.get(name)
         if job is None or snapshot.state is None or not _needs_cluster_slot(job):

@@ -22,12 +22,13 @@ CALENDAR: Final = "text/calendar"
 
 
 class Query(Struct, frozen=True):
-    """A query parameter with its JSON Schema."""
+    """A query parameter or request header with its JSON Schema."""
 
     name: str
     description: str
     schema: Mapping[str, Json]
     required: bool = False
+    location: str = "query"
 
 
 class Route(Struct, frozen=True):
