@@ -591,6 +591,11 @@ def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_
     assert duplicates(fleet) == []
 
 
+def count_losses(fleet: Fleet) -> int:
+    """Count the losses of leadership. A node that starts early may lead until a lower name joins."""
+    return sum(node.log.read_text().count("leadership lost") for node in fleet.nodes)
+
+
 def noticed(fleet: Fleet) -> bool:
     views = [node.cluster() for node in fleet.nodes]
     return any(peer["status"] != "agreed" for view in views if view for peer in view["peers"])
@@ -603,6 +608,7 @@ def test_certificate_rotation_keeps_the_leader(
     fleet = make_fleet(backend_of=mesh.cluster_of)
     fleet.start()
     settle(fleet, waiting)
+    losses = count_losses(fleet)
     for name in mesh.names:
         mesh.certificates.issue(name)
     changed = "the certificates changed and are in use"
@@ -610,7 +616,7 @@ def test_certificate_rotation_keeps_the_leader(
     fleet.wait_until_whole()
     assert fleet.leaders() == [fleet.nodes[0]]
     assert fleet.two_leaders_at() == []
-    assert all("leadership lost" not in node.log.read_text() for node in fleet.nodes)
+    assert count_losses(fleet) == losses
 
 
 class Members:

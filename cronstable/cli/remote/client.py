@@ -245,7 +245,10 @@ def create_client(address: str, token: str | None = None) -> Node:
     def connect(timeout: Seconds) -> http.client.HTTPConnection:
         if url.scheme == "http":
             return http.client.HTTPConnection(host, port, timeout=timeout)
-        return http.client.HTTPSConnection(host, port, timeout=timeout, context=ssl.create_default_context())
+        context = ssl.create_default_context()
+        # Python 3.13's strict mode rejects a private CA without a key identifier.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        return http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
 
     login = unquote_to_bytes(f"{url.username}:{url.password or ''}") if url.username else b""
     return Node(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)

@@ -290,6 +290,15 @@ def test_mount_with_ineffective_locks_is_refused(share: Any, run: Any) -> None:
         bench.open()
 
 
+def test_local_locks_get_a_warning_and_are_refused_for_a_shared_topology(share: Any, run: Any) -> None:
+    auto, shared = Bench(share, run), Bench(share, run, "b", Topology.SHARED)
+    auto.node.disk.mount_table = shared.node.disk.mount_table = "x / cifs rw,nobrl 0 0\n"
+    auto.open()
+    assert auto.node.host.logged("has the option nobrl")
+    with pytest.raises(StoreUnavailable, match="nobrl"):
+        shared.open()
+
+
 def test_torn_record_is_quarantined(bench: Bench) -> None:
     for data in ("1", "2", "3", "4"):
         bench.append(data)

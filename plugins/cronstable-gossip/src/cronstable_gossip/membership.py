@@ -160,6 +160,9 @@ class Node:
         peers = list(self.peers)
         before = peers[index]
         peers[index] = observe(before, outcome, self._me)
+        if before.mismatch is None and peers[index].mismatch is not None:
+            # A mismatch starts with its first answer, however long that poll took.
+            peers[index] = replace(peers[index], mismatch=outcome.sent - now)
         if isinstance(outcome, PollFailure) and before.fresh and before.node_name == self.get_state().elected:
             peers[index] = replace(peers[index], may_lead=True)
         self.peers = tuple(peers)
