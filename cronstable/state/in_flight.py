@@ -10,10 +10,11 @@ from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
-from msgspec import Struct, ValidationError, convert
+from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
 from cronstable.model.open_run import DaemonId, Fate, OpenRun
@@ -64,9 +65,8 @@ class _OpenRecord(Struct, rename="camel"):
 
 
 def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
-    try:
-        run = convert(record, _OpenRecord)
-    except ValidationError:
+    run = decode_as(_OpenRecord, record)
+    if run is None:
         return None
     key = RunKey(run.run_id, job, run.scheduled_at, run.attempt, run.trigger)
     daemon = DaemonId(run.proc, run.host, (run.daemon_pid, run.daemon_start))

@@ -103,7 +103,7 @@ class Record(Struct, frozen=True):
 
     def derive_run_id(self, index: int) -> str:
         """Return the run id of ``starts[index]``, derived from the record's nonce."""
-        return hashlib.sha256(f"{self.head.nonce}:{index}".encode()).hexdigest()[:16]
+        return hashlib.sha256(f"{self.head.nonce}:{index}".encode("utf-8", "surrogatepass")).hexdigest()[:16]
 
 
 # -- the ledger -------------------------------------------------------------------------------------------------------
