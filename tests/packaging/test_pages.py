@@ -111,8 +111,8 @@ def test_dist_has_a_wheel_and_a_source_archive_of_every_project(download, projec
         for block in PACKAGES[source]
     ],
 )
-def test_each_way_of_installing_gives_a_cluster(source, block, shell, checkout, download, installers, free_ports):
-    directory = dict(zip(SOURCES, (checkout, download, "~"), strict=True))[source]
+def test_each_way_of_installing_gives_a_cluster(source, block, shell, checkout, installers, free_ports, request):
+    directory = {"From a checkout": checkout, "From git": "~"}.get(source) or request.getfixturevalue("download")
     shell.run(f"PATH=~/.local/bin:$PATH:{installers} REPOSITORY={checkout.as_uri()}", f"cd {directory}")
     if block.startswith("pip "):
         shell.run("python3 -m venv ~/venv", ". ~/venv/bin/activate")
