@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from cronstable.cli.remote.client import Node, build_job_path, to_rows
-from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import (
     BAD,
@@ -37,8 +37,9 @@ from cronstable.model.reasons import because
 Row = Mapping[str, Json]
 
 _STATES: Final = {
-    "failed": BAD, "retrying": BAD, "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING,
-    "unknown": WARNING, "paused": WARNING, "skipped": DIM, "no run yet": DIM, "disabled": DIM,
+    "failed": BAD, "interrupted": BAD, "retrying": BAD, "running": BUSY, "waiting": BUSY, "ok": GOOD,
+    "cancelled": WARNING, "unknown": WARNING, "paused": WARNING, "skipped": DIM, "not known here": DIM,
+    "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
@@ -47,8 +48,9 @@ _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
 @click.command("list", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@ran_on_option
 @click.option("--json", "as_json", is_flag=True, help="Print the entries of GET /jobs as JSON.")
-def list_command(patterns: tuple[str, ...], node: Node, as_json: bool) -> None:
+def list_command(patterns: tuple[str, ...], node: Node, ran_on: str | None, as_json: bool) -> None:
     """List the jobs of a running node with their schedules and next runs.
 
     Each PATTERN selects jobs by name and may contain * and ?.
@@ -59,20 +61,23 @@ def list_command(patterns: tuple[str, ...], node: Node, as_json: bool) -> None:
 
     Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
     """
-    entries = _fetch_jobs(node, patterns)
+    entries = _fetch_jobs(node, ran_on, patterns)
     if as_json:
         show_json(entries)
         return
     headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
-    show_table(
-        headings,
-        [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries],
-    )
+    rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
+    if _is_cluster(entries):
+        _insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
+    show_table(headings, rows)
+    if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
+        click.echo(f"cronstable: {sanitize(note)}", err=True)
 
 
 @click.command("status", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@ran_on_option
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
     "--interval",
@@ -85,7 +90,13 @@ def list_command(patterns: tuple[str, ...], node: Node, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print GET /summary and GET /jobs as one JSON object.")
 @click.pass_context
 def status_command(
-    context: click.Context, patterns: tuple[str, ...], node: Node, watch: bool, interval: float, as_json: bool
+    context: click.Context,
+    patterns: tuple[str, ...],
+    node: Node,
+    ran_on: str | None,
+    watch: bool,
+    interval: float,
+    as_json: bool,
 ) -> None:
     """Show the status of the jobs of a running node, failing jobs first.
 
@@ -96,10 +107,10 @@ def status_command(
     Exit code: 0 even if jobs fail, 1 if the request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
     if watch and not as_json and is_terminal():
-        _watch(context, node, patterns, interval)
+        _watch(context, node, ran_on, patterns, interval)
         return
     while True:
-        summary, entries = node.get("/summary"), _fetch_jobs(node, patterns)
+        summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
         if as_json:
             show_json({"summary": summary, "jobs": entries})
         else:
@@ -111,7 +122,7 @@ def status_command(
         threading.Event().wait(interval)
 
 
-def _watch(context: click.Context, node: Node, patterns: Sequence[str], interval: float) -> None:
+def _watch(context: click.Context, node: Node, ran_on: str | None, patterns: Sequence[str], interval: float) -> None:
     """Refresh a full-screen status display that shows as many jobs as fit."""
     from rich.console import Console, Group
     from rich.live import Live
@@ -121,7 +132,7 @@ def _watch(context: click.Context, node: Node, patterns: Sequence[str], interval
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
             try:
-                summary, entries = node.get("/summary"), _fetch_jobs(node, patterns)
+                summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
                 room = max(1, console.height - len(lines) - 3)
@@ -136,9 +147,10 @@ def _watch(context: click.Context, node: Node, patterns: Sequence[str], interval
 @click.command("runs", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
+@ran_on_option
 @click.option("-n", "count", type=click.IntRange(1, 100_000), default=20, show_default=True, help="Runs to show.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /jobs/JOB/runs as JSON.")
-def runs_command(job: str, node: Node, count: int, as_json: bool) -> None:
+def runs_command(job: str, node: Node, ran_on: str | None, count: int, as_json: bool) -> None:
     """List the last runs and skips of JOB on a running node, newest first.
 
     \b
@@ -147,7 +159,7 @@ def runs_command(job: str, node: Node, count: int, as_json: bool) -> None:
 
     Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
     """
-    document = node.get(build_job_path(job, f"/runs?limit={count}"))
+    document = node.get(build_job_path(job, f"/runs{build_query(limit=count, node=ran_on)}"))
     if as_json:
         show_json(document)
         return
@@ -156,7 +168,42 @@ def runs_command(job: str, node: Node, count: int, as_json: bool) -> None:
         rate = stats.get("success_rate")
         rate_text = f", {rate:.0%} successful" if isinstance(rate, int | float) else ""
         click.echo(f"{stats['total']} runs{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}")
-    show_table(["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs])
+    headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
+    if len({str(row.get("node")) for row in runs}) > 1:
+        _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
+    show_table(headings, rows)
+
+
+def _insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cells: Sequence[Cell]) -> None:
+    """Add a column before the last one, which holds free text."""
+    headings.insert(-1, heading)
+    for row, cell in zip(rows, cells, strict=True):
+        row.insert(-1, cell)
+
+
+def _is_cluster(entries: Sequence[Row]) -> bool:
+    return any("runs_source" in entry for entry in entries)
+
+
+def _split_by_node(entry: Row) -> list[Row]:
+    """Return one entry per node for a job that runs on every node, or else the entry itself."""
+    nodes = to_rows(entry.get("nodes"))
+    if len(nodes) < 2:
+        return [entry]
+    per_node = ("running", "running_on", "failure_streak", "retry", "queued")
+    return [{key: value for key, value in entry.items() if key not in per_node} | part for part in nodes]
+
+
+def _name_nodes(entry: Row) -> str:
+    """Return the nodes on which a job is running, or else the node of its last run."""
+    runs = to_rows(entry.get("running_on")) or to_rows([entry.get("last_run") or dict(entry)])
+    return sanitize(", ".join(sorted({str(run.get("node") or "") for run in runs})))
+
+
+def _format_last(entry: Row) -> Cell:
+    parts = [(_get_state(part), _name_nodes(part)) for part in _split_by_node(entry)]
+    text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
+    return Cell(text, _STATES.get(_get_state(entry), ""))
 
 
 def _format_run(row: Row) -> list[Cell]:
@@ -179,7 +226,7 @@ def _format_run(row: Row) -> list[Cell]:
 def _get_state(entry: Row) -> str:
     """Return the label for the STATE column of a job."""
     last = entry.get("last_run")
-    if entry.get("running"):
+    if entry.get("running") or entry.get("running_on"):
         return "running"
     if entry.get("enabled") is False:
         return "disabled"
@@ -190,13 +237,15 @@ def _get_state(entry: Row) -> str:
     if entry.get("queued") or entry.get("rebootPending"):
         return "waiting"
     if not isinstance(last, dict):
-        return "no run yet"
+        return "not known here" if entry.get("runs_note") else "no run yet"
     outcome = str(last.get("outcome"))
+    if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
+        return "interrupted"
     return _OUTCOME_STATES.get(outcome, outcome)
 
 
-def _fetch_jobs(node: Node, patterns: Sequence[str]) -> list[dict[str, Json]]:
-    entries = node.get_rows("/jobs?words=true")
+def _fetch_jobs(node: Node, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
+    entries = node.get_rows(f"/jobs{build_query(words='true', node=ran_on)}")
     if not patterns:
         return entries
     matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
@@ -225,8 +274,13 @@ def _format_next(entry: Row) -> Cell:
 def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
     ranks = {state: rank for rank, state in enumerate(_STATES)}
     unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
-    ordered = sorted(entries, key=lambda entry: (ranks.get(_get_state(entry), unknown_rank), str(entry.get("name"))))
-    return ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"], [_format_status(entry, now) for entry in ordered]
+    parts = [part for entry in entries for part in _split_by_node(entry)]
+    ordered = sorted(parts, key=lambda entry: (ranks.get(_get_state(entry), unknown_rank), str(entry.get("name"))))
+    headings = ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"]
+    rows = [_format_status(entry, now) for entry in ordered]
+    if _is_cluster(entries):
+        _insert_column(headings, rows, "NODE", [Cell(_name_nodes(entry)) for entry in ordered])
+    return headings, rows
 
 
 def _format_status(entry: Row, now: float) -> list[Cell]:
@@ -263,10 +317,14 @@ def _format_note(entry: Row, run: Row) -> str:
 def _format_summary(summary: Row) -> list[Cell]:
     jobs, cluster, reload = summary.get("jobs"), summary.get("cluster"), summary.get("reload")
     counts = jobs if isinstance(jobs, dict) else {}
+    if isinstance(runs := summary.get("runs"), dict):
+        counts = {**counts, "running": runs.get("running")}
     words = ", ".join(f"{counts[key]} {key}" for key in ("running", "failing", "paused", "disabled") if counts.get(key))
     lines = [Cell(f"{summary.get('node_name')}: {counts.get('total', 0)} jobs{f', {words}' if words else ''}", "bold")]
     if isinstance(cluster, dict) and cluster.get("enabled"):
         lines.append(_format_cluster(cluster))
+    if isinstance(runs, dict) and runs.get("note"):
+        lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
         lines.append(Cell(f"the configuration could not be read again: {reload.get('error')}", BAD))
     return lines

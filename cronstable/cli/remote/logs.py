@@ -8,7 +8,6 @@ import threading
 from collections.abc import Generator
 from contextlib import closing
 from typing import Final
-from urllib.parse import quote
 
 import click
 
@@ -21,24 +20,29 @@ from cronstable.cli.remote.client import (
     NodeError,
     build_job_path,
 )
-from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
-from cronstable.cli.terminal import format_time, parse_time, sanitize_output
+from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable.cli.terminal import format_time, parse_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 
 IDLE_TIMEOUT: Final[Seconds] = 1.0
 """Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""
+FETCH_TIMEOUT: Final[Seconds] = 4.0
+"""The same for the first line in a cluster, where the node may have to fetch it from another."""
 
 
 @click.command("logs", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
+@ran_on_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
 @click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest.")
 @click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
-def logs_command(job: str, node: Node, follow: bool, run_id: str | None, times: bool, as_json: bool) -> None:
-    """Show the output of the active or most recent run of JOB.
+def logs_command(
+    job: str, node: Node, ran_on: str | None, follow: bool, run_id: str | None, times: bool, as_json: bool
+) -> None:
+    """Show the output of the active or most recent run of JOB, on whichever node it ran.
 
     Only captured output (captureStdout, captureStderr) is available. With -f, the command reconnects if needed and
     continues with later runs until Ctrl-C.
@@ -52,10 +56,11 @@ def logs_command(job: str, node: Node, follow: bool, run_id: str | None, times: 
     2 for wrong usage, 130 after Ctrl-C.
     """
     # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
-    cutoff = None if follow else parse_time(node.get("/summary").get("generated_at"))
+    summary = {} if follow else node.get("/summary")
+    cutoff = parse_time(summary.get("generated_at"))
     while True:
-        shown = ""
-        with closing(_stream_log(node, job, run_id, follow)) as messages:
+        shown, in_cluster = "", False
+        with closing(_stream_log(node, job, run_id, ran_on, follow)) as messages:
             for message in messages:
                 if message.event == "line":
                     written = parse_time(message.data.get("at"))
@@ -63,14 +68,18 @@ def logs_command(job: str, node: Node, follow: bool, run_id: str | None, times: 
                         return
                     _show(message, times, as_json)
                 elif message.event == "run":
-                    shown = str(message.data.get("run_id") or "")
+                    shown, in_cluster = str(message.data.get("run_id") or ""), "node" in message.data
+                    if message.data.get("node") not in (None, summary.get("node_name")):
+                        _print_notice(sanitize(f"run {shown} on {message.data['node']}"))
+                        # The other node's clock may be ahead, which must not cut off a finished run.
+                        cutoff = None if cutoff is None or _is_over(node, job, shown) else cutoff
                 elif message.event == "gap":
                     _print_notice(f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more")
                 elif message.event == "end":
-                    _explain_end(message.data.get("reason"), shown)
+                    _explain_end(message.data, shown)
         if not follow or run_id is not None:
             return
-        _wait_for_next(node, job, shown)
+        _wait_for_next(node, job, shown, ran_on, in_cluster)
 
 
 def _show(message: Message, times: bool, as_json: bool) -> None:
@@ -83,9 +92,12 @@ def _show(message: Message, times: bool, as_json: bool) -> None:
     )
 
 
-def _explain_end(reason: Json, shown: str) -> None:
+def _explain_end(end: dict[str, Json], shown: str) -> None:
     """Print why the output is missing or incomplete, if it is."""
-    if reason == "no-output":
+    reason = end.get("reason")
+    if detail := end.get("detail"):
+        _print_notice(sanitize(f"run {shown}: output is missing: {detail}" if shown else f"no run is known: {detail}"))
+    elif reason == "no-output":
         _print_notice("no run yet" if not shown else f"run {shown}: no output was kept")
     elif reason == "forgotten":
         _print_notice(f"run {shown}: what followed is not kept any more")
@@ -95,30 +107,38 @@ def _print_notice(text: str) -> None:
     click.echo(f"cronstable: {text}", err=True)
 
 
-def _stream_log(node: Node, job: str, run_id: str | None, follow: bool) -> Generator[Message, None, None]:
+def _stream_log(
+    node: Node, job: str, run_id: str | None, ran_on: str | None, follow: bool
+) -> Generator[Message, None, None]:
     """Yield the events of a run's log. Without ``follow``, stop once an active run has no more output.
 
     Close the generator explicitly. A close by the garbage collector would swallow a Ctrl-C.
     """
-    last, failures, received = "", 0, False
+    last, failures, received, in_cluster = "", 0, False, False
     idle_timeout = None if follow else IDLE_TIMEOUT
     while True:
-        query = "" if run_id is None else f"?run={quote(run_id, safe='')}"
+        query = build_query(run=run_id, node=ran_on)
         try:
             with closing(node.stream(build_job_path(job, f"/logs{query}"), last, idle_timeout)) as stream:
                 for message in stream:
                     failures, received = 0, True
                     last = message.id or last
                     if message.event == "run" and not follow:
+                        if in_cluster:
+                            continue  # The event is repeated after a reconnect.
+                        in_cluster = "node" in message.data
                         run_id = str(message.data.get("run_id") or "") or run_id
                     yield message
                     if message.event == "end":
                         return
         except TimeoutError:
             if idle_timeout is not None and received:
-                if not _is_over(node, job, run_id):
+                if _is_over(node, job, run_id):
+                    idle_timeout = None  # The node is only slow. Wait for the "end" event.
+                elif in_cluster and not last and idle_timeout < FETCH_TIMEOUT:
+                    idle_timeout = FETCH_TIMEOUT
+                else:
                     return
-                idle_timeout = None  # The run has finished, so the node is only slow. Wait for the "end" event.
             elif not follow:
                 raise NodeError(f"{node.label} stopped responding before the end of the log") from None
         except ConnectionLost:
@@ -133,22 +153,26 @@ def _is_over(node: Node, job: str, run_id: str | None) -> bool:
     if any(row.get("run_id") == run_id for row in node.get_runs(job)):
         return True
     entry = node.get(build_job_path(job))
-    return not entry.get("running") and not entry.get("queued")
+    return not any(entry.get(key) for key in ("running", "running_on", "queued"))
 
 
-def _wait_for_next(node: Node, job: str, shown: str) -> None:
+def _wait_for_next(node: Node, job: str, shown: str, ran_on: str | None, in_cluster: bool) -> None:
     """Return once a run other than ``shown`` has begun."""
     failures = 0
     while True:
         try:
-            with closing(node.stream("/events?kinds=started")) as stream:
+            with closing(node.stream(f"/events?kinds={'started,remote' if in_cluster else 'started'}")) as stream:
                 for message in stream:
                     failures = 0
                     # The next run may have started before the stream opened.
-                    if message.event in ("hello", "reset"):
+                    opened, concerns_job = message.event in ("hello", "reset"), message.data.get("job") == job
+                    if in_cluster:
+                        if (opened or concerns_job) and _fetch_default_run_id(node, job, ran_on) not in ("", shown):
+                            return
+                    elif opened:
                         if _fetch_newest_run_id(node, job) not in ("", shown):
                             return
-                    elif message.data.get("job") == job and message.data.get("run_id") != shown:
+                    elif concerns_job and message.data.get("run_id") != shown:
                         return
         except (ConnectionLost, TimeoutError) as error:
             failures += 1
@@ -160,6 +184,12 @@ def _wait_for_next(node: Node, job: str, shown: str) -> None:
 def _fetch_newest_run_id(node: Node, job: str) -> str:
     rows = node.get_runs(job, "?limit=5")
     return next((str(row["run_id"]) for row in rows if row.get("run_id")), "")
+
+
+def _fetch_default_run_id(node: Node, job: str, ran_on: str | None) -> str:
+    """Return the id of the run that the log would show now."""
+    with closing(node.stream(build_job_path(job, f"/logs{build_query(node=ran_on)}"))) as stream:
+        return next((str(message.data.get("run_id") or "") for message in stream if message.event == "run"), "")
 
 
 def _pause(seconds: Seconds) -> None:

@@ -6,6 +6,7 @@ import functools
 import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import urlencode
 
 import click
 from click.shell_completion import CompletionItem
@@ -31,6 +32,8 @@ _OPTIONS: Final = (
     click.option("--token-file", metavar="FILE", help="A file that holds the API token."),
 )
 
+ran_on_option: Final = click.option("--node", "ran_on", metavar="NAME", help="Show only the runs of this node.")
+
 EPILOG: Final = (
     f"Without --url, --socket and -c the address comes from {URL_VARIABLE} or else {DEFAULT_CONFIG}. The token comes "
     f"from --token-file, {TOKEN_FILE_VARIABLE} or {TOKEN_VARIABLE}, never from the command line."
@@ -51,6 +54,12 @@ def node_options(command: _Command) -> _Command:
         wrapped = option(wrapped)
     decorated: _Command = wrapped
     return decorated
+
+
+def build_query(**values: str | int | None) -> str:
+    """Return a URL query, with its question mark, from the values that are not None."""
+    query = urlencode({key: value for key, value in values.items() if value is not None}, errors="replace")
+    return query and f"?{query}"
 
 
 def select_node(*, url: str | None, socket: str | None, config: str | None, token_file: str | None) -> Node:

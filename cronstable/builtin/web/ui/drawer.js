@@ -4,7 +4,7 @@ import { jobPath } from "./api.js";
 import { renderButton, h, setChildren } from "./dom.js";
 import { formatBytes, formatExit, getLocalZone, renderTime, formatDuration, formatTime } from "./format.js";
 import { Log } from "./log.js";
-import { OUTCOMES } from "./model.js";
+import { OUTCOMES, STATES, getState } from "./model.js";
 import { renderResources } from "./resources.js";
 import { renderChip, describeNextRun } from "./table.js";
 
@@ -94,11 +94,11 @@ export class Drawer {
       setChildren(this.state, h("span", { class: "dim" }, this.#model.jobs.size ? "not configured on this node" : ""));
       return;
     }
-    const key = JSON.stringify([job.state, job.running, Boolean(job.paused), job.enabled, this.#model.refused, this.#model.reasons === null]);
+    const key = JSON.stringify([job.state, describeNodes(job), job.running, Boolean(job.paused), job.enabled, this.#model.refused, this.#model.reasons === null]);
     if (this.#renderedKey === key) return;
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
-    setChildren(this.state, renderChip(job.state));
+    setChildren(this.state, renderChip(job.state), job.runs_source ? h("span", { class: "dim" }, ` ${describeNodes(job)}`) : null);
     setChildren(this.buttons, this.#model.refused === null ? this.#renderActions(job) : h("p", { class: "dim" }, `${this.#model.refused[0].toUpperCase()}${this.#model.refused.slice(1)}.`));
     if (!first && this.#tab !== "log") this.#loadTab();
   }
@@ -113,8 +113,8 @@ export class Drawer {
   /** Update the open tab if an event from the node concerns this job. */
   handleEvent({ event, job }) {
     if (job !== this.#name) return;
-    if (event === "started") this.#log?.handleRunStart();
-    if (event === "finished" && (this.#tab === "history" || this.#tab === "resources")) this.#loadTab();
+    if (event === "started" || event === "remote") this.#log?.handleRunStart();
+    if ((event === "finished" || event === "remote") && (this.#tab === "history" || this.#tab === "resources")) this.#loadTab();
     if ((event === "decided" || event === "skipped") && this.#tab === "why") this.#loadTab();
   }
 
@@ -307,3 +307,10 @@ function formatEvidence(name, value) {
   return typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
+
+/** Return where a job runs or last ran, or its state on each node if every node runs it. */
+function describeNodes(job) {
+  if (job.nodes) return job.nodes.map((part) => `${part.node}: ${STATES[getState({ ...part, enabled: true })].text}`).join(", ");
+  const node = job.running_on?.at(-1).node ?? job.last_run?.node;
+  return node ? `on ${node}` : "";
+}

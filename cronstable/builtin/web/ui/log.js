@@ -20,6 +20,7 @@ export class Log {
   #hit = -1;
   #dropped = 0;
   #run = null;
+  #node = null;
   #statusText = "Connecting…"; // the status line while connected
   #ended = false;
   #frame = 0;
@@ -85,20 +86,22 @@ export class Log {
 
   #onMessage({ event, data }) {
     const payload = JSON.parse(data || "{}");
-    if (event === "run") this.#beginRun(payload.run_id, payload.started_at);
+    if (event === "run") this.#beginRun(payload.run_id, payload.started_at, payload.node);
     else if (event === "line") this.#add(payload);
     else if (event === "gap") this.#add({ number: "", stream: "note", line: `lines ${payload.from} to ${payload.to} were overwritten before they could be read` });
     else if (event === "end") {
       this.#ended = true;
       const none = payload.reason === "no-output" || !(this.#lines.length + this.#pending.length);
       const text = payload.reason === "forgotten" ? "the remaining output is no longer available" : none ? "no output was kept" : "the output is complete";
-      setText(this.status, `${this.#describeRun()}: ${text}.`);
+      const missing = this.#run ? `${this.#describeRun()}: output is missing` : "No run is known";
+      setText(this.status, payload.detail ? `${missing}: ${payload.detail}.` : `${this.#describeRun()}: ${text}.`);
       return "stop";
     }
     return null;
   }
 
-  #beginRun(run, startedAt) {
+  #beginRun(run, startedAt, node) {
+    this.#node = node;
     if (run && this.#run && run !== this.#run && this.#lines.length + this.#pending.length) this.#add({ number: "", stream: "note", line: `run ${run}${startedAt ? ` of ${formatTime(startedAt)}` : ""}` });
     else this.#clear(); // another run, or the same one from its first line
     this.#run = run;
@@ -107,7 +110,7 @@ export class Log {
   }
 
   #describeRun() {
-    return this.#run ? `Run ${this.#run}` : "No run yet";
+    return this.#run ? `Run ${this.#run}${this.#node ? ` on ${this.#node}` : ""}` : "No run yet";
   }
 
   #clear() {

@@ -11,12 +11,13 @@ const CLUSTER_POLL_MS = 1_000; // updates ages, and covers for missing events
 const SUMMARY_POLL_MS = 5_000;
 
 const HANDOVER_REASONS = new Set(["catch-up-off", "claim-taken", "claimed-not-started", "coalesced", "due-before-term", "fenced", "log-full", "outside-window", "started-unclaimed", "store-unavailable"]);
-const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded";
+const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The label, icon and colour tone of each job state. */
 export const STATES = {
   running: { text: "running", icon: "running", tone: "run" },
   failed: { text: "failed", icon: "failed", tone: "bad" },
+  interrupted: { text: "interrupted", icon: "unknown", tone: "bad" },
   retrying: { text: "retrying", icon: "waiting", tone: "bad" },
   ok: { text: "ok", icon: "ok", tone: "good" },
   cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
@@ -24,6 +25,7 @@ export const STATES = {
   skipped: { text: "skipped", icon: "skipped", tone: "dim" },
   waiting: { text: "waiting", icon: "waiting", tone: "run" },
   pending: { text: "no run yet", icon: "waiting", tone: "dim" },
+  unseen: { text: "not known here", icon: "unknown", tone: "dim" },
   paused: { text: "paused", icon: "paused", tone: "warn" },
   off: { text: "disabled", icon: "off", tone: "dim" },
 };
@@ -32,12 +34,14 @@ export const OUTCOMES = { success: "ok", failure: "failed", cancelled: "cancelle
 
 /** Return the key in STATES for a job entry. */
 export function getState(entry) {
-  if (entry.running) return "running";
+  if (entry.running || entry.running_on) return "running";
   if (!entry.enabled) return "off";
   if (entry.paused) return "paused";
   if (entry.retry) return "retrying";
   if (entry.queued || entry.rebootPending) return "waiting";
-  return entry.last_run ? (OUTCOMES[entry.last_run.outcome] ?? "unknown") : "pending";
+  if (!entry.last_run) return entry.runs_note ? "unseen" : "pending";
+  const { outcome, fail_reason: reason } = entry.last_run;
+  return outcome === "unknown" && reason?.startsWith("interrupted") ? "interrupted" : (OUTCOMES[outcome] ?? "unknown");
 }
 
 export class Model extends EventTarget {

@@ -9,7 +9,7 @@ import { renderSparkline } from "./spark.js";
 const FILTERS = [
   ["all", "all", () => true],
   ["failing", "failing", (job) => job.failing || job.late],
-  ["running", "running", (job) => job.running],
+  ["running", "running", (job) => job.state === "running"],
   ["ok", "ok", (job) => job.state === "ok"],
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
@@ -228,7 +228,7 @@ export class JobsView {
     setText(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
     setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
     schedule.title = job.schedule_findings.map((finding) => finding.message).join("\n");
-    setChildren(lastRun.children[1], job.last_run ? [h("span", { class: `exit o-${job.last_run.outcome}` }, formatExit(job.last_run)), job.last_run.duration === null ? null : h("span", { class: "dim" }, ` in ${formatDuration(job.last_run.duration)}`)] : null);
+    setChildren(lastRun.children[1], job.last_run ? [h("span", { class: `exit o-${job.last_run.outcome}` }, formatExit(job.last_run)), job.last_run.duration === null ? null : h("span", { class: "dim" }, ` in ${formatDuration(job.last_run.duration)}`), job.last_run.node ? h("span", { class: "dim" }, ` on ${job.last_run.node}`) : null] : null);
     setChildren(recent, renderSparkline(job.history));
     setChildren(actions, this.#renderButtons(job));
   }
@@ -239,7 +239,7 @@ export class JobsView {
     const { refused } = this.#model;
     const buttons = [
       createButton("run", "running", `Run ${job.name}`, () => this.#actions.run(job.name), refused ?? (job.enabled ? null : "the job is disabled")),
-      createButton("cancel", "stop", `Cancel ${job.name}`, () => this.#actions.cancel(job.name), refused ?? (job.running ? null : "the job is not running")),
+      createButton("cancel", "stop", `Cancel ${job.name}`, () => this.#actions.cancel(job.name), refused ?? (job.running ? null : job.running_on ? `cancel it on ${job.running_on[0].node}` : "the job is not running")),
       createButton("pause", job.paused ? "ok" : "paused", `${job.paused ? "Resume" : "Pause"} ${job.name}`, () => this.#togglePause(job.name), refused),
       createButton("log", "log", `Log of ${job.name}`, () => this.#actions.open(job.name, "log"), null),
     ];
@@ -255,7 +255,7 @@ export class JobsView {
 
   #drawTimes(element, job) {
     const [age] = element.children[3].children;
-    const text = job.last_run ? formatAge(job.last_run.finished_at) : "never";
+    const text = job.last_run ? formatAge(job.last_run.finished_at) : job.runs_note ? "not known" : "never";
     if (age.textContent !== text) setChildren(age, job.last_run ? renderTime(job.last_run.finished_at, text) : text);
     const [count, at] = element.children[4].children;
     const [countdown, dueAt] = describeNextRun(job);
