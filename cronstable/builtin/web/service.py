@@ -48,6 +48,7 @@ class WebService:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(api.events.run)
                 tasks.start_soon(api.events.watch_cluster)
+                tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
                 task_status.started()
                 while True:

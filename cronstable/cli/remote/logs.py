@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import sys
 import threading
-from collections.abc import Generator
+from collections import deque
+from collections.abc import Collection, Generator
 from contextlib import closing
 from typing import Final
 
@@ -19,6 +20,7 @@ from cronstable.cli.remote.client import (
     Node,
     NodeError,
     build_job_path,
+    to_rows,
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.terminal import format_time, parse_time, sanitize, sanitize_output
@@ -58,9 +60,10 @@ def logs_command(
     # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
     summary = {} if follow else node.get("/summary")
     cutoff = parse_time(summary.get("generated_at"))
+    wanted, earlier = run_id, deque[str](maxlen=100)
     while True:
         shown, in_cluster = "", False
-        with closing(_stream_log(node, job, run_id, ran_on, follow)) as messages:
+        with closing(_stream_log(node, job, wanted, ran_on, follow)) as messages:
             for message in messages:
                 if message.event == "line":
                     written = parse_time(message.data.get("at"))
@@ -79,7 +82,10 @@ def logs_command(
                     _explain_end(message.data, shown)
         if not follow or run_id is not None:
             return
-        _wait_for_next(node, job, shown, ran_on, in_cluster)
+        earlier.append(shown)
+        newest = _wait_for_next(node, job, earlier, ran_on, in_cluster)
+        # In a cluster, the default may be an older run that failed on another node.
+        wanted = newest if in_cluster else None
 
 
 def _show(message: Message, times: bool, as_json: bool) -> None:
@@ -156,24 +162,21 @@ def _is_over(node: Node, job: str, run_id: str | None) -> bool:
     return not any(entry.get(key) for key in ("running", "running_on", "queued"))
 
 
-def _wait_for_next(node: Node, job: str, shown: str, ran_on: str | None, in_cluster: bool) -> None:
-    """Return once a run other than ``shown`` has begun."""
-    failures = 0
+def _wait_for_next(node: Node, job: str, shown: Collection[str], ran_on: str | None, in_cluster: bool) -> str:
+    """Wait until a run that is not in ``shown`` has begun, and return its id."""
+    failures, kinds = 0, "started,remote" if in_cluster else "started"
     while True:
         try:
-            with closing(node.stream(f"/events?kinds={'started,remote' if in_cluster else 'started'}")) as stream:
+            with closing(node.stream(f"/events?kinds={kinds}")) as stream:
                 for message in stream:
-                    failures = 0
+                    failures, concerns_job = 0, message.data.get("job") == job
                     # The next run may have started before the stream opened.
-                    opened, concerns_job = message.event in ("hello", "reset"), message.data.get("job") == job
-                    if in_cluster:
-                        if (opened or concerns_job) and _fetch_default_run_id(node, job, ran_on) not in ("", shown):
-                            return
-                    elif opened:
-                        if _fetch_newest_run_id(node, job) not in ("", shown):
-                            return
-                    elif concerns_job and message.data.get("run_id") != shown:
-                        return
+                    if message.event in ("hello", "reset") or (in_cluster and concerns_job):
+                        newest = _fetch_newest_run_id(node, job, ran_on, in_cluster)
+                    else:
+                        newest = str(message.data.get("run_id")) if concerns_job else ""
+                    if newest and newest not in shown:
+                        return newest
         except (ConnectionLost, TimeoutError) as error:
             failures += 1
             if failures > MAX_RECONNECTS:
@@ -181,15 +184,10 @@ def _wait_for_next(node: Node, job: str, shown: str, ran_on: str | None, in_clus
         _pause(RECONNECT_INTERVAL)
 
 
-def _fetch_newest_run_id(node: Node, job: str) -> str:
-    rows = node.get_runs(job, "?limit=5")
+def _fetch_newest_run_id(node: Node, job: str, ran_on: str | None, in_cluster: bool) -> str:
+    entry = node.get(build_job_path(job, build_query(node=ran_on))) if in_cluster else {}
+    rows = to_rows(entry.get("running_on"))[-1:] or node.get_runs(job, build_query(limit=5, node=ran_on))
     return next((str(row["run_id"]) for row in rows if row.get("run_id")), "")
-
-
-def _fetch_default_run_id(node: Node, job: str, ran_on: str | None) -> str:
-    """Return the id of the run that the log would show now."""
-    with closing(node.stream(build_job_path(job, f"/logs{build_query(node=ran_on)}"))) as stream:
-        return next((str(message.data.get("run_id") or "") for message in stream if message.event == "run"), "")
 
 
 def _pause(seconds: Seconds) -> None:

@@ -119,7 +119,7 @@ def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> dict[st
 def _identify_run(record: RunRecord) -> dict[str, Json]:
     """Return the fields that identify a run. A skip has only its scheduled time."""
     if record.key.run_id:
-        return _describe_key(record.key)
+        return describe_key(record.key)
     return {"run_id": None, "scheduled_at": format_time(record.key.scheduled_at), "attempt": None, "trigger": None}
 
 
@@ -178,11 +178,16 @@ def describe_job_parts(
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
         "last_run": describe_run(history[-1]) if history else None,
         "failing": _is_failing(snapshot, job),
-        "history": [{"outcome": r.outcome.value, "duration": _round(r.duration)} for r in history],
+        "history": describe_history(history),
         "paused": None if paused is None else describe_pause(paused),
         **_describe_optional_fields(snapshot, job),
     }
     return before, after
+
+
+def describe_history(records: Sequence[RunRecord]) -> Json:
+    """Return the ``history`` field of a job."""
+    return [{"outcome": r.outcome.value, "duration": _round(r.duration)} for r in records]
 
 
 def describe_pause(pause: Pause) -> dict[str, Json]:
@@ -202,7 +207,7 @@ def describe_event(event: Event) -> dict[str, Json]:
         case RunStarted(run):
             return {
                 "job": run.key.job,
-                **_describe_key(run.key),
+                **describe_key(run.key),
                 "pid": run.pid,
                 "started_at": format_time(run.started_at),
             }
@@ -219,7 +224,8 @@ def describe_event(event: Event) -> dict[str, Json]:
             return {"ok": event.ok, "error": event.error, "job_set_id": event.job_set_id, "at": format_time(event.at)}
 
 
-def _describe_key(key: RunKey) -> dict[str, Json]:
+def describe_key(key: RunKey) -> dict[str, Json]:
+    """Return the fields that identify a started run."""
     return {
         "run_id": key.run_id,
         "scheduled_at": format_time(key.scheduled_at),

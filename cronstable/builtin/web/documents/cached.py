@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from cronstable.api import HostSnapshot, Job, Json, Seconds
 from cronstable.builtin.web.documents.as_json import describe_job_parts, describe_status, dumps
+from cronstable.builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable.builtin.web.server.routes import JSON
 
@@ -42,7 +43,8 @@ class JobsDocument:
     The entity tag ignores the countdowns. Otherwise it would differ in every response.
     """
 
-    def __init__(self, *, words: bool) -> None:
+    def __init__(self, *, words: bool, node: str | None = None) -> None:
+        self._node = node
         self._words = words
         self._entries: dict[str, _Entry] = {}
         self._jobs: object = None
@@ -54,7 +56,12 @@ class JobsDocument:
 
     async def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
         """Return the job list with countdowns from the Unix time ``wall``."""
-        inputs = _get_status_inputs(snapshot), _get_run_inputs(snapshot), _get_cluster_inputs(snapshot)
+        inputs = (
+            _get_status_inputs(snapshot),
+            _get_run_inputs(snapshot),
+            _get_cluster_inputs(snapshot),
+            _get_shared_inputs(snapshot),
+        )
         async with self._lock:
             # Jobs are compared by identity, because equal mappings can differ in order.
             if snapshot.jobs is not self._jobs or inputs != self._inputs:
@@ -75,14 +82,16 @@ class JobsDocument:
 
     async def _update_entries(self, snapshot: HostSnapshot) -> None:
         entries: dict[str, _Entry] = {}
-        encoded = 0
+        encoded, coverage = 0, get_coverage(snapshot)
         for name, job in snapshot.jobs.items():
-            entry, inputs = self._entries.get(name), _collect_inputs(snapshot, job)
+            runs = get_job_runs(snapshot, job, self._node)
+            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage)
             if entry is None or entry.inputs != inputs:
                 encoded += 1
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
+                after |= describe_job_runs(job, runs, coverage)
                 entry = _Entry(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries
@@ -104,6 +113,11 @@ class StatusDocument:
             self._body = self._encode(describe_status(snapshot, wall))
             self._inputs, self._rendered_at = inputs, wall
         return self._body
+
+
+def _get_shared_inputs(snapshot: HostSnapshot) -> object:
+    members = [(member.name, member.status) for member in list_members(snapshot)]
+    return snapshot.cluster_runs and snapshot.cluster_runs.version, get_coverage(snapshot), members
 
 
 def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:

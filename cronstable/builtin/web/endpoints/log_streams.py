@@ -8,13 +8,14 @@ from typing import Final
 
 import anyio
 from aiohttp import web
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
-from cronstable.api import Host, HostSnapshot, Job, Json, Line, RunRecord
+from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, JobRuns, Json, Line, LiveRun, RunRecord
 from cronstable.builtin.web.documents.as_json import format_time
-from cronstable.builtin.web.server.context import ApiContext
+from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs
+from cronstable.builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable.builtin.web.server.event_log import KINDS, EventLog
-from cronstable.builtin.web.server.responses import fail
+from cronstable.builtin.web.server.responses import fail, parse_flag, respond_json
 from cronstable.builtin.web.server.routes import EVENTS, Query, get
 from cronstable.builtin.web.server.streams import Streams, encode_event
 
@@ -27,6 +28,12 @@ _MAX_ID_LENGTH: Final = 100
 _MAX_DECISIONS: Final = 10_000
 
 _RUN = Query("run", "A run id (default: the active or latest run)", {"type": "string"})
+_PAGE = (
+    Query("run", "A run id", {"type": "string"}, required=True),
+    Query("after", "Start after the line with this number", {"type": "integer", "minimum": 0}),
+    Query("saved", "The value of `saved` in the previous page", {"type": "boolean"}),
+    Query("node", "Fail unless this node has this name", {"type": "string"}),
+)
 _KINDS = Query("kinds", f"Comma-separated event names: {', '.join(KINDS)}", {"type": "string"})
 
 
@@ -57,13 +64,14 @@ class LogStreamEndpoints:
         self._streams = streams
         self._events = events
 
-    @get("/jobs/{name}/logs", "Stream the output of a run", "", 400, 404, 503, media=(EVENTS,), query=(_RUN,))
+    @get("/jobs/{name}/logs", "Stream the output of a run", "", 400, 404, 503, media=(EVENTS,), query=(_RUN, NODE))
     async def _stream_logs(self, request: web.Request) -> web.StreamResponse:
-        snapshot, job = self._context.find_job(request)
-        position = _find_start_position(
-            self._context.host, snapshot, job, request.query.get("run"), request.headers.get("Last-Event-ID", "")
-        )
-        tail = Tail(self._context.host, self._cache, position, _find_record(snapshot, job.name, position.run))
+        _, job = self._context.find_job(request)
+        snapshot, node = await self._context.read_cluster(request, job)
+        newest = _find_newest_run(get_job_runs(snapshot, job, node), snapshot.node_name)
+        position = _find_start_position(self._context.host, snapshot, job, request, newest)
+        origin = await self._find_origin(snapshot, job, position.run, node)
+        tail = Tail(self._context.host, self._cache, position, _find_record(snapshot, job.name, position.run), origin)
         if request.method == "HEAD":
             return await self._streams.serve(request, tail)
         # Check before the task group, which would wrap the failure in an ExceptionGroup.
@@ -73,6 +81,36 @@ class LogStreamEndpoints:
             response = await self._streams.serve(request, tail)
             tasks.cancel_scope.cancel()
         return response
+
+    async def _find_origin(self, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None) -> Origin | None:
+        """Return the node that ran ``run``, or fail with 404 if it is not ``wanted``. The default is this node."""
+        if snapshot.cluster_runs is None:
+            return None
+        runs, coverage = get_job_runs(snapshot, job), get_coverage(snapshot)
+        rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
+        rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
+        known: list[tuple[str | None, LiveRun | RunRecord]] = [*runs.running, *((row.node, row) for row in rows)]
+        if run and all(entry.key.run_id != run for _, entry in known):
+            known = [(row.node, row) for row in await self._context.list_runs(snapshot, job, wanted, MAX_RUNS)]
+        matches = ((name, entry.started_at) for name, entry in known if run and entry.key.run_id == run)
+        node, started_at = next(matches, (wanted, None))
+        node = node or snapshot.node_name
+        if wanted not in (None, node):
+            fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
+        return Origin(snapshot.cluster_runs, job.name, node, started_at, coverage)
+
+    @get("/jobs/{name}/output", "Get a page of output from this node's memory", "OutputPage", 400, 404, query=_PAGE)
+    async def _get_output(self, request: web.Request) -> web.Response:
+        snapshot, job = self._context.find_job(request)
+        run, after = request.query.get("run", ""), _parse_line_number(request.query.get("after", "0"))
+        if not run or len(run) > _MAX_ID_LENGTH or after is None:
+            fail(400, "run must be the id of a run, and after the number of a line")
+        is_this_node = request.query.get("node", snapshot.node_name) == snapshot.node_name
+        runs = snapshot.cluster_runs
+        if runs is None or not is_this_node or _is_run_of_other_job(self._context.host, snapshot, run, job.name):
+            fail(404, f"{run!r} is no run of the job {job.name!r} on {snapshot.node_name}")
+        page = await runs.read_own_output(job.name, run, after, saved=parse_flag(request, "saved"))
+        return respond_json(to_builtins(page))
 
     @get("/events", "Stream the events of this node", "", 400, 503, media=(EVENTS,), query=(_KINDS,))
     async def _stream_events(self, request: web.Request) -> web.StreamResponse:
@@ -92,15 +130,37 @@ class Position(Struct, frozen=True):
     from_record: bool = False
 
 
-def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, requested: str | None, last_id: str) -> Position:
+class Origin(Struct, frozen=True):
+    """The node that ran a run of ``job``, and the means to fetch output that is not in the live log."""
+
+    runs: ClusterRuns
+    job: str
+    node: str
+    started_at: float | None
+    coverage: Coverage
+
+
+def _parse_line_number(text: str) -> int | None:
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else None
+
+
+def _find_newest_run(runs: JobRuns, own_node: str) -> str:
+    """Return the id of the newest active run, preferably this node's, or else of the last run."""
+    if runs.running:
+        return max(reversed(runs.running), key=lambda pair: pair[0] == own_node)[1].key.run_id
+    return "" if runs.last is None else runs.last.run.key.run_id
+
+
+def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, request: web.Request, newest: str) -> Position:
     """Return the position at which a log stream starts, from ``?run=`` and the ``Last-Event-ID`` header.
 
     A client that reconnects continues its run, even if a newer run has started. A run of another job fails with 404 in
     the query and is ignored in the header.
     """
-    run, _, number = last_id.rpartition(":")
+    requested = request.query.get("run")
+    run, _, number = request.headers.get("Last-Event-ID", "").rpartition(":")
     from_record, number = number.startswith(RECORD_ID_PREFIX), number.removeprefix(RECORD_ID_PREFIX)
-    after = int(number) if number.isascii() and number.isdigit() and len(number) < 16 else 0
+    after = _parse_line_number(number) or 0
     if requested is not None:
         if not requested or len(requested) > _MAX_ID_LENGTH:
             fail(400, "run must be the id of a run")
@@ -109,9 +169,6 @@ def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, requested
         return Position(requested, after, from_record) if run in ("", requested) else Position(requested, 0)
     if run and len(run) <= _MAX_ID_LENGTH and after and not _is_run_of_other_job(host, snapshot, run, job.name):
         return Position(run, after, from_record)
-    live = snapshot.live.get(job.name, ())
-    finished = [record.key.run_id for record in snapshot.history.get(job.name, ()) if record.key.run_id]
-    newest = live[-1].key.run_id if live else finished[-1] if finished else ""
     return Position(newest, after, from_record) if not run else Position(newest, 0)
 
 
@@ -132,7 +189,10 @@ def _find_record(snapshot: HostSnapshot, job: str, run: str) -> RunRecord | None
 class Tail:
     """The ``Source`` for the output of one run. ``follow`` fills its buffer and waits while the buffer is full."""
 
-    def __init__(self, host: Host, cache: LineCache, position: Position, record: RunRecord | None) -> None:
+    def __init__(
+        self, host: Host, cache: LineCache, position: Position, record: RunRecord | None, origin: Origin | None = None
+    ) -> None:
+        self._origin = origin
         self._host = host
         self._cache = cache
         self._run = position.run
@@ -158,18 +218,44 @@ class Tail:
 
     async def follow(self) -> None:
         """Buffer the run's lines as they arrive, followed by an ``end`` event."""
-        first = self._after == 0
-        if first:
-            started = None if self._record is None else format_time(self._record.started_at)
-            await self._put(encode_event("run", {"run_id": self._run or None, "started_at": started}))
-        known = (not self._from_record and await self._copy_live_lines()) or (
-            (first or self._from_record) and await self._copy_record_lines()
-        )
-        # Without the lines, tell the client that the output it has may be incomplete.
-        end: Json = {} if known else {"reason": "no-output" if first else "forgotten"}
-        await self._put(encode_event("end", end))
+        if self._after == 0:
+            await self._put(encode_event("run", self._describe_run()))
+        await self._put(encode_event("end", await self._copy_lines()))
         self._finished = True
         self._has_data.set()
+
+    def _describe_run(self) -> Json:
+        origin, run = self._origin, self._run or None
+        if origin is not None and origin.coverage.source != "local":
+            return {"run_id": run, "started_at": format_time(origin.started_at), "node": run and origin.node}
+        return {"run_id": run, "started_at": None if self._record is None else format_time(self._record.started_at)}
+
+    async def _copy_lines(self) -> Json:
+        """Buffer the lines from the first source that has them, and return the data of the ``end`` event."""
+        origin, detail = self._origin, None
+        if not self._from_record and await self._copy_live_lines():
+            return {}
+        if origin is not None and self._run:
+            detail = await self._copy_pages(origin)
+            if detail is None and self._after:
+                return {}
+        if (self._after == 0 or self._from_record) and await self._copy_record_lines():
+            return {}
+        # Without the lines, tell the client that the output it has may be incomplete.
+        end: dict[str, Json] = {"reason": "forgotten" if self._after else "no-output"}
+        if origin is not None and origin.coverage.source != "local":
+            end["detail"] = detail if self._run else origin.coverage.note
+        return end
+
+    async def _copy_pages(self, origin: Origin) -> str | None:
+        """Buffer the lines from the run's node or from the archive. Return the reason if some are missing."""
+        problem = None
+        pages = origin.runs.read_output(origin.job, self._run, origin.node, self._after, saved=self._from_record)
+        async for page in pages:
+            problem, prefix = page.problem, f"{self._run}:{RECORD_ID_PREFIX if page.saved else ''}"
+            for line in page.lines:
+                await self._put_line(line, _encode_line(prefix, line))
+        return problem
 
     async def _copy_live_lines(self) -> bool:
         """Buffer the run's lines from memory, and return False if the node no longer has them.

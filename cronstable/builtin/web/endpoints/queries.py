@@ -6,14 +6,14 @@ from typing import Final, Literal
 
 from aiohttp import web
 
-from cronstable.builtin.web.documents import as_json, fleet_decisions
+from cronstable.builtin.web.documents import as_json, cluster_runs, fleet_decisions
 from cronstable.builtin.web.documents.activity import ActivityDocument
 from cronstable.builtin.web.documents.cached import JobsDocument, StatusDocument
 from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.documents.resources import describe_resources
 from cronstable.builtin.web.documents.state_store import describe_state
 from cronstable.builtin.web.documents.trends import describe_trends
-from cronstable.builtin.web.server.context import ApiContext
+from cronstable.builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable.builtin.web.server.responses import (
     accepts,
     fail,
@@ -30,7 +30,6 @@ from cronstable.builtin.web.server.routes import JSON, TEXT, Query, get
 from cronstable.builtin.web.settings import ALL_SCOPES
 
 DEFAULT_LIMIT: Final = 100
-MAX_RUNS: Final = 10_000
 MAX_PEER_DECISIONS: Final = 500
 MAX_STORED_NAMES: Final = 10_000
 MAX_PREFIX_LENGTH: Final = 512
@@ -64,23 +63,30 @@ class QueryEndpoints:
             return respond_encoded(self._status_json.render(snapshot, wall))
         return web.Response(body=self._status_text.render(snapshot, wall), content_type=TEXT, charset="utf-8")
 
-    @get("/summary", "Get job counts, the next run and the cluster status", "Summary")
+    @get("/summary", "Get job counts, the next run and the cluster status", "Summary", 400, 404, query=(NODE,))
     async def _get_summary(self, request: web.Request) -> web.Response:
-        return respond_json(as_json.summarize(self._host.snapshot(), self._context.wall))
+        snapshot, node = await self._context.read_cluster(request)
+        return respond_json(cluster_runs.summarize_cluster(snapshot, self._context.wall, node))
 
-    @get("/jobs", "List all jobs", "Jobs", 304, 400, query=(_WORDS,))
+    @get("/jobs", "List all jobs", "Jobs", 304, 400, 404, query=(_WORDS, NODE))
     async def _get_jobs(self, request: web.Request) -> web.Response:
-        cached = await self._jobs[parse_flag(request, "words")].render(self._host.snapshot(), self._context.wall)
+        words = parse_flag(request, "words")
+        snapshot, node = await self._context.read_cluster(request)
+        document = self._jobs[words] if node is None else JobsDocument(words=words, node=node)
+        cached = await document.render(snapshot, self._context.wall)
         if has_etag(request, etag := cached.headers["ETag"]):
             return web.Response(status=304, headers={"ETag": etag, "Vary": "Accept-Encoding"})
         return await self._context.respond_compressed(request, cached)
 
-    @get("/jobs/{name}", "Get one job", "Job", 404)
+    @get("/jobs/{name}", "Get one job", "Job", 400, 404, query=(NODE,))
     async def _get_job(self, request: web.Request) -> web.Response:
-        snapshot, job = self._context.find_job(request)
-        return respond_json(as_json.describe_job(snapshot, job, self._context.wall))
+        _, job = self._context.find_job(request)
+        snapshot, node = await self._context.read_cluster(request, job)
+        runs, coverage = cluster_runs.get_job_runs(snapshot, job, node), cluster_runs.get_coverage(snapshot)
+        entry = as_json.describe_job(snapshot, job, self._context.wall)
+        return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
 
-    @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT,))
+    @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))
     async def _get_runs(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_RUNS)
@@ -158,15 +164,21 @@ class QueryEndpoints:
         response = respond_json({kind: [*names[:MAX_STORED_NAMES]], "total": len(names)})
         return mark_truncated(response, len(names) > MAX_STORED_NAMES)
 
-    @get("/activity", "List the recent runs of all jobs", "Activity", 304, 400, query=(_LIMIT,))
+    @get("/activity", "List the recent runs of all jobs", "Activity", 304, 400, 404, query=(_LIMIT, NODE))
     async def _get_activity(self, request: web.Request) -> web.Response:
-        snapshot, limit, now = self._host.snapshot(), parse_limit(request), self._host.clock.now()
+        snapshot = cluster_runs.widen(*await self._context.read_cluster(request))
+        limit, now = parse_limit(request), self._host.clock.now()
         body = await self._context.render_in_thread(lambda: self._activity.render(snapshot, limit, now))
         return respond_with_etag(request, body)
 
     @get("/cluster", "Get this node's view of the cluster", "Cluster")
     async def _get_cluster(self, request: web.Request) -> web.Response:
         return respond_json(as_json.describe_cluster(self._host.snapshot()))
+
+    @get("/members", "List the nodes of the cluster", "Members")
+    async def _get_members(self, request: web.Request) -> web.Response:
+        snapshot, _ = await self._context.read_cluster(request)
+        return respond_json(cluster_runs.describe_members(snapshot))
 
     @get("/fleet", "Get the job status of every node", "Fleet", 304)
     async def _get_fleet(self, request: web.Request) -> web.Response:

@@ -3,16 +3,31 @@
 from __future__ import annotations
 
 import gzip
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 import anyio
 from aiohttp import web
 
-from cronstable.api import Actor, Command, Done, Host, HostSnapshot, Job, Json, NoSuchJob, Refused
+from cronstable.api import (
+    Actor,
+    Command,
+    Done,
+    Host,
+    HostSnapshot,
+    Job,
+    Json,
+    NoSuchJob,
+    Refused,
+    RunRecord,
+    merge_rows,
+)
 from cronstable.builtin.web.documents.as_json import dumps
+from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.auth import AccessControl, Caller, find_token
 from cronstable.builtin.web.server.responses import CachedBody, accepts_gzip, fail, respond_encoded
+from cronstable.builtin.web.server.routes import Query
 from cronstable.builtin.web.settings import WebSettings
 
 COMMAND_TIMEOUT: Final = 30.0
@@ -20,6 +35,8 @@ COMMAND_TIMEOUT: Final = 30.0
 RENDER_TIMEOUT: Final = 20.0
 """Seconds that building a response body in a thread may take before the request fails with 504."""
 MIN_GZIP_BYTES: Final = 1024
+MAX_RUNS: Final = 10_000
+NODE: Final = Query("node", "Show only the runs of this node", {"type": "string"})
 
 
 class ApiContext:
@@ -66,6 +83,32 @@ class ApiContext:
         if job is None:
             fail(404, f"there is no job {name!r}")
         return snapshot, job
+
+    async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:
+        """Fetch the other nodes' news, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
+        snapshot, node = self.host.snapshot(), request.query.get("node")
+        if snapshot.cluster_runs is not None and get_coverage(snapshot).source != "local":
+            await snapshot.cluster_runs.refresh(None if job is None else job.name)
+            snapshot = self.host.snapshot()
+        if node is None or node == snapshot.node_name:
+            return snapshot, node
+        if not node:
+            fail(400, "node must be the name of a node")
+        names, coverage = [member.name for member in list_members(snapshot)], get_coverage(snapshot)
+        # A node that has left the cluster is still known by its runs.
+        histories = (get_job_runs(snapshot, each, node).history for each in snapshot.jobs.values())
+        if node not in names and (coverage.source == "local" or not any(histories)):
+            note = f" ({coverage.note})" if coverage.note else ""
+            fail(404, f"there is no node {node!r}; known nodes: {', '.join(names)}{note}")
+        return replace(snapshot, live={}, retries={}, queued=frozenset()), node
+
+    async def list_runs(self, snapshot: HostSnapshot, job: Job, node: str | None, limit: int) -> Sequence[RunRecord]:
+        """Return a job's latest stored and shared runs on all nodes or on ``node``, oldest first."""
+        stored = (await self.host.runs(job.name, limit if node is None else MAX_RUNS))[::-1]
+        wanted = [row for row in stored if node in (None, row.node or snapshot.node_name)]
+        if get_coverage(snapshot).source == "local":
+            return wanted[-limit:]
+        return merge_rows(limit, wanted, get_job_runs(snapshot, job, node).history)
 
     async def run_command(self, request: web.Request, command: Command) -> Done:
         """Run a command on behalf of the caller, or fail with 404, 409 or 504."""

@@ -32,9 +32,18 @@ MAX_EVENTS: Final = 2_000
 """Number of events kept for clients that reconnect or fall behind."""
 EVENTS_PER_CHUNK: Final = 100
 """Maximum number of events in one write, which bounds the memory used per client."""
-KINDS: Final = ("started", "finished", "skipped", "decided", "leadership", "quorum", "cluster", "reloaded")
+KINDS: Final = ("started", "finished", "skipped", "decided", "leadership", "quorum", "cluster", "reloaded", "remote")
 CLUSTER_POLL_INTERVAL: Final[Seconds] = 0.1
 """Seconds between checks of the cluster view while a client is connected."""
+REMOTE_POLL_INTERVAL: Final[Seconds] = 0.5
+"""Seconds between checks for other nodes' runs while a client is connected."""
+
+
+class RemoteChange(Struct, frozen=True):
+    """A run of ``job`` has started or ended on another node."""
+
+    job: str
+    node: str
 
 
 class ClusterState(Struct, frozen=True):
@@ -52,7 +61,7 @@ class _Entry(Struct, eq=False):
 
     number: int
     kind: str
-    event: Event | ClusterState
+    event: Event | ClusterState | RemoteChange
     encoded: bytes = b""
 
 
@@ -77,14 +86,32 @@ class EventLog:
         """Record a ``cluster`` event when the cluster view changes. Polls only while a client is waiting."""
         previous = self._read_cluster_state()
         while True:
-            if not self._added.statistics().tasks_waiting:
-                self._client_waiting = anyio.Event()
-                await self._client_waiting.wait()
+            await self._wait_for_client()
             await self._host.clock.sleep(CLUSTER_POLL_INTERVAL)
             state = self._read_cluster_state()
             if state != previous:
                 self._add("cluster", state)
                 previous = state
+
+    async def watch_other_nodes(self) -> None:
+        """Record a ``remote`` event when another node's run changes a job. Polls only while a client is waiting."""
+        await self._wait_for_client()
+        runs = self._host.snapshot().cluster_runs
+        seen = 0 if runs is None else runs.version
+        while runs is not None:
+            await runs.refresh()
+            changed, seen, own = runs.list_changed(seen), runs.version, self._host.snapshot().node_name
+            for job, node in changed:
+                if node != own:
+                    self._add("remote", RemoteChange(job, node))
+            await self._host.clock.sleep(REMOTE_POLL_INTERVAL)
+            await self._wait_for_client()
+
+    async def _wait_for_client(self) -> None:
+        if not self._added.statistics().tasks_waiting:
+            if self._client_waiting.is_set():
+                self._client_waiting = anyio.Event()
+            await self._client_waiting.wait()
 
     def _read_cluster_state(self) -> ClusterState:
         try:
@@ -100,7 +127,7 @@ class EventLog:
             view.leader if single_leader else None, view.is_leader and single_leader, view.quorate, view.conflict, peers
         )
 
-    def _add(self, kind: str, event: Event | ClusterState) -> None:
+    def _add(self, kind: str, event: Event | ClusterState | RemoteChange) -> None:
         self.last += 1
         self._entries.append(_Entry(self.last, kind, event))
         self._added.set()
@@ -137,14 +164,19 @@ class EventLog:
             await self.wait_after(number)
             for entry in self.read_after(number)[0]:
                 number = entry.number
-                if not isinstance(entry.event, ClusterState):
+                if not isinstance(entry.event, ClusterState | RemoteChange):
                     yield entry.event
 
     def encode(self, entry: _Entry) -> bytes:
         """Return the entry encoded as a server-sent event."""
         if not entry.encoded:
-            event = entry.event
-            data = _describe_cluster_state(event) if isinstance(event, ClusterState) else describe_event(event)
+            match entry.event:
+                case ClusterState():
+                    data = _describe_cluster_state(entry.event)
+                case RemoteChange(job, node):
+                    data = {"job": job, "node": node}
+                case event:
+                    data = describe_event(event)
             entry.encoded = encode_event(entry.kind, data, self.format_id(entry.number))
         return entry.encoded
 

@@ -71,8 +71,9 @@ export class IncidentsView {
 
   async #load(failing) {
     const incidents = [];
-    for (const { name } of failing.slice(0, MAX_INCIDENTS)) {
-      const { runs } = await this.#api.get(jobPath(name, "/runs")).catch((error) => {
+    for (const { name, nodes, last_run: last } of failing.slice(0, MAX_INCIDENTS)) {
+      const query = nodes ? `?node=${encodeURIComponent(last.node)}` : ""; // another node's success must not end the streak
+      const { runs } = await this.#api.get(jobPath(name, `/runs${query}`)).catch((error) => {
         if (error.status === 404) return { runs: [] }; // the job was removed in the meantime
         throw error;
       });

@@ -131,10 +131,10 @@ function drawBanners() {
     const { reload } = summary;
     all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be reloaded"), " (", renderTime(reload.at, formatAge(reload.at)), "). The job set of ", renderTime(reload.last_success), " stays active.", h("pre", {}, reload.error ?? "")]]);
   }
-  if (summary?.runs?.note) all.push(["runs", "warn", "warn", [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`]]);
   if (cluster?.error) all.push(["backend", "bad", "failed", ["The cluster backend does not work: ", cluster.error]]);
   if (cluster?.conflict) all.push(["conflict", "bad", "warn", [h("b", {}, "Conflict: "), describeConflict(cluster), ". Leader jobs do not run until it is resolved."]]);
   else if (cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error) all.push(["quorum", "bad", "warn", "No quorum: Leader jobs do not run on this node."]);
+  if (!all.length && summary?.runs?.note) all.push(["runs", "warn", "warn", [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`]]);
   const wanted = new Set(all.map(([key]) => key));
   for (const banner of [...getElement("banners").children]) if (!wanted.has(banner.dataset.key)) banner.remove();
   for (const [key, tone, icon, body] of all) {

@@ -14,7 +14,7 @@ const FILTERS = [
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
 ];
-const URGENCY = ["failed", "retrying", "running", "waiting", "unknown", "cancelled", "paused", "skipped", "pending", "ok", "off"];
+const URGENCY = ["failed", "interrupted", "retrying", "running", "waiting", "unknown", "cancelled", "paused", "skipped", "unseen", "pending", "ok", "off"];
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => URGENCY.indexOf(a.state) - URGENCY.indexOf(b.state)],

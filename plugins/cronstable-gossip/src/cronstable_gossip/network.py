@@ -1,4 +1,4 @@
-"""The gossip transport over mutual TLS: both sides of its three HTTP routes, and certificate rotation."""
+"""The gossip transport over mutual TLS: both sides of its HTTP routes, and certificate rotation."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class TlsNetwork:
         self._listener: Listener | None = None
         self._responder: Responder | None = None
         self._client: PeerClient | None = None
-        self._decisions_client: PeerClient | None = None
+        self._query_client: PeerClient | None = None
         self._contexts: TlsContexts | None = None
         self._rejected_digest: bytes | None = None
         self._last_warning: float = float("-inf")
@@ -86,15 +86,15 @@ class TlsNetwork:
             await self._listener.close()
             raise
         self._client = PeerClient(self._peers, self._timeouts.keepalive, responder.handle_hangup)
-        # Decision queries have their own connections and limits, so that they never delay a poll.
-        self._decisions_client = PeerClient(self._peers, self._timeouts.keepalive, lambda _: None)
+        # Queries for display have their own connections and limits, so that they never delay a poll.
+        self._query_client = PeerClient(self._peers, self._timeouts.keepalive, lambda _: None)
         self._report_expiry(self._contexts)
 
     async def close(self) -> None:
         """Stop listening and close all connections."""
         self._responder = self._contexts = None
         self._host.certificates(CERTIFICATE_LABEL, ())
-        for part in (self._listener, self._client, self._decisions_client):
+        for part in (self._listener, self._client, self._query_client):
             if part is not None:
                 await part.close()
 
@@ -171,10 +171,19 @@ class TlsNetwork:
         query, headers = {"job": job, "limit": limit}, {"Connection": "close"}
         with anyio.move_on_after(timeout):
             response = await self._request(
-                self._decisions_client, "GET", index, "/decisions", headers, params=query, timeout=timeout
+                self._query_client, "GET", index, "/decisions", headers, params=query, timeout=timeout
             )
             if response.status == 404:
                 raise Unsupported("the peer has no /decisions route")
+            return _extract_body(response)
+        raise TimeoutError("no answer in time")
+
+    async def exchange(self, index: int, body: bytes, timeout: Seconds) -> bytes:
+        """Send ``POST /runs`` to peer ``index``. ``timeout`` includes time in the queue."""
+        with anyio.move_on_after(timeout):
+            response = await self._request(self._query_client, "POST", index, "/runs", {}, data=body, timeout=timeout)
+            if response.status == 404:
+                raise Unsupported("the node runs an older version")
             return _extract_body(response)
         raise TimeoutError("no answer in time")
 
@@ -194,11 +203,11 @@ class TlsNetwork:
             return web.Response(status=503)
         if request.path == "/peer" and request.method == "GET":
             return self._serve_report(request, self._responder)
-        if request.path == "/reboot-ran" and request.method == "POST":
-            return await self._receive_push(request, self._responder)
+        if request.path in ("/reboot-ran", "/runs") and request.method == "POST":
+            return await self._serve_post(request, self._responder)
         if request.path == "/decisions" and request.method == "GET":
             return await self._serve_decisions(request, self._responder)
-        return web.Response(status=405 if request.path in ("/peer", "/reboot-ran", "/decisions") else 404)
+        return web.Response(status=405 if request.path in ("/peer", "/reboot-ran", "/decisions", "/runs") else 404)
 
     def _serve_report(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         instance = request.headers.get(INSTANCE_HEADER, "")
@@ -222,7 +231,7 @@ class TlsNetwork:
         except TimeoutError:
             return web.Response(status=503)
 
-    async def _receive_push(self, request: web.BaseRequest, responder: Responder) -> web.Response:
+    async def _serve_post(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         try:
             with anyio.fail_after(self._timeouts.timeout):
                 body = await read_body(request.content)
@@ -230,7 +239,14 @@ class TlsNetwork:
             return web.Response(status=408)
         except BadReport:
             return web.Response(status=413)
-        return web.Response(status=204 if responder.handle_push(body) else 400)
+        if request.path == "/reboot-ran":
+            return web.Response(status=204 if responder.handle_push(body) else 400)
+        if (runs := self._host.snapshot().cluster_runs) is None:
+            return web.Response(status=404)
+        try:
+            return _build_response(request, await runs.answer(body))
+        except ValueError:
+            return web.Response(status=400)
 
 
 def _extract_body(response: Response) -> bytes:

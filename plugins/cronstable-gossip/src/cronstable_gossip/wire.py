@@ -81,6 +81,10 @@ class Transport(Protocol):
         """Send ``GET /decisions`` without delaying polls. Raise ``Unsupported`` if the peer is too old."""
         ...
 
+    async def exchange(self, index: int, body: bytes, timeout: Seconds) -> bytes:
+        """Send ``POST /runs`` without delaying polls. Raise ``Unsupported`` if the peer is too old."""
+        ...
+
     async def rotate(self) -> None:
         """Switch to changed certificate files, if they load."""
         ...

@@ -1,0 +1,134 @@
+"""The parts of the API's documents that cover the runs and members of the whole cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
+from cronstable.builtin.web.documents.as_json import (
+    SPREAD,
+    describe_history,
+    describe_key,
+    describe_run,
+    format_time,
+    summarize,
+)
+
+
+def get_coverage(snapshot: HostSnapshot) -> Coverage:
+    """Return how this node learns of other nodes' runs."""
+    return Coverage("local") if snapshot.cluster_runs is None else snapshot.cluster_runs.get_coverage()
+
+
+def get_job_runs(snapshot: HostSnapshot, job: Job, node: str | None = None) -> JobRuns:
+    """Return a job's runs on all nodes, or on ``node``."""
+    if snapshot.cluster_runs is not None:
+        return snapshot.cluster_runs.get_job(job, node)
+    running = tuple((snapshot.node_name, run) for run in snapshot.live.get(job.name, ()))
+    return JobRuns(snapshot.history.get(job.name, ()), snapshot.last_runs.get(job.name), running)
+
+
+def list_members(snapshot: HostSnapshot) -> Sequence[Member]:
+    """Return the known nodes, including this one."""
+    if snapshot.cluster_runs is None:
+        return [Member(snapshot.node_name, "up", None, snapshot.version, snapshot.at)]
+    return snapshot.cluster_runs.list_members()
+
+
+def widen(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
+    """Return the snapshot with the finished runs of all nodes, or of ``node``, in place of this node's."""
+    runs = {name: get_job_runs(snapshot, job, node) for name, job in snapshot.jobs.items()}
+    return replace(
+        snapshot,
+        history={name: found.history for name, found in runs.items()},
+        last_runs={name: found.last for name, found in runs.items() if found.last is not None},
+    )
+
+
+def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, Json]:
+    """Return the fields that add the other nodes to a job's entry. A single daemon adds only the optional ones."""
+    if coverage.source == "local":
+        return _describe_progress(runs)
+    fields = _describe_state(job, runs)
+    fields["runs_source"] = coverage.source
+    if coverage.note is not None and not runs.history:
+        fields["runs_note"] = coverage.note
+    if runs.nodes:
+        fields["nodes"] = [{"node": node, **_describe_state(job, part)} for node, part in runs.nodes.items()]
+    return fields
+
+
+def find_shown_run(runs: JobRuns) -> RunRecord | None:
+    """Return the row that stands for a job: the latest, unless that would hide a failure on another node."""
+    if runs.nodes and runs.last is not None and runs.last.failing:
+        return runs.last.run
+    return runs.history[-1] if runs.history else None
+
+
+def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
+    last = find_shown_run(runs)
+    return {
+        "last_run": None if last is None else {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node},
+        "failing": job.options.enabled and runs.last is not None and runs.last.failing,
+        "history": describe_history(runs.history),
+        **_describe_progress(runs),
+    }
+
+
+def _describe_progress(runs: JobRuns) -> dict[str, Json]:
+    fields: dict[str, Json] = {}
+    if runs.running:
+        fields["running_on"] = [
+            {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
+            for node, run in runs.running
+        ]
+    if runs.streak and runs.last is not None and (failed := runs.last.judged) is not None:
+        fields["failure_streak"] = {
+            "count": runs.streak,
+            "since": format_time(runs.failing_since),
+            "last_success": format_time(runs.last_success),
+            "run_id": failed.key.run_id,
+            "node": failed.node,
+            "fail_reason": failed.fail_reason,
+        }
+    return fields
+
+
+def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> dict[str, Json]:
+    """Return the body of GET /summary, with the failures and active runs of all nodes or of ``node``."""
+    coverage = get_coverage(snapshot)
+    if coverage.source == "local":
+        return summarize(snapshot, wall)
+    running = sum(1 for job in snapshot.jobs.values() if get_job_runs(snapshot, job, node).running)
+    runs: Json = {"source": coverage.source, "note": coverage.note, "running": running}
+    return {**summarize(widen(snapshot, node), wall), "runs": runs}
+
+
+def describe_members(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the body of GET /members."""
+    coverage = get_coverage(snapshot)
+    members: list[Json] = [
+        {
+            "node": member.name,
+            "self": member.name == snapshot.node_name,
+            "status": member.status,
+            "role": _find_role(snapshot, member),
+            "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
+            "version": member.version,
+            "last_contact": format_time(member.last_contact),
+        }
+        for member in list_members(snapshot)
+    ]
+    return {"source": coverage.source, "note": coverage.note, "members": members}
+
+
+def _find_role(snapshot: HostSnapshot, member: Member) -> str | None:
+    view = snapshot.cluster
+    if view is not None and view.elect_leader and view.leader == member.name:
+        return "leader"
+    if member.status != "up":
+        return None
+    if not snapshot.election_configured or (view is not None and view.distribution == SPREAD):
+        return "member"
+    return "follower" if view is not None and view.quorate else None

@@ -1,0 +1,131 @@
+"""Any of three real daemons answers for the cluster, over a shared store and over the peer exchange."""
+
+import json
+import signal
+import urllib.request
+
+import pytest
+import trustme
+from click.testing import CliRunner
+
+from cronstable.cli.remote.list_status import list_command, status_command
+from cronstable.cli.remote.logs import logs_command
+
+pytestmark = pytest.mark.integration
+
+JOBS = """\
+  - {name: close/ledger, command: 'echo ORA-01653 >&2; exit 3', schedule: '0 0 29 2 *', archiveOutput: ARCHIVE}
+  - {name: disk, command: 'test $NODE != node-b', schedule: '0 0 29 2 *', clusterPolicy: EveryNode}
+  - name: slow
+    command: 'echo begun; while [ ! -e STAMPS ] && kill -0 $PPID; do sleep 0.2; done; echo ended'
+    schedule: '0 0 29 2 *'
+    captureStdout: true
+"""
+LEDGER = "/jobs/close%2Fledger"
+
+
+def request(node, path, data=None):
+    return urllib.request.urlopen(f"http://127.0.0.1:{node.port}{path}", data, timeout=30)
+
+
+def call(node, path, data=None):
+    with request(node, path, data) as response:
+        return json.load(response)
+
+
+def read_events(response):
+    return (json.loads(line[5:]) for line in response if line.startswith(b"data:"))
+
+
+def invoke(command, node, *arguments):
+    result = CliRunner().invoke(command, [*arguments, "--url", f"http://127.0.0.1:{node.port}"], catch_exceptions=False)
+    return result.output
+
+
+@pytest.fixture(params=["store", "peers"])
+def source(request):
+    return request.param
+
+
+@pytest.fixture
+def cluster(source, make_fleet, tmp_path, free_ports):
+    if source == "store":
+        state = f"state: {{path: {tmp_path}/state, topology: shared}}\n"
+        fleet = make_fleet(jobs=JOBS.replace("ARCHIVE", "true") + state)
+    else:
+        ca, ports = trustme.CA(), free_ports(3)
+        ca.cert_pem.write_to_path(tmp_path / "ca")
+        ca.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "pem")
+        tls = f"{{ca: {tmp_path}/ca, cert: {tmp_path}/pem, key: {tmp_path}/pem}}"
+
+        def section(i):
+            peers = json.dumps([{"host": f"127.0.0.1:{port}"} for port in ports if port != ports[i]])
+            return (
+                f"  listen: 127.0.0.1:{ports[i]}\n  tls: {tls}\n  peers: {peers}\n  interval: 1\n  electLeader: true\n"
+            )
+
+        fleet = make_fleet(backend_of=section, jobs=JOBS.replace("ARCHIVE", "false"))
+    for node in fleet.nodes:
+        node.start()
+    return fleet
+
+
+def test_any_node_answers_for_the_cluster(cluster, source, waiting):
+    a, b, c = nodes = cluster.nodes
+    cluster.wait_until_whole(90)
+    waiting(lambda: sum(m["status"] == "up" for n in nodes for m in call(n, "/members")["members"]) == 9, 30, "members")
+    members = call(c, "/members")
+    assert members["source"] == source
+    assert [m["address"] for m in members["members"]] == [f"http://127.0.0.1:{n.port}" for n in nodes]
+
+    # A run in progress on another node causes an event, and its output can be followed.
+    with request(c, "/events?kinds=remote") as response:
+        events = read_events(response)
+        next(events)
+        slow = call(a, "/jobs/slow/start", b"")["run_id"]
+        assert next(events) == {"job": "slow", "node": "node-a"}
+    assert [(run["node"], run["run_id"]) for run in call(c, "/jobs/slow")["running_on"]] == [("node-a", slow)]
+    with request(c, "/jobs/slow/logs") as response:
+        events = read_events(response)
+        assert next(events)["node"] == "node-a"
+        assert next(events).get("line") == "begun"
+        cluster.stamps.touch()
+        assert [event.get("line", event) for event in events] == ["ended", {}]
+
+    # One node's success does not hide another's failure.
+    for count, node in enumerate((b, a), 1):
+        call(node, "/jobs/disk/start", b"")
+        waiting(lambda count=count: len(call(c, "/jobs/disk")["history"]) == count, 30, "the run")
+    disk = call(c, "/jobs/disk")
+    assert (disk["failing"], disk["last_run"]["node"]) == (True, "node-b")
+    assert [part["failing"] for part in disk["nodes"]] == [False, True, False]
+    assert call(c, "/jobs?node=node-a")[1]["last_run"]["outcome"] == "success"
+    assert [run["node"] for run in call(c, "/jobs/disk/runs?node=node-b")["runs"]] == ["node-b"]
+    assert "ok on node-a, failed on node-b, no run yet on node-c" in invoke(list_command, c, "disk")
+    assert "known nodes: node-a, node-b, node-c" in invoke(status_command, c, "--node", "node-x")
+
+    # A failure outlives its node.
+    failed = call(a, f"{LEDGER}/start", b"")["run_id"]
+    waiting(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
+    assert invoke(logs_command, b, "close/ledger") == f"cronstable: run {failed} on node-a\nORA-01653\n"
+    last = call(a, LEDGER)["last_run"]
+    if source == "store":
+        waiting(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
+    a.send(signal.SIGKILL)
+    a.wait(10)
+    assert [call(n, "/jobs")[0]["last_run"] for n in (b, c)] == [last, last]
+    row = invoke(status_command, c, "close/*").splitlines()[-1]
+    assert row.startswith("failed")
+    assert "node-a" in row
+    assert ("ORA-01653" if source == "store" else "not archived") in invoke(logs_command, c, "close/ledger")
+    assert not [n.name for n in nodes if "Traceback" in n.log.read_text()]
+
+
+def test_a_node_says_that_nothing_connects_it_to_the_others(make_fleet):
+    fleet = make_fleet(1, jobs=JOBS.replace("ARCHIVE", "false"))
+    fleet.nodes[0].start()
+    fleet.wait_until_whole(90)
+    for command in (status_command, list_command, logs_command):
+        text = invoke(command, fleet.nodes[0], "slow")
+        assert "nothing connects the nodes" in text
+        assert "no run yet" not in text
