@@ -86,7 +86,7 @@ class PeerFeed:
         """Return the update that a peer asks for, or fetch the one that it announces."""
         if isinstance(request, AskRuns):
             without = frozenset(request.without)
-            return self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda node: node not in without)
+            return self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
         if (peer := self._update_peers().get(request.node)) is not None:
             peer.reader.request()
         return None

@@ -50,8 +50,8 @@ class Replica:
             self._own_name = self.node()
         self.table.set_running(self._own_name, self.live())
 
-    def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str], bool]) -> Update:
-        """Return the next update for the reader at ``cursor``, with the runs of the nodes that it wants."""
+    def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str, str], bool]) -> Update:
+        """Return the next update for the reader at ``cursor``, with the runs of each (job, node) that it wants."""
         sender = self.sender()
         start = cursor if cursor.instance == sender.instance else Cursor()
         changes, more = take_page(self.table.iter_changes(start, is_wanted))

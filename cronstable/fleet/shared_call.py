@@ -30,12 +30,18 @@ class SharedCall:
         self._started = -math.inf
         self._requested = False
         self._active = False
+        self._working = False
         self._finished = anyio.Event()
 
     @property
     def age(self) -> Seconds:
         """The time since the latest call began."""
         return self._clock.now().boot - self._started
+
+    @property
+    def is_slow(self) -> bool:
+        """True if the call in progress has taken so long that answers are out of date."""
+        return self._working and self.age > 2 * MAX_WAIT
 
     def request(self) -> None:
         """Make sure that another call begins."""
@@ -46,7 +52,7 @@ class SharedCall:
 
     async def refresh(self) -> None:
         """Begin a call unless one is recent, and wait briefly for the call in progress."""
-        if not self._active and self.age >= MIN_INTERVAL:
+        if not self._working and self.age >= MIN_INTERVAL:
             self.request()
             await self._wait(MAX_WAIT)
         else:
@@ -63,10 +69,12 @@ class SharedCall:
             if self.age < MIN_INTERVAL:
                 await self._clock.sleep(MIN_INTERVAL - self.age)
             self._requested, self._started = False, self._clock.now().boot
+            self._working = True
             try:
                 await self._work()
             except Exception:  # noqa: BLE001 - data for display must never stop the daemon
                 self._log.exception("cluster: sharing runs with other nodes failed")
+            self._working = False
             self._finished.set()
             self._finished = anyio.Event()
         self._active = False

@@ -83,14 +83,14 @@ class RunSharing(RunObserver):
     # -- this node's runs ---------------------------------------------------------------------------------------------
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        self._announce()
+        self._announce(job.name)
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
-        self._announce()
+        self._announce(job.name)
 
     def on_recorded(self, record: RunRecord) -> None:
         self._replica.add_rows(record.key.job, [record], share=True)
-        self._announce()
+        self._announce(record.key.job)
 
     def on_decided(self, record: DecisionRecord) -> None:
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
@@ -102,9 +102,9 @@ class RunSharing(RunObserver):
         if len(rows) >= ROWS_KEPT:
             self._store.search_streak(job)
 
-    def _announce(self) -> None:
-        if self._uses_store:
-            self._store.writer.request()
+    def _announce(self, job: str) -> None:
+        if self._uses_store or (self._state.configured and self._state.info is None):
+            self._store.announce(job)
         if self._uses_peers:
             self._peers.announce()
 

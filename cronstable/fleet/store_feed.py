@@ -54,26 +54,37 @@ class StoreFeed:
         self._clock = clock
         self._jobs = jobs
         self.reader = share_call(self._read)
-        self.writer = share_call(self._write)
+        self._writer = share_call(self._write)
         self._loader = share_call(self._load_outdated)
-        self.readable = True
+        self._answered = True
         self._written = Cursor()
         self._after = ""
         self._read_at = -math.inf
         self._unseen: float | None = None  # the time of this node's last update, until it has been read back
         self._unconfirmed = False
         self._has_news = False
+        self._ran: set[str] = set()  # The rows of all other jobs came from the store.
         self._outdated: set[str] = set()
         self._searched: set[str] = set()
         self._expected: dict[str, _Expected] = {}
 
+    @property
+    def readable(self) -> bool:
+        """True if the last read succeeded and none is hanging."""
+        return self._answered and not self.reader.is_slow
+
     def tick(self) -> None:
         """Write and read the stream if that is due. Call this every ``BUSY_INTERVAL``."""
         due = IDLE_INTERVAL - BUSY_INTERVAL / 2
-        if self._replica.live() or self._unconfirmed or self.writer.age > due:
-            self.writer.request()
+        if self._replica.live() or self._unconfirmed or self._writer.age > due:
+            self._writer.request()
         if self._has_news or self.reader.age > due:
             self.reader.request()
+
+    def announce(self, job: str) -> None:
+        """Write an update, because a run of ``job`` has started or ended."""
+        self._ran.add(job)
+        self._writer.request()
 
     def expect(self, job: str, scheduled_at: EpochSeconds) -> None:
         """Note an occurrence that another node runs. That node may die before its update, or be too old to send one."""
@@ -89,7 +100,7 @@ class StoreFeed:
 
     def _build_update(self) -> Update:
         interval = BUSY_INTERVAL if self._replica.live() else IDLE_INTERVAL
-        return self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda node: True)
+        return self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda job, _: job in self._ran)
 
     async def _write(self) -> None:
         self._unconfirmed = True
@@ -104,7 +115,7 @@ class StoreFeed:
         began, own = self._clock.now(), self._replica.sender().instance
         unseen = None if self._unconfirmed else self._unseen
         found = await self._state.read_after(STREAM, self._after, KEPT)
-        self.readable = found is not None
+        self._answered = found is not None
         if found is None:
             return
         if self._after and len(found) >= KEPT:

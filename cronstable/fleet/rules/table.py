@@ -93,11 +93,11 @@ class RunTable:
         """Return the (job, node) pairs that changed after ``version``, oldest change first."""
         return [*takewhile(lambda key: self._changed[key] > version, reversed(self._changed))][::-1]
 
-    def iter_changes(self, cursor: Cursor, is_wanted: Callable[[str], bool]) -> Iterator[Change]:
-        """Yield the shared rows that the reader at ``cursor`` lacks, for the nodes that it wants."""
+    def iter_changes(self, cursor: Cursor, is_wanted: Callable[[str, str], bool]) -> Iterator[Change]:
+        """Yield the shared rows that the reader at ``cursor`` lacks, for each (job, node) that it wants."""
         for job, node in self.list_changed(cursor.page):
             part = self._parts.get(job, {}).get(node)
-            if part is None or not is_wanted(node):
+            if part is None or not is_wanted(job, node):
                 continue
             rows = [row for row, version in zip(part.rows, part.versions, strict=True) if version > cursor.complete]
             if rows:

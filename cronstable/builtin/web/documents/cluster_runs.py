@@ -69,7 +69,9 @@ def find_shown_run(runs: JobRuns) -> RunRecord | None:
 def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
     last = find_shown_run(runs)
     return {
-        "last_run": None if last is None else {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node},
+        "last_run": None
+        if last is None
+        else {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node},
         "failing": job.options.enabled and runs.last is not None and runs.last.failing,
         "history": describe_history(runs.history),
         **_describe_progress(runs),

@@ -88,11 +88,12 @@ class QueryEndpoints:
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))
     async def _get_runs(self, request: web.Request) -> web.Response:
-        snapshot, job = self._context.find_job(request)
+        _, job = self._context.find_job(request)
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_RUNS)
-        runs = await self._host.runs(job.name, limit + 1)
+        snapshot, node = await self._context.read_cluster(request)
+        runs = await self._context.list_runs(snapshot, job, node, limit + 1)
         response = await self._context.respond_from_thread(
-            lambda: as_json.describe_runs(job.name, runs[:limit][::-1], snapshot.node_name)
+            lambda: as_json.describe_runs(job.name, runs[-limit:], snapshot.node_name)
         )
         return mark_truncated(response, len(runs) > limit)
 

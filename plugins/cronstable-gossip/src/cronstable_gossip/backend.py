@@ -12,6 +12,7 @@ from cronstable.api import ClusterView, ElectionContext, FleetReport, Host, Json
 from cronstable_gossip import decisions, payload, settings
 from cronstable_gossip.change_log import ChangeLog
 from cronstable_gossip.decision_queries import DecisionQueries
+from cronstable_gossip.exchange import Exchange
 from cronstable_gossip.load import NodeLoad
 from cronstable_gossip.membership import Node, Timing, parse_scheme
 from cronstable_gossip.model import Claim, LocalNode, PollFailure, PollSuccess, Report, StatsSample
@@ -88,6 +89,7 @@ class GossipElection:
         self._transport = make_transport(me.instance_id)
         self._summaries = Summaries(host)
         self._decision_queries = DecisionQueries(host.clock, self._transport, lambda: self._node.peers, me.name)
+        self._exchange = Exchange(self._transport, lambda: self._node.peers, me.name)
         self._log_prefix = log_prefix
         self._change_log = ChangeLog(host.log, log_prefix, decides=log_prefix == "cluster", elects=me.elect_leader)
         count = len(section.peers)
@@ -341,7 +343,9 @@ class GossipElection:
             own = build_own_entry(name, host, wall, jobs, truncated=truncated, stats=self._stats)
             self._node.forget_old_stats(self._now())
             nodes = build_fleet(own, self._node.peers, self._now())
-            report = FleetReport(self._context.backend, nodes, self._timing.interval, self._decision_queries.ask)
+            report = FleetReport(
+                self._context.backend, nodes, self._timing.interval, self._decision_queries.ask, self._exchange
+            )
             self._host.publish(report)
             with anyio.move_on_after(interval):
                 await self._poll_finished.wait()
