@@ -88,6 +88,7 @@ def test_a_documented_answer_has_the_keys_of_a_real_one(port: int, path: str, te
     status, body = get(port, path.replace("{name}", "refresh-cache"))
     assert status == 200
     real, documented = json.loads(body), json.loads(text)
+    real.pop("running_on", None)  # It is present only while the job is running.
     assert keys(real) == keys(documented)
 
 
