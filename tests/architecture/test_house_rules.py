@@ -47,8 +47,9 @@ def test_every_test_can_fail(suite_sources: Sources) -> None:
     empty = [
         f"{path}:{test.lineno} {test.name}"
         for path, tree in suite_sources.items()
+        for helpers in [asserting_helpers(tree)]
         for test in each_test_in(tree)
-        if not can_fail(test, asserting_helpers(tree) - {test.name})
+        if not can_fail(test, helpers - {test.name})
     ]
     assert empty == []
 
