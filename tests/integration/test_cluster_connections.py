@@ -132,9 +132,9 @@ async def test_a_ca_without_a_key_identifier_still_verifies_chain_and_name(clien
             assert await get_status(await official_client.connect(host, configure(name))) == 200
             return
         source = (
-            TlsLoader(TlsFiles(str(tmp_path / "ca.pem")), host)
+            TlsLoader(TlsFiles(str(tmp_path / "ca.pem")), host, "cluster.etcd")
             if client == "etcd"
-            else Access(configure(name), host, "cluster.etcd")
+            else Access(configure(name), host)
         )
         await source.load()
         with socket.create_connection(server.server_address) as plain:
