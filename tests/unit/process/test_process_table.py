@@ -1,0 +1,27 @@
+"""Finds the processes of a dead daemon by their environment."""
+
+import pytest
+
+from cronstable.process.process_table import ProcTable
+
+
+@pytest.mark.parametrize(
+    ("parent", "group", "node", "is_found"),
+    [
+        ("init", 7, "a", True),
+        ("python\0-m\0cronstable", 7, "a", False),
+        ("init", 6, "a", False),
+        ("init", 7, "ab", False),
+    ],
+)
+def test_an_orphan_leads_its_group_and_has_no_daemon(tmp_path, parent, group, node, is_found):
+    files = {
+        "sys/kernel/random/boot_id": "boot",
+        "1/cmdline": parent,
+        "7/stat": f"7 (a) b) S 1 {group} {'0 ' * 16}99",
+        "7/environ": f"CRONSTABLE_NODE={node}\0CRONSTABLE_RUN_ID=run\0",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert ProcTable(str(tmp_path)).find_orphans("a") == ({"run": (7, "boot:99")} if is_found else {})
