@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import io
 import os
 import signal
 import sys
@@ -49,6 +50,9 @@ def _build_parser() -> _Parser:
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
+        # A job's name may have characters that the locale lacks.
+        sys.stdout.reconfigure(errors="backslashreplace")
     try:
         if COMPLETE_VARIABLE in os.environ:
             from cronstable.cli.completion import complete

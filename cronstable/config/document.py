@@ -135,11 +135,17 @@ def _walk(document: Document, node: Json, path: KeyPath = ()) -> Iterator[tuple[
             yield from _walk(document, value, (*path, key))
 
 
+def _has_broken_layout(document: Document) -> bool:
+    """Return True if a space of another kind starts a key, or has turned a whole section into text."""
+    return any(
+        re.match(f"-?[{SPACES}]", str(path[-1])) or (len(path) == 1 and re.search(f"[{SPACES}]", value))
+        for path, value, _ in _walk(document, document.root)
+    )
+
+
 def _repair_layout(document: Document, text: str) -> Document:
     """Parse again with plain spaces if other spaces broke the structure. A sound file is left as it is."""
-    if document.root is not None and not any(
-        re.match(f"-?[{SPACES}]", str(path[-1])) for path, _, _ in _walk(document, document.root)
-    ):
+    if document.root is not None and not _has_broken_layout(document):
         return document
     repaired = re.sub(_LAYOUT, lambda layout: re.sub(f"[{SPACES}]", " ", layout[0]), text)
     if repaired == text:

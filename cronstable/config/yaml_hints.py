@@ -17,6 +17,8 @@ def suggest_fix(line: str) -> str | None:
     """Return a hint for the line on which the parser stopped, or None if it shows no common mistake."""
     if len(line) > _MAX_LINE_LENGTH:
         return None
+    if line.lstrip().startswith("```"):
+        return "remove the ``` lines of the Markdown code block"
     if found := re.search("[\u2018\u201c-\u201e\uff1a]", line):
         return f"YAML gives {name_character(found[0])} no meaning; type the plain character"
     if re.match(r"(?:[-\d*,/]+\s+){4}|@[a-z]+\s", line):

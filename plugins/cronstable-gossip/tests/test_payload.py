@@ -364,3 +364,9 @@ def test_an_invalid_last_run_never_rejects_the_report(last: Any) -> None:
     shown = parsed.summaries["j"]
     assert isinstance(shown, dict)
     assert (shown["last"] is not None) == (last["outcome"] == "success")
+
+
+def test_job_names_of_any_script_reach_a_peer():
+    name = "日次\u3000👩\u200d🔬"
+    assert payload.limit_reboot_names([name, "a\nb"]) == {name}
+    assert list(parse(body(job_summaries={name: FULL.summaries["j"]})).summaries) == [name]

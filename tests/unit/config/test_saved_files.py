@@ -66,6 +66,15 @@ def test_a_lookalike_is_named_without_its_value(load_files, name, text, says):
     assert "hunter2" not in format_findings(result.findings)
 
 
+def test_a_no_break_space_after_the_only_key_of_a_section(load_files):
+    (job,) = load_files(f"defaults:\n  timezone:\xa0Asia/Tokyo\n{JOB}    command: a").config.jobs
+    assert job.options.timezone == "Asia/Tokyo"
+
+
+def test_a_markdown_fence_is_named(load_files):
+    assert "Markdown" in format_findings(load_files("```yaml\njobs: []\n```\n").findings)
+
+
 def test_commands_are_not_changed(load_files):
     files = {"a.yaml": f"{JOB}    command: |\n      a\n      \xa0b\n", "crontab": "@daily tr -d '\r\xa0'\n"}
     assert [job.command for job in load_files(files, path=".").config.jobs] == ["a\n\xa0b\n", "tr -d '\r\xa0'"]

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cronstable.api import Host, PluginError, Seconds
+from cronstable.api import Host, PluginError, Seconds, read_text_file
 from cronstable_k8s import kubeconfig
 from cronstable_k8s.kubeconfig import Material, Target
 from cronstable_k8s.settings import KubernetesSettings
@@ -20,6 +20,8 @@ LANE: Final = "cronstable-k8s"
 FILE_POLL_INTERVAL: Seconds = 20.0
 """Seconds between checks of the files, so that a rotation takes effect well before the old token expires."""
 
+MAX_FILE_BYTES: Final = 64 << 20
+"""Maximum size of a kubeconfig, which may hold the certificates of many clusters."""
 READ_TIMEOUT: Seconds = 5.0
 DISK_TIMEOUT_MESSAGE: Final = f"no answer from the disk within {READ_TIMEOUT:g} s"
 SERVICE_ACCOUNT: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -251,9 +253,8 @@ def read_token(path: str) -> str:
 
 def _read_text(path: str) -> str:
     try:
-        with open(path, encoding="utf-8-sig") as file:
-            return file.read()
-    except (OSError, ValueError) as error:
+        return read_text_file(path, limit=MAX_FILE_BYTES)
+    except OSError as error:
         raise PluginError(f"{path} cannot be read: {_describe(error)}") from None
 
 
