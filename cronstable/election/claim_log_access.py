@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 import anyio
 
 from cronstable.model.clock import Seconds
-from cronstable.model.lease import Appended, Fenced, Grant, HeldTerm, Span, StoreUnavailable, Unknown
+from cronstable.model.lease import Appended, Fenced, Full, Grant, HeldTerm, Span, StoreUnavailable, Unknown
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
 
@@ -76,6 +76,8 @@ class FencedClaimLog:
             if grant is None:
                 return Fenced()
             answer = await self._call("an append", lambda: self._claim_log.append(grant, number, record))
+            if answer is not None and isinstance(answer[0], Full):
+                self._record_error("an append", "it has no room")
             return Unknown() if answer is None else answer[0]
 
     async def read(self, number: int) -> tuple[bytes | None] | None:
@@ -122,9 +124,12 @@ class FencedClaimLog:
                 self._failing_since.pop(action, None)
                 self._errors.pop(action, None)
                 return answer
-        self._errors[action] = (self._host.clock.now().boot + self.ttl, f"claim log: {reason}")
+        self._record_error(action, reason)
         self._log_failure(action, reason)
         return None
+
+    def _record_error(self, action: str, reason: str) -> None:
+        self._errors[action] = (self._host.clock.now().boot + self.ttl, f"claim log: {reason}")
 
     def _log_failure(self, action: str, reason: str) -> None:
         """Warn if a call keeps failing while this node leads. The election itself reports only lease failures."""

@@ -321,8 +321,10 @@ def _format_summary(summary: Row) -> list[Cell]:
         counts = {**counts, "running": runs.get("running")}
     words = ", ".join(f"{counts[key]} {key}" for key in ("running", "failing", "paused", "disabled") if counts.get(key))
     lines = [Cell(f"{summary.get('node_name')}: {counts.get('total', 0)} jobs{f', {words}' if words else ''}", "bold")]
-    if isinstance(cluster, dict) and cluster.get("enabled"):
+    conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
+    if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster))
+    lines += [Cell(sanitize(text), WARNING if reason == "stopping" else BAD) for reason, text in conditions.items()]
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:

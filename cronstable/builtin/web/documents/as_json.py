@@ -34,6 +34,7 @@ from cronstable.api import (
     describe,
     hrw_owner,
 )
+from cronstable.builtin.web.documents.conditions import describe_conditions, describe_stopping
 
 SPREAD = "spread"
 
@@ -293,18 +294,23 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             "error": snapshot.reload.error,
         },
         "cluster": _summarize_cluster(snapshot),
+        **describe_conditions(snapshot),
     }
 
 
 def describe_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
     """Return the body of GET /cluster."""
+    return _describe_view(snapshot) | describe_conditions(snapshot)
+
+
+def _describe_view(snapshot: HostSnapshot) -> dict[str, Json]:
     view = snapshot.cluster
     if not snapshot.cluster_configured:
         return {"enabled": False, "peers": []}
     if view is None:
         return {
             "enabled": True,
-            "error": snapshot.cluster_error or "the cluster backend has not started yet",
+            "error": snapshot.cluster_error or describe_stopping(snapshot) or "the cluster backend has not started yet",
             "peers": [],
         }
     lease = view.lease is not None

@@ -131,7 +131,9 @@ function drawBanners() {
     const { reload } = summary;
     all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be reloaded"), " (", renderTime(reload.at, formatAge(reload.at)), "). The job set of ", renderTime(reload.last_success), " stays active.", h("pre", {}, reload.error ?? "")]]);
   }
-  if (cluster?.error) all.push(["backend", "bad", "failed", ["The cluster backend does not work: ", cluster.error]]);
+  const conditions = cluster?.conditions ?? [];
+  for (const { reason, message } of conditions) all.push([reason, "bad", "warn", message[0].toUpperCase() + message.slice(1)]);
+  if (cluster?.error && !conditions.some(({ reason }) => reason === "stopping")) all.push(["backend", "bad", "failed", ["The cluster backend does not work: ", cluster.error]]);
   if (cluster?.conflict) all.push(["conflict", "bad", "warn", [h("b", {}, "Conflict: "), describeConflict(cluster), ". Leader jobs do not run until it is resolved."]]);
   else if (cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error) all.push(["quorum", "bad", "warn", "No quorum: Leader jobs do not run on this node."]);
   if (!all.length && summary?.runs?.note) all.push(["runs", "warn", "warn", [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`]]);
