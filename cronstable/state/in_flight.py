@@ -59,6 +59,7 @@ class _OpenRecord(Struct, rename="camel"):
     pid: int
     process_start: str
     scheduled_at: int | None = None
+    requested_for: int | None = None
     attempt: int = 0
     node: str | None = None
     claimed: bool = False
@@ -68,7 +69,7 @@ def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
     run = decode_as(_OpenRecord, record)
     if run is None:
         return None
-    key = RunKey(run.run_id, job, run.scheduled_at, run.attempt, run.trigger)
+    key = RunKey(run.run_id, job, run.scheduled_at, run.attempt, run.trigger, run.requested_for)
     daemon = DaemonId(run.proc, run.host, (run.daemon_pid, run.daemon_start))
     return OpenRun(key, run.node, run.started_at, run.claimed, (run.pid, run.process_start), daemon=daemon)
 
@@ -132,6 +133,7 @@ class InFlight(RunObserver):
                     "claimed": listed.claimed,
                     "runId": run.key.run_id,
                     "scheduledAt": run.key.scheduled_at,
+                    "requestedFor": run.key.requested_for,
                     "attempt": run.key.attempt,
                     "trigger": run.key.trigger.value,
                     "startedAt": run.started_at,

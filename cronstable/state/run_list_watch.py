@@ -158,5 +158,6 @@ class RunListWatch(RunObserver):
                 trigger=Trigger.CATCHUP,
                 recheck=lambda: self._gate(job),
                 attempt=run.key.attempt + 1,
+                requested_for=run.key.requested_for,
             )
         return is_first is not None

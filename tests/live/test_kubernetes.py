@@ -15,6 +15,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -155,6 +156,15 @@ def expect_more_starts(fleet: Fleet, by: int) -> Callable[[], object]:
 def expect_elapsed(seconds: float) -> Callable[[], object]:
     at = time.monotonic() + seconds
     return lambda: time.monotonic() > at
+
+
+def test_concurrent_deliveries_start_one_run_per_key(fleet: Fleet) -> None:
+    keys = [key for key in "abcde" for _ in fleet.nodes]
+    urls = [f"http://127.0.0.1:{node.port}/jobs/tick/start" for node in fleet.nodes] * 5
+    with httpx.Client(trust_env=False, timeout=40) as client, ThreadPoolExecutor(6) as pool:
+        answers = list(pool.map(lambda url, key: client.post(url, headers={"Idempotency-Key": key}).json(), urls, keys))
+    assert {answer.get("idempotency_scope") for answer in answers} == {"cluster"}, answers
+    assert len({answer["run_id"] for answer in answers}) == sum(not answer["duplicate"] for answer in answers) == 5
 
 
 def test_each_occurrence_starts_once_across_failovers_and_an_apiserver_outage(

@@ -229,7 +229,7 @@ def describe_key(key: RunKey) -> dict[str, Json]:
     """Return the fields that identify a started run."""
     return {
         "run_id": key.run_id,
-        "scheduled_at": format_time(key.scheduled_at),
+        "scheduled_at": format_time(key.nominal_time),
         "attempt": key.attempt,
         "trigger": key.trigger.value,
     }
