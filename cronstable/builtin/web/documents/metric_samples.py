@@ -7,7 +7,18 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import Histogram, HostSnapshot, Job, JobTally, Lateness, Outcome, PeerStatus, RunRecord
+from cronstable.api import (
+    Histogram,
+    HostSnapshot,
+    Job,
+    JobTally,
+    Lateness,
+    OpCount,
+    Outcome,
+    PeerStatus,
+    Reason,
+    RunRecord,
+)
 from cronstable.builtin.web.documents import metric_families as f
 from cronstable.builtin.web.documents.as_json import SPREAD
 from cronstable.builtin.web.documents.metric_families import Family
@@ -15,7 +26,33 @@ from cronstable.builtin.web.documents.metric_families import Family
 Sample: TypeAlias = tuple[Family, tuple[str, ...], float | Histogram]
 """A metric sample: its family, its label values and its value."""
 
-DROPPED_WRITE_KINDS: Final = ("run-record", "checkpoint", "retry", "reboot-marker", "inflight", "counters", "manifest")
+# Counters are exported at 0 for these label values, because increase() misses the first event of a new series.
+DROPPED_WRITE_KINDS: Final = (
+    "run-record",
+    "checkpoint",
+    "retry",
+    "reboot-marker",
+    "inflight",
+    "counters",
+    "manifest",
+    "pause",
+    "slot",
+    "log",
+)
+_CLAIM_ANSWERS: Final = ("won", "taken", "fenced", "full", "unknown")
+_STATE_OPERATIONS: Final = ("append", "read", "list", "trim", "get", "put", "delete", "put_aside")
+_RUN_REASONS: Final = frozenset(
+    {Reason.NO_ELECTION, Reason.EVERY_NODE, Reason.LEADER, Reason.OWNER, Reason.AVAILABLE}
+    | {Reason.MANUAL, Reason.CATCH_UP, Reason.STARTED_UNCLAIMED}
+)
+_DECISIONS: Final = (
+    *(("run", reason.value, True) for reason in (*_RUN_REASONS, Reason.MANAGER_ABSENT)),
+    *(
+        (verdict, reason.value, final)
+        for reason in set(Reason) - _RUN_REASONS
+        for verdict, final in (("skip", True), ("skip", False), ("defer", False))
+    ),
+)
 
 
 class JobFacts(Struct, frozen=True):
@@ -52,9 +89,7 @@ def collect_job(facts: JobFacts) -> Iterator[Sample]:
     job, name = facts.job, (facts.job.name,)
     counters = facts.counters or JobTally()
     for status in (Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, Outcome.SKIPPED, Outcome.UNKNOWN):
-        count: int = getattr(counters, status.value)
-        if count or status is not Outcome.UNKNOWN:
-            yield f.RUNS, (job.name, status.value), count
+        yield f.RUNS, (job.name, status.value), getattr(counters, status.value)
     yield f.DURATION, name, counters.duration or Histogram.empty(facts.bounds)
     yield f.RETRIES, name, counters.retries
     yield f.PERMANENT, name, counters.permanent_failures
@@ -74,9 +109,10 @@ def collect_job(facts: JobFacts) -> Iterator[Sample]:
     for check in _list_sla_checks(job):
         yield f.LATE, (job.name, check), check in late
         yield f.BREACHES, (job.name, check), counters.breaches.get(check, 0)
-    if counters.peak_rss:
+    if counters.peak_rss or job.options.raw.get("monitorResources", False) is not False:
         yield f.CPU, (job.name, "user"), counters.cpu_user
         yield f.CPU, (job.name, "system"), counters.cpu_system
+    if counters.peak_rss:
         yield f.PEAK_RSS, name, counters.peak_rss
 
 
@@ -117,11 +153,11 @@ def collect_daemon(snapshot: HostSnapshot) -> Iterator[Sample]:
 def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:
     """Yield the samples about decisions, claims, notifications and event loop lag."""
     counters = snapshot.tally
-    for (verdict, reason, final), count in sorted(counters.decisions.items()):
+    for (verdict, reason, final), count in sorted({**dict.fromkeys(_DECISIONS, 0), **counters.decisions}.items()):
         yield f.DECISIONS, (verdict, reason, "true" if final else "false"), count
     yield f.DECISION_DELAY, (), counters.decision_delay
     yield f.CATCH_UPS, (), counters.catch_ups
-    for answer, count in sorted(counters.claims.items()):
+    for answer, count in sorted({**dict.fromkeys(_CLAIM_ANSWERS, 0), **counters.claims}.items()):
         yield f.CLAIMS, (answer,), count
     yield f.CLAIM_DELAY, (), counters.claim_delay
     yield f.LOOP_LAG, (), counters.loop_lag[0]
@@ -148,7 +184,7 @@ def collect_state(snapshot: HostSnapshot) -> Iterator[Sample]:
     if state is None:
         return
     yield f.STATE_INFO, (state.backend, state.info.topology.value if state.info is not None else "unknown"), 1
-    for op, totals in sorted(state.operations.items()):
+    for op, totals in sorted({**dict.fromkeys(_STATE_OPERATIONS, OpCount(0, 0, 0.0)), **state.operations}.items()):
         yield f.STATE_OPS, (op,), totals.count
         yield f.STATE_ERRORS, (op,), totals.errors
         yield f.STATE_SECONDS, (op,), totals.seconds

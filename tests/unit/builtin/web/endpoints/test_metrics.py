@@ -39,6 +39,7 @@ from cronstable.api import (
 from cronstable.builtin.web.documents import metric_families, metric_samples
 from cronstable.builtin.web.server.certificates import Certificates, parse_expiry_times
 from cronstable.builtin.web.settings import Tls
+from cronstable.state.rules.records import WriteKind
 
 pytestmark = pytest.mark.anyio
 
@@ -317,3 +318,23 @@ async def test_certificate_expiry_is_read_from_the_file(host: Any, tmp_path: Pat
 )
 def test_a_malformed_certificate_has_no_expiry(text: str) -> None:
     assert list(parse_expiry_times(text)) == []
+
+
+def test_counters_exist_before_their_first_event(host: Any, make_job: Any) -> None:
+    host.add(make_job("a", raw={"monitorResources": True}))
+    host.set(state=StateStatus("filesystem", None, None))
+    snapshot = host.snapshot()
+    (job,) = metric_samples.collect_job_facts(snapshot)
+    samples = [
+        *metric_samples.collect_job(job),
+        *metric_samples.collect_work(snapshot),
+        *metric_samples.collect_state(snapshot),
+    ]
+    assert {(family, labels) for family, labels, value in samples if value == 0} >= {
+        (metric_families.RUNS, ("a", "unknown")),
+        (metric_families.CPU, ("a", "user")),
+        (metric_families.DECISIONS, ("skip", "no-quorum", "true")),
+        (metric_families.CLAIMS, ("fenced",)),
+        (metric_families.STATE_ERRORS, ("append",)),
+        *((metric_families.STATE_DROPPED, (kind.value,)) for kind in WriteKind),
+    }
