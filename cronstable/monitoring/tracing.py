@@ -31,15 +31,16 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
         return None
     try:
         from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-        from opentelemetry.sdk.resources import SERVICE_NAME, Resource
+        from opentelemetry.sdk.resources import SERVICE_NAME, OTELResourceDetector, Resource
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
     except ImportError as error:
         text = "%s is set, and the extra cronstable[otel] is not installed: runs are not traced (no module %s)"
         log.warning(text, configured, error.name)
         return None
-    name = environ.get("OTEL_SERVICE_NAME", "cronstable")
-    provider = TracerProvider(resource=Resource.create({SERVICE_NAME: name}), shutdown_on_exit=False)
+    # Attributes given to the SDK override its variables, so look for the user's name in those first.
+    name = environ.get("OTEL_SERVICE_NAME") or OTELResourceDetector().detect().attributes.get(SERVICE_NAME)
+    provider = TracerProvider(resource=Resource.create({SERVICE_NAME: name or "cronstable"}), shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return RunSpans(provider, environ)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 from datetime import UTC
+from types import SimpleNamespace
 
 import pytest
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
@@ -99,3 +100,21 @@ def test_an_endpoint_without_the_otel_extra_is_logged(
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
     assert create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}, LOG) is None
     assert "cronstable[otel]" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("name", "attributes", "wanted"),
+    [("", "team=a", "cronstable"), ("", "team=a,service.name=b", "b"), ("c", "team=a,service.name=b", "c")],
+)
+def test_the_user_s_service_name_and_attributes_win(monkeypatch, name, attributes, wanted) -> None:
+    exporter = InMemorySpanExporter()
+    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
+    monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
+    monkeypatch.setenv("OTEL_SERVICE_NAME", name)
+    monkeypatch.setenv("OTEL_RESOURCE_ATTRIBUTES", attributes)
+    tracer = create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused"}, LOG)
+    tracer.begin(JOB, KEY)
+    tracer.end(KEY, None)
+    tracer.close()
+    found = only(exporter).resource.attributes
+    assert (found["service.name"], found["team"]) == (wanted, "a")
