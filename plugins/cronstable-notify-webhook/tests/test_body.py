@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 
 import pytest
@@ -24,7 +25,10 @@ def test_output_cannot_escape_its_json_string(output: str) -> None:
 @given(ANY_TEXT)
 def test_the_default_body_is_valid_json_for_any_output(output: str) -> None:
     text = render_default({"subject": "job failed", "message": output}, as_json=True)
-    assert json.loads(text) == {"text": f"job failed\n\n{output}".rstrip()}
+    ((key, escaped),) = json.loads(text).items()
+    assert key == "text"
+    assert "<" not in escaped
+    assert html.unescape(escaped).replace("\u200b", "") == f"job failed\n\n{output}".rstrip().replace("\u200b", "")
 
 
 @pytest.mark.parametrize(
@@ -75,3 +79,18 @@ def test_syntax_errors_are_found_without_rendering() -> None:
     assert "not valid" in (find_syntax_error("{{ name") or "")
     assert "in line 2" in (find_syntax_error("{\n{% if %}\n}") or "")
     assert "no_such_filter" in (find_syntax_error("{{ name | no_such_filter }}") or "")
+
+
+@pytest.mark.parametrize(
+    ("output", "text"),
+    [
+        ("<!channel>", "&lt;!channel&gt;"),
+        ("<https://a.example|b> &lt;", "&lt;https://a.example|b&gt; &amp;lt;"),
+        ("@all, _@bo_", "@\u200ball, _@\u200bbo_"),
+        ("'ops@example.org'", "'ops@example.org'"),
+    ],
+)
+def test_chat_markup_stays_text_in_the_default_body(output, text):
+    variables = {"subject": "s", "message": output}
+    assert json.loads(render_default(variables, as_json=True)) == {"text": f"s\n\n{text}"}
+    assert render_default(variables, as_json=False) == f"s\n\n{output}"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import html
 import json
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -56,7 +58,16 @@ def find_syntax_error(text: str) -> str | None:
 def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:
     """Return the body to send when there is no template or the template fails."""
     text = f"{variables['subject']}\n\n{variables['message']}".rstrip()
-    return json.dumps({"text": text}) if as_json else text
+    return json.dumps({"text": _escape_chat(text)}) if as_json else text
+
+
+def _escape_chat(text: str) -> str:
+    """Keep job output from mentioning people or forging links in a chat.
+
+    Slack reads ``<...>`` as markup. Mattermost and Discord also react to a bare ``@name``, unless a zero-width space
+    follows the ``@``. Mail addresses stay unchanged.
+    """
+    return re.sub(r"(?<![A-Za-z0-9])@(?=\w)|@(?=(?:everyone|here)\b)", "@\u200b", html.escape(text, quote=False))
 
 
 def _build_environment(*, as_json: bool) -> ImmutableSandboxedEnvironment:
