@@ -30,6 +30,7 @@ from cronstable.builtin.sections import reporter, secret, template, text
 
 if TYPE_CHECKING:
     from email.message import EmailMessage
+    from ssl import SSLContext
 
     from cronstable.builtin.templating import Templates
 
@@ -37,6 +38,12 @@ SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
 SEND_TIMEOUT: Final[Seconds] = 90.0
 _MAX_SUBJECT_LENGTH: Final = 200
+_TERMINAL_CODES: Final = re.compile(
+    r"\x1b\[[0-?]*[ -/]*[@-~]"  # colours and cursor movements
+    r"|\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)"  # titles and links
+    r"|\x1b[ -/]*[0-~]"  # other escape sequences
+    r"|[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]"
+)
 
 SCHEMA = reporter(
     "mail",
@@ -106,7 +113,7 @@ def parse(section: Section) -> MailSettings | None:
         validate_certs=section.get("validate_certs") is not False,
         html=section.get("html") is True,
         username=username if isinstance(username, str) and username else None,
-        password=SecretSource.of(section.get("password")),
+        password=(SecretSource.of(section["password"]) or SecretSource("")) if "password" in section else None,
         templates=texts,
     )
 
@@ -146,6 +153,7 @@ class Mail:
         self._host = host
         self._plain = plain
         self._html = html
+        self._tls = _create_tls_context() if settings.validate_certs and (settings.tls or settings.starttls) else None
 
     async def send(self, message: Message) -> None:
         """Send the message as one mail, unless it reports a success with an empty body."""
@@ -159,6 +167,7 @@ class Mail:
         from email.message import EmailMessage
         from email.policy import SMTP
 
+        variables = {key: _strip_terminal_codes(value) for key, value in variables.items()}
         body = self._render_body(variables)
         if variables["success"] and not body.strip():
             return None
@@ -198,19 +207,22 @@ class Mail:
         import aiosmtplib
 
         settings = self._settings
-        password = await settings.password.reveal(self._host) if settings.password is not None else None
+        password = await settings.password.reveal_optional(self._host) if settings.password is not None else None
+        # An empty password switches the login off.
+        username = None if settings.password is not None and password is None else settings.username
         try:
-            await aiosmtplib.send(
+            refused, _ = await aiosmtplib.send(
                 mail,
                 sender=getaddresses([settings.sender])[0][1],
                 recipients=list(settings.receivers),
                 hostname=settings.server,
                 port=settings.port,
-                username=settings.username,
-                password=password if settings.username is not None else None,
+                username=username,
+                password=password if username is not None else None,
                 use_tls=settings.tls,
                 start_tls=settings.starttls,
                 validate_certs=settings.validate_certs,
+                tls_context=self._tls,
                 timeout=SMTP_TIMEOUT,
                 # Without this, the library does a blocking DNS lookup on the event loop.
                 local_hostname=_get_domain(settings.sender),
@@ -224,6 +236,24 @@ class Mail:
             raise NotDelivered(f"the server answers {error.code} ({kind})", retry=400 <= error.code < 500) from None
         except (aiosmtplib.SMTPException, OSError) as error:
             raise NotDelivered(f"{settings.server}:{settings.port}: {type(error).__name__}", retry=True) from None
+        if refused:
+            names = ", ".join(f"{address} ({answer.code})" for address, answer in refused.items())
+            raise NotDelivered(f"the server refuses {names}; the other recipients got the mail", partial=True)
+
+
+def _create_tls_context() -> SSLContext:
+    """Return a context that verifies the chain and the host name. Blocks while it loads the system's CAs."""
+    import ssl
+
+    context = ssl.create_default_context()
+    # Python 3.13 would refuse a private CA that has no key identifier.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
+def _strip_terminal_codes(value: Json) -> Json:
+    """Remove ANSI escapes and control characters from text. Mail servers may refuse them, and readers show garbage."""
+    return re.sub(r"\r\n?|[\v\f\x85]", "\n", _TERMINAL_CODES.sub("", value)) if isinstance(value, str) else value
 
 
 def _replace_surrogates(text: str) -> str:

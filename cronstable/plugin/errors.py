@@ -27,9 +27,13 @@ class NotDelivered(Exception):
     """``Notifier.send`` could not deliver a message. The reason is logged, so it must contain no secret.
 
     ``retry`` means that another attempt may succeed. ``after`` is the delay that the recipient requested.
+    ``partial`` means that some recipients got the message, so an alert must not be sent again.
     """
 
-    def __init__(self, reason: str, *, retry: bool = False, after: Seconds | None = None) -> None:
+    def __init__(
+        self, reason: str, *, retry: bool = False, after: Seconds | None = None, partial: bool = False
+    ) -> None:
         super().__init__(reason)
         self.retry = retry
         self.after = after
+        self.partial = partial

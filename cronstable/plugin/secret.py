@@ -16,6 +16,10 @@ from cronstable.plugin.text_files import read_text_file
 READ_TIMEOUT: Seconds = 10.0
 
 
+class _Empty(InvalidSettings):
+    """A secret is empty."""
+
+
 @dataclass(frozen=True, slots=True)
 class SecretSource:
     """A secret given as ``value``, ``fromFile`` or ``fromEnvVar``, in that precedence. ``repr`` hides the value."""
@@ -46,6 +50,13 @@ class SecretSource:
         except TimeoutError:
             raise InvalidSettings([Problem(("fromFile",), f"reading it took longer than {READ_TIMEOUT:g} s")]) from None
 
+    async def reveal_optional(self, host: Host) -> str | None:
+        """Return the secret as ``reveal`` does, or None if it is empty. Use it where empty means "off"."""
+        try:
+            return await self.reveal(host)
+        except _Empty:
+            return None
+
     def _read(self, environ: Mapping[str, str] = os.environ) -> str:
         if self.from_file is None:
             name = self.from_env_var or ""
@@ -58,5 +69,5 @@ class SecretSource:
 
     def _require_nonempty(self, text: str, key: str) -> str:
         if not text:
-            raise InvalidSettings([Problem((key,), "the secret is empty")])
+            raise _Empty([Problem((key,), "the secret is empty")])
         return text

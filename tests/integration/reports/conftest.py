@@ -146,6 +146,12 @@ class MailServer:
         self.commands.append("STARTTLS")
         return True
 
+    async def handle_RCPT(self, server, session, envelope, address, options) -> str:
+        if address.startswith("gone@"):
+            return "550 no such user"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:
         assert isinstance(envelope.content, bytes)
         self.mails.append(message_from_bytes(envelope.content, policy=policy.default))

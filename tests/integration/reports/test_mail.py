@@ -164,3 +164,11 @@ def test_output_cannot_write_headers(daemon: StartDaemon, mail_server: StartServ
 def test_an_unreachable_server_is_logged_with_its_address(daemon: StartDaemon) -> None:
     running = daemon(config(1))
     running.wait_for("job loud: onFailure: mail: localhost:1: SMTPConnect")
+
+
+def test_a_refused_recipient_is_logged_and_the_others_get_one_mail(daemon, mail_server) -> None:
+    server = mail_server()
+    running = daemon(config(server.port, to="gone@example.org, ops@example.org"))
+    running.wait_for("mail could not be told: the server refuses gone@example.org (550)")
+    assert running.stop() == 0
+    assert server.receivers == [["ops@example.org"]]

@@ -173,3 +173,12 @@ async def test_a_hanging_server_times_out(
         over.set()
         server.close()
         await server.wait_closed()
+
+
+@pytest.mark.parametrize(
+    "output", ["\x1b[1;31mred\x1b(B\x1b[m\tü", "r\0e\x07d\x7f\tü\x1b", "\x1b]8;;http://h\x1b\\red\x1b]8;;\x07\tü"]
+)
+def test_terminal_codes_are_removed(fake_host, make_report, output) -> None:
+    mail = composed(fake_host, make_report(stderr=output), subject="{{ stderr }}")
+    assert mail["Subject"] == "red ü"
+    assert text_of(mail).splitlines()[-1] == "red\tü"
