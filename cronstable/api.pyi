@@ -33,6 +33,7 @@ from cronstable.model.events import RunStarted as RunStarted
 from cronstable.model.finding import KeyPath as KeyPath
 from cronstable.model.finding import Problem as Problem
 from cronstable.model.finding import Severity as Severity
+from cronstable.model.hooks import Alert as Alert
 from cronstable.model.hooks import JobEvent as JobEvent
 from cronstable.model.hooks import Lateness as Lateness
 from cronstable.model.job import ClusterPolicy as ClusterPolicy

@@ -30,7 +30,7 @@ UPTIMES = (0.9, 0.99, 0.999)
 HOURS_PER_YEAR = 8760
 FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
-REPORT = re.compile(r"^(jobs\[\]\.on[A-Za-z]+|notify)\.report")
+REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
 
 
 class Row(NamedTuple):

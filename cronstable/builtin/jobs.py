@@ -20,6 +20,12 @@ def _flag(description: str, default: bool) -> JsonSchema:
     return {"type": "boolean", "description": description, "default": default}
 
 
+def _check_in(description: str) -> JsonSchema:
+    return _define(
+        ["boolean", "string"], f"{description} Text is a template of the address.", "?run={{ run_id }}", default=True
+    )
+
+
 def _choice(description: str, *values: str) -> JsonSchema:
     """Return the schema of an enumeration whose first value is the default."""
     return {"type": "string", "enum": list(values), "default": values[0], "description": description}
@@ -147,6 +153,12 @@ _MONITORING: Final[JsonSchema] = {
         maxRuntimeSeconds=_number("Maximum time that a run should take.", 3600, exclusiveMinimum=0),
         minRuntimeSeconds=_number("Minimum time that a successful run should take.", 60, exclusiveMinimum=0),
     ),
+    "alert": _mapping(
+        "Send one message when the job starts failing, then reminders, and one when it recovers.",
+        {"repeatAfter": 86400},
+        enabled=_flag("If false, the job sends no alerts.", True),
+        repeatAfter=_number("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
+    ),
     "statsd": _mapping(
         "Send the metrics of each run to a statsd server over UDP.",
         {"prefix": "cron.backup", "host": "127.0.0.1", "port": 8125},
@@ -158,11 +170,11 @@ _MONITORING: Final[JsonSchema] = {
     "monitor": _mapping(
         "Check in with a monitoring service such as healthchecks. Only the node that runs the job checks in.",
         {"url": {"fromEnvVar": "BACKUP_CHECK_URL"}},
-        required=["url"],
         url=secret("The URL to call after a success. Other check-ins append /start, /fail or /log"),
-        start=_flag("Check in when a run starts.", True),
-        success=_flag("Check in when a run succeeds.", True),
-        fail=_flag("Check in when a run fails, with the reason and the end of the output.", True),
+        start=_check_in("Check in when a run starts."),
+        success=_check_in("Check in when a run succeeds."),
+        fail=_check_in("Check in when a run fails, with the reason and the end of the output."),
+        method=_choice("The HTTP method. GET sends no body.", "POST", "GET"),
         log=_flag("Send the end of the output of every run.", False),
     ),
     "monitorResources": {

@@ -181,9 +181,10 @@ class Sentry:
             if variables[key] is not None
         }
         extra |= {key: render(f"extra.{key}", "") for key in settings.extra}
+        level = "info" if variables["alert"] == "recovered" else settings.level
         return {
             "message": render("body", plain),
-            "level": settings.level,  # type: ignore[typeddict-item]  # the schema has checked it
+            "level": level,  # type: ignore[typeddict-item]  # the schema has checked it
             "logger": "cronstable",
             "server_name": str(variables["host"]),
             "fingerprint": self._build_fingerprint(variables, render),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -27,6 +28,10 @@ _TERMINATION_TIME: Final[Seconds] = 10.0
 """Seconds that it can take to terminate a command after its timeout."""
 _LOGGED_OUTPUT_LENGTH: Final = 300
 """Number of characters of a failed command's output that are logged."""
+_YACRON_VARIABLES: Final = re.compile(
+    r"FAILED|FAIL_REASON|JOB_(NAME|COMMAND|SCHEDULE)|RETCODE|STD(OUT|ERR)(_TRUNCATED)?"
+)
+"""The variables that are also set with yacron's prefix."""
 
 SCHEMA = reporter(
     "shell",
@@ -95,7 +100,7 @@ class Shell:
 
     async def send(self, message: Message) -> None:
         """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
-        env = build_environment(template_variables(message))
+        env = add_yacron_names(build_environment(template_variables(message)))
         try:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)
         except OSError as error:
@@ -129,6 +134,9 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         "SLA_THRESHOLD_SECONDS": variables["threshold_seconds"],
         "SLA_OBSERVED_SECONDS": variables["observed_seconds"],
         "LAST_SUCCESS_AT": variables["last_success_at"],
+        "ALERT": variables["alert"],
+        "STREAK": variables["streak"],
+        "FAILING_SINCE": variables["failing_since"],
     }
     for stream in ("stdout", "stderr"):
         kept = str(variables[stream] or "")
@@ -136,6 +144,12 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         values[f"{stream.upper()}_TRUNCATED"] = "1" if variables[f"{stream}_truncated"] else "0"
     # No environment can hold a NUL.
     return {f"CRONSTABLE_{key}": _format_value(value).replace("\0", "\ufffd") for key, value in values.items()}
+
+
+def add_yacron_names(env: Mapping[str, str]) -> dict[str, str]:
+    """Return ``env`` plus the ``YACRON_*`` variables, which commands written for yacron read."""
+    values = {name.removeprefix("CRONSTABLE_"): value for name, value in env.items()}
+    return {**env, **{f"YACRON_{key}": value for key, value in values.items() if _YACRON_VARIABLES.fullmatch(key)}}
 
 
 def _format_value(value: Json) -> str:

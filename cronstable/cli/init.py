@@ -17,6 +17,14 @@ _STARTER: Final = """\
 defaults:
   # timezone: Europe/Berlin
   captureStderr: true
+  # One message when a job starts failing, a daily reminder, and one message when it recovers.
+  alert:
+    repeatAfter: 86400
+    report:
+      mail:
+        to: ""                  # your address; no mail is sent while it is empty
+        from: cronstable@localhost
+        smtpHost: localhost
 
 jobs:
   - name: hello
@@ -40,6 +48,14 @@ jobs:
 #   backend: filesystem
 #   filesystem:
 #     path: /mnt/shared/cronstable
+
+# Keeps history and alerts across restarts and changes of leader (needs the same plugin):
+# state:
+#   path: /mnt/shared/cronstable
+
+# Pings a service such as healthchecks every minute, so that a dead daemon is noticed:
+# heartbeat:
+#   url: {fromEnvVar: HEARTBEAT_URL}
 
 # The HTTP API and dashboard:
 # web:

@@ -28,7 +28,7 @@ from cronstable.config.model import (
     excuse_disabled,
     prefix_paths,
 )
-from cronstable.config.report_sections import check_reporters
+from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.messages import UNKNOWN_KEY
@@ -126,6 +126,11 @@ class _Loader(Struct):
             if jobs:
                 message = f"`{key}` has no effect without a `state` section; it is set for {_format_names(jobs)}"
                 self._report_at_job(jobs[0], message, f"add `state`, or remove `{key}`", Severity.ADVISORY)
+        if self.cluster is not None and self.cluster.elect_leader:
+            job = next((job for job in self.job_set.jobs if "alert" in job.options.raw), None)
+            if job is not None:
+                message = "without a `state` section, a new leader repeats an `alert` and can miss its recovery"
+                self._report_at_job(job, message, "add `state` with a store that the nodes share", Severity.ADVISORY)
 
     def _report_at_job(self, job: Job, message: str, hint: str, severity: Severity) -> None:
         file, _, line = job.source.rpartition(":")
@@ -268,7 +273,7 @@ class _Loader(Struct):
                 self._report(source, backends.check_election_mode(value, selection.backend))
             if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.invalid_paths):
                 continue
-            problems = check_secrets(value, self.validator.rule.props[key], (key,), self.environ, self.reader.watched)
+            problems = self._check_section(key, value)
             self._report(source, problems)
             if selection is not None:
                 usable = {k: value.get(k, v) for k, v in selection.usable.items()}
@@ -278,9 +283,16 @@ class _Loader(Struct):
                     self._load_state(source, usable, selection.backend)
             elif all(problem.severity is Severity.ADVISORY for problem in problems):
                 section = self.sections[key] = fill_defaults(schemas[key], value)
-                if key == "notify":
-                    self._report(source, check_reporters(section.get("report"), (key, "report"), self.plugins))
                 self._load_service(source, key, section)
+
+    def _check_section(self, key: str, section: dict[str, Json]) -> list[Problem]:
+        """Check the secrets and reporters of a top-level section."""
+        rule, watched = self.validator.rule.props[key], self.reader.watched
+        if key == "notify":
+            return list(check_reporters(section, rule, key, self.plugins, self.environ, watched))
+        if key == "heartbeat":
+            return check_destination(section, rule, (key,), self.environ, watched)[1]
+        return check_secrets(section, rule, (key,), self.environ, watched)
 
     def _load_cluster(self, source: Source, section: dict[str, Json], backend: ElectionBackend) -> None:
         schema = self.validator.schema["properties"]["cluster"]

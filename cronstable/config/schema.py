@@ -24,6 +24,7 @@ REPORT_PATHS: Final = (
     "jobs[].onPermanentFailure.report",
     "jobs[].onSuccess.report",
     "jobs[].onLate.report",
+    "jobs[].alert.report",
     "notify.report",
 )
 """The key paths under which reporter sections are allowed."""

@@ -22,12 +22,14 @@ from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job
 from cronstable.model.open_run import DaemonId
 from cronstable.model.runs import RunRecord
+from cronstable.monitoring.alerts import Alerts
 from cronstable.monitoring.check_ins import CheckIns
 from cronstable.monitoring.lateness import LatenessWatch
 from cronstable.monitoring.metrics import MetricsCollector
 from cronstable.monitoring.reports import Reports
 from cronstable.monitoring.resources import ResourceMonitor
 from cronstable.monitoring.statsd import Statsd
+from cronstable.plugin.contract.notifier import Report
 from cronstable.retry.persistence import SavedRetries
 from cronstable.retry.record_log import RetryLog
 from cronstable.retry.retries import Retries
@@ -127,6 +129,10 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     guard = LeaseGuard(clock=clock, gate=scheduler, cluster=cluster, launcher=launcher, log=log)
 
     # Monitoring.
+    def on_report(report: Report) -> None:
+        metrics.record_report(report)
+        alerts.record_report(report)
+
     reports: Reports = Reports(
         tasks=tasks,
         notifiers=deps.plugins.notifiers,
@@ -136,8 +142,9 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         log=log,
         hostname=hostname,
         stopping=lambda: launcher.stopping,
-        on_report=metrics.record_report,
+        on_report=on_report,
     )
+    alerts: Alerts = Alerts(tasks=tasks, host=host, state=state, scheduler=scheduler, reports=reports, node=node)
     lateness = LatenessWatch(
         clock=clock, scheduler=scheduler, cluster=cluster, launcher=launcher, log=log, reports=reports
     )
@@ -304,11 +311,33 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
                 sharing,
             )
         ],
-        scheduling_loops=[claims.run, reboot.run, retries.run, scan.run, lateness.run, missed.run, list_watch.run],
+        scheduling_loops=[
+            claims.run,
+            reboot.run,
+            retries.run,
+            scan.run,
+            lateness.run,
+            alerts.run,
+            missed.run,
+            list_watch.run,
+        ],
         restore_steps=[pauses.wait_restored, history.wait_restored, list_watch.restore, in_flight.wait_restored],
+        # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
         flush_steps=[
             part.finish
-            for part in (statsd, check_ins, reports, background, archive, run_lists, counters, sharing, state)
+            for part in (
+                statsd,
+                check_ins,
+                alerts,
+                reports,
+                alerts,
+                background,
+                archive,
+                run_lists,
+                counters,
+                sharing,
+                state,
+            )
         ],
         on_leadership_change=[claims.wake, guard.wake, reboot.wake, scan.wake, list_watch.wake],
     )

@@ -51,7 +51,7 @@ _FAILS_WHEN: Final[Mapping[str, str]] = MappingProxyType(
         "always": "always",
     }
 )
-_HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate")
+_HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 _DEFAULTS: Final = JobOptions()
 _FREE_TEXT: Final = re.compile(r"(body|payload|templates?)$|^extra$", re.IGNORECASE)
 """Matches keys that hold message bodies. These often contain API keys or interpolated variables."""

@@ -1,4 +1,4 @@
-"""Job hooks: which ones fire when a run ends, and the data of an ``onLate`` report."""
+"""Job hooks: which ones fire when a run ends, and the data of ``onLate`` reports and alerts."""
 
 from __future__ import annotations
 
@@ -24,6 +24,20 @@ class Lateness:
     observed: Seconds
     last_success_at: float | None = None
     since: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Alert:
+    """The news that a job has started failing, is still failing, or has recovered.
+
+    ``streak``: the number of failed runs in a row. ``since``: wall time of the first of them.
+    ``last_success_at``: wall time of the last success before them, if one is known.
+    """
+
+    kind: Literal["failing", "reminder", "recovered"]
+    streak: int
+    since: float
+    last_success_at: float | None = None
 
 
 def select_hooks(outcome: Outcome, *, will_retry: bool, stopping: bool = False) -> tuple[JobEvent, ...]:

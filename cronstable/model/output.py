@@ -42,6 +42,11 @@ def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | N
     return f"[... {len(data) - limit} bytes cut ...]\n{kept}", True
 
 
+def shorten_output(record: RunRecord) -> RunRecord:
+    """Return the record with only the end of each stream."""
+    return replace(record, stdout=truncate_output(record.stdout)[0], stderr=truncate_output(record.stderr)[0])
+
+
 def fit_into_queue(record: RunRecord, waiting: Iterable[RunRecord]) -> RunRecord:
     """Return the record, with only the end of its output if the ``waiting`` records have used up the queue's budget."""
     if measure_output(record) <= OUTPUT_TAIL:
@@ -50,5 +55,5 @@ def fit_into_queue(record: RunRecord, waiting: Iterable[RunRecord]) -> RunRecord
     for other in waiting:
         used += measure_output(other)
         if used >= BYTES_PER_QUEUE:
-            return replace(record, stdout=truncate_output(record.stdout)[0], stderr=truncate_output(record.stderr)[0])
+            return shorten_output(record)
     return record

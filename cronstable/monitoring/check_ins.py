@@ -3,46 +3,23 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
 from urllib.parse import urlsplit, urlunsplit
 
 from anyio.abc import TaskGroup
-from msgspec import Struct
 
+from cronstable.config.check_ins import Monitor, RunVariables, join_url, parse_monitor, render_template
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job, Json
-from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.model.job import Job
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.secret import SecretSource
 from cronstable.runs.observer import RunObserver
 from cronstable.system.delivery_queue import DeliveryQueue, Refusal
 
 TIMEOUT: Seconds = 5.0
 SECRET_READ_TIMEOUT: Seconds = 10.0
 MAX_BODY_BYTES = 10_000
-"""The most bytes of output sent with a check-in."""
-
-
-class Monitor(Struct, frozen=True):
-    """A job's check-in URL and the signals to send to it."""
-
-    url: SecretSource
-    start: bool = True
-    success: bool = True
-    fail: bool = True
-    log: bool = False
-
-
-def parse_monitor(keys: Mapping[str, Json]) -> Monitor | None:
-    """Parse the ``monitor`` key of a job's raw options. Return None if it has no URL."""
-    section = keys.get("monitor")
-    if not isinstance(section, dict):
-        return None
-    url = SecretSource.of(section.get("url"))
-    if url is None:
-        return None
-    wanted = {key: section.get(key, key != "log") is True for key in ("start", "success", "fail", "log")}
-    return Monitor(url, **wanted)
+"""The most bytes sent with a check-in."""
+MAX_REASON_LENGTH = 500
 
 
 def make_run_uuid(run_id: str) -> str:
@@ -60,9 +37,29 @@ def build_url(url: str, signal: str, run_id: str) -> str:
 
 
 def build_body(record: RunRecord) -> bytes:
-    """Return the last bytes of a run's failure reason and captured output."""
-    texts = [text for text in (record.fail_reason, record.stdout, record.stderr) if text]
-    return "\n".join(texts).encode("utf-8", "replace")[-MAX_BODY_BYTES:]
+    """Return a run's failure reason, followed by as much of the end of its output as fits."""
+    reason = (record.fail_reason or "")[:MAX_REASON_LENGTH].encode("utf-8", "replace")
+    room = MAX_BODY_BYTES - (len(reason) + 1 if reason else 0)
+    output = "\n".join(text[-room:] for text in (record.stdout, record.stderr) if text)
+    # Cutting may split a character, and a service may refuse invalid UTF-8.
+    tail = output.encode("utf-8", "replace")[-room:].decode("utf-8", "ignore").encode()
+    return b"\n".join(filter(None, (reason, tail)))
+
+
+def describe_run(key: RunKey, record: RunRecord | None) -> RunVariables:
+    """Return the template variables of a run. ``record`` is None at its start."""
+    identity = (key.job, key.run_id, make_run_uuid(key.run_id), key.attempt)
+    if record is None:
+        return RunVariables(*identity)
+    # A run can fail with the exit code 0 or without one, but services read 0 as success and refuse codes below it.
+    failure_status = record.exit_code if record.exit_code in range(1, 256) else 1
+    return RunVariables(
+        *identity,
+        exit_code=record.exit_code,
+        exit_status=0 if record.outcome is Outcome.SUCCESS else failure_status,
+        duration=None if record.duration is None else round(record.duration, 3),
+        fail_reason=(record.fail_reason or "")[:MAX_REASON_LENGTH],
+    )
 
 
 class CheckIns(RunObserver):
@@ -78,28 +75,40 @@ class CheckIns(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         monitor = parse_monitor(job.options.raw)
-        if monitor is not None and monitor.start:
-            self._submit(job.name, monitor, "start", run.key.run_id, b"")
+        if monitor is not None:
+            self._submit(monitor, "start", describe_run(run.key, None), b"")
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         monitor = parse_monitor(job.options.raw)
-        if monitor is None or record.outcome not in (Outcome.SUCCESS, Outcome.FAILURE):
+        if monitor is None or record.outcome in (Outcome.CANCELLED, Outcome.SKIPPED):
             return
-        run_id = record.key.run_id
-        if monitor.log:
-            self._submit(job.name, monitor, "log", run_id, build_body(record))
-        if record.outcome is Outcome.SUCCESS and monitor.success:
-            self._submit(job.name, monitor, "", run_id, b"")
-        if record.outcome is Outcome.FAILURE and monitor.fail:
-            self._submit(job.name, monitor, "fail", run_id, build_body(record))
+        run, body = describe_run(record.key, record), build_body(record)
+        self._submit(monitor, "log", run, body)
+        if record.outcome is Outcome.SUCCESS:
+            self._submit(monitor, "success", run, b"")
+        else:
+            self._submit(monitor, "fail", run, body)
 
-    def _submit(self, name: str, monitor: Monitor, signal: str, run_id: str, body: bytes) -> None:
+    def _submit(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
         async def send() -> None:
-            url = build_url(await monitor.url.reveal(self._host), signal, run_id)
+            url = await self._find_url(monitor, signal, run)
+            if not url:
+                return
+            headers = {"content-type": "text/plain; charset=utf-8"}
+            content = body if monitor.method == "POST" else b""
             answer = await self._host.http.request(
-                "POST", url, headers={"content-type": "text/plain; charset=utf-8"}, content=body, timeout=TIMEOUT
+                monitor.method, url, headers=headers, content=content, timeout=TIMEOUT
             )
             if answer.status >= 300:
                 raise Refusal(f"HTTP {answer.status}")
 
-        self._queue.submit(name, send)
+        if monitor.signals[signal]:
+            self._queue.submit(run.name, send)
+
+    async def _find_url(self, monitor: Monitor, signal: str, run: RunVariables) -> str | None:
+        """Return the address of a check-in, or None if it needs ``url`` and that is empty."""
+        base = await monitor.url.reveal_optional(self._host) if monitor.url is not None else None
+        template = monitor.signals[signal]
+        if isinstance(template, str):
+            return join_url(base, render_template(template, run))
+        return base and build_url(base, "" if signal == "success" else signal, run.run_id)

@@ -10,14 +10,16 @@ import json
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from types import MappingProxyType
 
 import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
-from cronstable.config.report_sections import parse_notifier_settings
+from cronstable.config.report_sections import ADDRESS_KEYS, parse_notifier_settings
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.hooks import select_hooks
@@ -29,6 +31,7 @@ from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Me
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
+from cronstable.plugin.secret import SecretSource
 from cronstable.system.event_bus import EventBus
 
 QUEUE_LIMIT: int = 1000
@@ -63,14 +66,16 @@ class _QueuedMessage(Struct, eq=False):
 
     message: Message
     chain: Chain
+    on_delivered: Callable[[], None]
 
 
 class _Target(Struct, eq=False):
-    """One reporter section and its queue."""
+    """One reporter section and its queue. ``settings`` is the error if the section cannot be parsed."""
 
     key: tuple[str, str]
     provided: Provided[NotifierBackend]
     settings: object
+    address: SecretSource | None
     queue: deque[_QueuedMessage] = field(default_factory=deque)
     wake: anyio.Event = field(default_factory=anyio.Event)
 
@@ -143,14 +148,18 @@ class Reports:
         self._on_report(report)
         hook = report.job.options.raw.get(report.event)
         if isinstance(hook, Mapping):
-            self._submit(report, hook.get("report"), report.job.name, f"job {report.job.name}: {report.event}")
+            self._submit(report, hook.get("report"), report.job.name)
+
+    def send_alert(self, report: Report, sections: Json, on_delivered: Callable[[str], None]) -> None:
+        """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
+        self._submit(replace(report, host=self._hostname), sections, report.job.name, on_delivered)
 
     def announce(self, message: LeaderChange | QuorumLoss) -> None:
         """Queue a cluster event for the reporters in the ``notify`` section, if it selects the event."""
         event = "leader_change" if isinstance(message, LeaderChange) else "quorum_loss"
         events = self._notify.get("events")
         if not isinstance(events, list) or event in events:
-            self._submit(message, self._notify.get("report"), "", f"notify: {event}")
+            self._submit(message, self._notify.get("report"), "")
 
     async def run(self) -> None:
         """Announce each change of leadership and each loss of quorum, until cancelled."""
@@ -183,17 +192,21 @@ class Reports:
 
     # -- queues -------------------------------------------------------------------------------------------------------
 
-    def _submit(self, message: Message, sections: Json, subject: str, label: str) -> None:
+    def _submit(
+        self, message: Message, sections: Json, subject: str, on_delivered: Callable[[str], None] = lambda name: None
+    ) -> None:
         if not isinstance(sections, Mapping):
             return
         for name, section in sections.items():
             if isinstance(section, Mapping) and name in self._notifiers:
-                target = self._open_target(name, section, label)
+                target = self._open_target(name, section)
                 if target is not None:
-                    self._enqueue(target, _QueuedMessage(message, (subject, name)))
+                    self._enqueue(target, _QueuedMessage(message, (subject, name), partial(on_delivered, name)))
+                else:
+                    on_delivered(name)
 
-    def _open_target(self, name: str, section: Mapping[str, Json], label: str) -> _Target | None:
-        """Return the target of a section, and start it if needed. Return None if the reporter is off or invalid."""
+    def _open_target(self, name: str, section: Mapping[str, Json]) -> _Target | None:
+        """Return the target of a section, and start it if needed. Return None if the reporter is off."""
         key = (name, json.dumps(section, sort_keys=True, default=str))
         known = self._targets.get(key)
         if known is not None:
@@ -203,13 +216,14 @@ class Reports:
             try:
                 self._settings[key] = parse_notifier_settings(provided.descriptor, section)
             except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
-                self._get_counts(name).failed += 1
-                self._log.error("%s: %s could not be told: %s", label, name, _describe_error(error))
-                return None
+                # The error is logged at delivery, unless the address turns out to be empty.
+                self._settings[key] = error
         settings = self._settings[key]
         if settings is None:
             return None
-        target = self._targets[key] = _Target(key, provided, settings)
+        secrets = (section[word] for word in ADDRESS_KEYS if isinstance(section.get(word), Mapping))
+        address = next((SecretSource.of(secret) for secret in secrets), None)
+        target = self._targets[key] = _Target(key, provided, settings, address)
         self._tasks.start_soon(self._work, target)
         return target
 
@@ -261,17 +275,29 @@ class Reports:
                     continue
                 target.queue.remove(entry)
                 try:
+                    if await self._is_off(target):
+                        entry.on_delivered()
+                        continue
                     notifier = notifier or await self._create_notifier(target, entry.message)
                     if notifier is not None:
-                        await self._deliver(target, notifier, entry.message)
+                        await self._deliver(target, notifier, entry)
                 finally:
                     self._mark_done(entry)
         finally:
             del self._targets[target.key]
             self._idle.set()
 
+    async def _is_off(self, target: _Target) -> bool:
+        """Return True if the target's address is empty. The notifier reports an address that cannot be read."""
+        with suppress(InvalidSettings):
+            return target.address is not None and await target.address.reveal_optional(self._host) is None
+        return False
+
     async def _create_notifier(self, target: _Target, message: Message) -> Notifier | None:
         """Create the target's notifier in a thread, because its imports could block the event loop."""
+        if isinstance(target.settings, Exception):
+            self._record_failure(target, message, _describe_error(target.settings))
+            return None
         try:
             return await self._host.threads.run(
                 lambda: self._make(target.provided, target.settings, self._host), timeout=CREATE_TIMEOUT, lane="notify"
@@ -280,14 +306,15 @@ class Reports:
             self._record_failure(target, message, _describe_error(error))
             return None
 
-    async def _deliver(self, target: _Target, notifier: Notifier, message: Message) -> None:
+    async def _deliver(self, target: _Target, notifier: Notifier, entry: _QueuedMessage) -> None:
+        message = entry.message
         try:
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
             self._record_failure(target, message, _describe_error(error))
             return
         for attempt in range(1, ATTEMPTS + 1):
-            reason, pause = await self._send_once(notifier, message, deadline, attempt)
+            reason, pause = await self._send_once(notifier, entry, deadline, attempt)
             if reason is None:
                 self._get_counts(target.name).sent += 1
                 return
@@ -298,15 +325,18 @@ class Reports:
             await self._clock.sleep(pause)
 
     async def _send_once(
-        self, notifier: Notifier, message: Message, deadline: Seconds, attempt: int
+        self, notifier: Notifier, entry: _QueuedMessage, deadline: Seconds, attempt: int
     ) -> tuple[str | None, Seconds | None]:
         """Send once. Return the error (None on success) and the delay before a retry (None for no retry)."""
         backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:
             try:
-                await notifier.send(message)
+                await notifier.send(entry.message)
+                entry.on_delivered()
                 return None, None
             except NotDelivered as error:
+                if error.partial:
+                    entry.on_delivered()
                 delay = backoff if error.after is None else min(max(error.after, backoff), MAX_RETRY_DELAY)
                 return _describe_error(error), delay if error.retry else None
             except OSError as error:
@@ -326,7 +356,7 @@ def _describe_message(message: Message) -> str:
     """Return the subject of a message for a log line."""
     match message:
         case Report():
-            return f"job {message.job.name}: {message.event}"
+            return f"job {message.job.name}: {'alert' if message.alert else message.event}"
         case LeaderChange():
             return "notify: leader_change"
         case QuorumLoss():

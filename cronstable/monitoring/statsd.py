@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from anyio.abc import TaskGroup
 from msgspec import Struct
 
+from cronstable.config.report_sections import STATSD_SEPARATORS
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunRecord
@@ -34,7 +35,7 @@ def parse_target(keys: Mapping[str, Json]) -> Target | None:
         return None
     prefix, host, port = statsd.get("prefix"), statsd.get("host"), statsd.get("port")
     if isinstance(prefix, str) and isinstance(host, str) and isinstance(port, int):
-        return Target(prefix, host, port)
+        return Target(STATSD_SEPARATORS.sub("_", prefix), host, port)
     return None
 
 

@@ -10,6 +10,7 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable.builtin.mail",
     "cronstable.builtin.shell",
     "cronstable.builtin.sentry",
+    "cronstable.builtin.heartbeat",
     "cronstable.builtin.web",
 )
 """Module names in loading order. A built-in plugin wins any name conflict with a third-party plugin."""

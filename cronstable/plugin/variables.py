@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
@@ -87,6 +87,9 @@ _RUN_VARIABLES: Final = (
     "threshold_seconds",
     "observed_seconds",
     "last_success_at",
+    "alert",
+    "streak",
+    "failing_since",
 )
 
 
@@ -134,6 +137,13 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
             "observed_seconds": facts.observed,
             "last_success_at": _format_time(facts.last_success_at),
         }
+    if report.alert is not None:
+        variables |= {
+            "alert": report.alert.kind,
+            "streak": report.alert.streak,
+            "failing_since": _format_time(report.alert.since),
+            "last_success_at": _format_time(report.alert.last_success_at),
+        }
     variables["subject"] = _format_subject(report)
     variables["message"] = _format_message(report, str(variables["fail_reason"] or ""), stdout, stderr)
     return variables
@@ -141,6 +151,9 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
 
 def _format_subject(report: Report) -> str:
     name = report.job.name
+    if report.alert is not None:
+        news = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
+        return f"Cron job '{name}' {news[report.alert.kind]}"
     match report.event:
         case "onSuccess":
             return f"Cron job '{name}' succeeded"
@@ -155,13 +168,19 @@ def _format_subject(report: Report) -> str:
 def _format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
     """Return the report as text. A success without output gives an empty string, which suppresses the mail."""
     streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stdout", stdout), ("stderr", stderr)) if text]
-    if report.event == "onSuccess" and not streams:
+    if report.event == "onSuccess" and not streams and report.alert is None:
         return ""
-    return "\n\n".join([_format_details(report.job, report.record, reason, report.host), *streams]) + "\n"
+    return "\n\n".join([_format_details(report, reason), *streams]) + "\n"
 
 
-def _format_details(job: Job, record: RunRecord, reason: str, host: str) -> str:
-    lines = [("job", job.name), ("reason", reason), ("host", host)]
+def _format_details(report: Report, reason: str) -> str:
+    record, alert = report.record, report.alert
+    lines = [("job", report.job.name), ("reason", reason), ("host", report.host)]
+    if (alert is not None or record.interrupted) and record.node != report.host:
+        lines += [("node", record.node or "")]
+    if alert is not None:
+        lines += [("failures in a row", str(alert.streak)), ("first failure", _format_time(alert.since) or "")]
+        lines += [("last success", _format_time(alert.last_success_at) or "none known")]
     if record.outcome is not Outcome.SKIPPED:
         code = "" if record.exit_code is None else str(record.exit_code)
         took = "" if record.duration is None else f"{record.duration:.1f} s"

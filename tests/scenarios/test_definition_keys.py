@@ -14,21 +14,21 @@ from cronstable.model.job import FailsWhen, Job, JobOptions, Json
 from cronstable.plugin.manager import load_plugins
 
 SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
-HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate")
+HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-archiveOutput captureStderr captureStdout catchupJitterSeconds clusterPolicy command concurrencyPolicy concurrencyScope
-enabled env_file executionTimeout failsWhen.always failsWhen.nonzeroReturn failsWhen.producesStderr
-failsWhen.producesStdout group killTimeout maxLineLength monitor.fail monitor.log monitor.start monitor.success
-monitor.url.fromEnvVar monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history
-monitorResources.interval name onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter
-onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded
-priority redactArchivedSecrets report.mail.from report.mail.html report.mail.password.fromEnvVar
-report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
-report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.sentry.dsn.fromEnvVar
-report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
-report.sentry.maxStringLength report.shell.command report.shell.shell report.shell.timeout report.webhook.contentType
-report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.method
+alert.enabled alert.repeatAfter archiveOutput captureStderr captureStdout catchupJitterSeconds clusterPolicy command
+concurrencyPolicy concurrencyScope enabled env_file executionTimeout failsWhen.always failsWhen.nonzeroReturn
+failsWhen.producesStderr failsWhen.producesStdout group killTimeout maxLineLength monitor.fail monitor.log
+monitor.method monitor.start monitor.success monitor.url.fromEnvVar monitor.url.fromFile monitorResources
+monitorResources.enabled monitorResources.history monitorResources.interval name onFailure.retry.backoffMultiplier
+onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay onFailure.retry.maximumRetries
+onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded priority redactArchivedSecrets report.mail.from
+report.mail.html report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort
+report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username report.mail.validate_certs
+report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint
+report.sentry.level report.sentry.maxStringLength report.shell.command report.shell.shell report.shell.timeout
+report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.method
 report.webhook.signature.header report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile
 report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.dayMatch
 schedule.dayOfMonth schedule.dayOfWeek schedule.hour schedule.minute schedule.month schedule.second schedule.year shell

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import Seconds
-from cronstable.model.hooks import JobEvent, Lateness
+from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 
@@ -16,6 +16,7 @@ class Report:
     """A message about a job. ``event`` is the hook that triggered it, and ``job`` is the definition that ran.
 
     ``host`` is the machine's name. ``facts`` describes the exceeded limit in an ``onLate`` report.
+    ``alert`` is set in the messages of a job's ``alert`` section. Their ``event`` is ``onFailure`` or ``onSuccess``.
     """
 
     event: JobEvent
@@ -23,6 +24,7 @@ class Report:
     record: RunRecord
     host: str = ""
     facts: Lateness | None = None
+    alert: Alert | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,10 +10,11 @@ from msgspec.structs import replace
 from cronstable.builtin.shell import build_environment, make, parse
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
+from cronstable.model.output import OUTPUT_TAIL
 from cronstable.plugin.contract.notifier import LeaderChange, Report
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
-from cronstable.plugin.variables import OUTPUT_TAIL, template_variables
+from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 

@@ -37,12 +37,13 @@ def _job(source: str) -> str:
     ],
 )
 def test_an_empty_source_is_rejected(load_files: Any, source: str, says: str) -> None:
-    files = {"cronstable.yaml": _job(source), "empty": " \n", "binary": b"\xff\xfe\x00"}
+    web = f"web:\n  listen: ['http://127.0.0.1:1']\n  authToken: {source}\n"
+    files = {"cronstable.yaml": web, "empty": " \n", "binary": b"\xff\xfe\x00"}
     result = load_files(files, environ={"EMPTY": ""})
     text = format_findings(result.findings)
     assert result.config is None
     assert says in text
-    assert "cronstable.yaml:10:" in text
+    assert "cronstable.yaml:3:" in text
 
 
 def test_the_first_source_that_is_given_counts(load_files: Any) -> None:

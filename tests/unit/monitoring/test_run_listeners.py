@@ -11,12 +11,13 @@ from types import MappingProxyType
 import anyio
 import pytest
 
+from cronstable.config.check_ins import parse_monitor
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord
-from cronstable.monitoring.check_ins import MAX_BODY_BYTES, CheckIns, build_url, make_run_uuid, parse_monitor
+from cronstable.monitoring.check_ins import MAX_BODY_BYTES, CheckIns, build_url, make_run_uuid
 from cronstable.monitoring.resources import ResourceMonitor, SamplingSettings, Usage, parse_sampling
-from cronstable.monitoring.statsd import Statsd, encode_end, encode_start
+from cronstable.monitoring.statsd import Statsd, encode_end, encode_start, parse_target
 from cronstable.plugin.contract.system import HttpResponse
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, InlineThreads
@@ -53,6 +54,10 @@ def test_statsd_metrics_have_the_documented_format() -> None:
     assert sampled == wanted + b"cron.a.cpu:750|ms\ncron.a.max_rss:4096|g\n"
 
 
+def test_a_prefix_cannot_add_metrics() -> None:
+    assert parse_target({"statsd": {"prefix": "a:1|c\nb", "host": "h", "port": 1}}).prefix == "a_1_c_b"
+
+
 def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
     with udp_server() as server:
         statsd: Json = {"prefix": "p", "host": "127.0.0.1", "port": server.getsockname()[1]}
@@ -82,7 +87,8 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
 class FakeMonitor:
     """A fake check-in service that records requests and returns ``status`` or hangs."""
 
-    def __init__(self, status: int = 200, *, hangs: bool = False) -> None:
+    def __init__(self, status: int = 200, *, hangs: bool = False, method: str = "POST") -> None:
+        self.method = method
         self.status = status
         self.hangs = hangs
         self.seen: list[tuple[str, bytes]] = []
@@ -97,7 +103,7 @@ class FakeMonitor:
         timeout: float,
         tls: object = None,
     ) -> HttpResponse:
-        assert method == "POST"
+        assert method == self.method
         if self.hangs:
             await anyio.sleep(timeout)
             raise TimeoutError
@@ -139,10 +145,41 @@ def test_a_failure_checks_in_with_its_reason_and_the_end_of_its_output() -> None
     switch, _ = check_in({"url": URL, "start": False}, failed)
     ((url, body),) = switch.seen
     assert url == f"https://hc.example/ping/uuid/fail?{RID}"
+    assert body.startswith(b"retcode=3\nxxx")
     assert body.endswith(b"last words")
     assert len(body) == MAX_BODY_BYTES
     short, _ = check_in({"url": URL, "start": False}, record(Outcome.FAILURE, fail_reason="retcode=3"))
     assert short.seen[0][1] == b"retcode=3"
+
+
+@pytest.mark.parametrize(
+    ("base", "template", "url"),
+    [
+        ("https://h/p/?k=1", "/complete", "https://h/p/complete?k=1"),
+        (
+            "https://h/p?status=up&k=",
+            "?status=down&msg={{ fail_reason }}",
+            "https://h/p?k=&status=down&msg=a%26b%20%2F",
+        ),
+        ("https://h/p/", "?m={{ fail_reason | urlencode }}", "https://h/p/?m=a%26b%20%2F"),
+        ("https://h/p", "/{{ exit_status }}?code={{ exit_code }}", "https://h/p/1?code=0"),
+        ("", "https://other/{{ name }}/{{ run_id }}", f"https://other/a/{KEY.run_id}"),
+        ("", "/fail", None),
+        ("https://h/p", "false", None),
+    ],
+)
+def test_a_template_gives_the_address(base, template, url) -> None:
+    monitor = {"url": {"value": base}, "method": "GET", "start": False, "fail": template}
+    switch, host = check_in(monitor, record(Outcome.FAILURE, fail_reason="a&b /"), switch=FakeMonitor(method="GET"))
+    assert switch.seen == ([(url, b"")] if url else [])
+    assert host.log_lines == []
+
+
+def test_an_interrupted_run_checks_in_as_failed_with_whole_characters() -> None:
+    interrupted = record(Outcome.UNKNOWN, fail_reason="interrupted", stderr="€" * MAX_BODY_BYTES)
+    ((url, body),) = check_in({"url": URL, "start": False}, interrupted)[0].seen
+    assert "/fail?" in url
+    assert body.decode().startswith("interrupted\n€")
 
 
 def test_only_enabled_check_ins_and_logs_are_sent() -> None:

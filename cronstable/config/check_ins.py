@@ -1,0 +1,125 @@
+"""Parses and checks a job's ``monitor`` section, and renders its address templates."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote, urlsplit, urlunsplit
+
+from msgspec import Struct, structs
+
+from cronstable.config.validation.conversion import Rule, convert
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
+from cronstable.plugin.secret import SecretSource
+
+if TYPE_CHECKING:
+    from jinja2 import Template
+
+_BOOLEAN: Final = Rule({"type": "boolean"}, {}, False)
+_SCHEMES: Final = ("http://", "https://")
+
+
+class Monitor(Struct, frozen=True):
+    """A job's check-ins. ``signals`` maps ``start``, ``success``, ``fail`` and ``log`` to a switch or a template."""
+
+    url: SecretSource | None
+    method: str
+    signals: Mapping[str, bool | str]
+
+    def __repr__(self) -> str:
+        # A template can be a whole address, which is a secret.
+        return "Monitor(...)"
+
+
+class RunVariables(Struct, frozen=True):
+    """The variables of an address template. The result is None at the start of a run."""
+
+    name: str
+    run_id: str
+    run_uuid: str
+    attempt: int
+    exit_code: int | None = None
+    exit_status: int | None = None
+    duration: float | None = None
+    fail_reason: str | None = None
+
+
+def parse_monitor(keys: Mapping[str, Json]) -> Monitor | None:
+    """Parse the ``monitor`` key of a job's raw options. Return None if it is missing."""
+    section = keys.get("monitor")
+    if not isinstance(section, dict):
+        return None
+    signals = {key: _parse_signal(section.get(key, key != "log")) for key in ("start", "success", "fail", "log")}
+    return Monitor(SecretSource.of(section.get("url")), str(section.get("method", "POST")), signals)
+
+
+def _parse_signal(value: Json) -> bool | str:
+    # A quoted "false" is a switch, not a template.
+    value = convert(value.strip(), True, _BOOLEAN) if isinstance(value, str) else value
+    return value if isinstance(value, str) else value is True
+
+
+def check_monitor(section: dict[str, Json]) -> Iterator[Problem]:
+    """Yield the problems of a ``monitor`` section. They never quote a template, which may contain a secret."""
+    monitor = parse_monitor({"monitor": section})
+    assert monitor is not None
+    templates = {key: text for key, text in monitor.signals.items() if isinstance(text, str)}
+    if "url" not in section and all(text and not text.startswith(_SCHEMES) for text in templates.values()):
+        yield Problem(("monitor",), "the key `url` is missing", hint="add `url`, or give each check-in a whole address")
+    for key, text in templates.items():
+        problem = _check_template(key, text) if text else None
+        if problem is not None:
+            yield problem
+
+
+def _check_template(key: str, text: str) -> Problem | None:
+    from jinja2 import TemplateSyntaxError, meta
+
+    path, known = ("monitor", key), RunVariables.__struct_fields__
+    if not text.startswith(("/", "?", *_SCHEMES)):
+        hint = "write true, false, an addition to `url` such as /complete or ?status=up, or a whole https:// address"
+        return Problem(path, "is neither a switch nor an address", hint=hint)
+    try:
+        unknown = meta.find_undeclared_variables(_compile(text).environment.parse(text)).difference(known)
+    except TemplateSyntaxError as error:
+        return Problem(path, f"the template is not valid: {error.message}")
+    return Problem(path, f"unknown variable `{min(unknown)}`", allowed=known) if unknown else None
+
+
+def render_template(text: str, run: RunVariables) -> str:
+    """Render an address template. Every value is percent-encoded."""
+    return _compile(text).render(structs.asdict(run))
+
+
+@lru_cache(maxsize=256)
+def _compile(text: str) -> Template:
+    from jinja2.sandbox import ImmutableSandboxedEnvironment
+
+    environment = ImmutableSandboxedEnvironment(finalize=_encode)
+    # The filter would encode a value twice.
+    environment.filters["urlencode"] = lambda value: value
+    return environment.from_string(text)
+
+
+def _encode(value: object) -> str:
+    return "" if value is None else quote(str(value), safe="", errors="replace")
+
+
+def join_url(base: str | None, address: str) -> str | None:
+    """Return ``address`` if it is whole, or else add its path and query to ``base``. Return None without a base.
+
+    A query parameter of ``address`` replaces one with the same name in ``base``.
+    """
+    if address.startswith(_SCHEMES):
+        return address
+    if base is None:
+        return None
+    parts = urlsplit(base.strip())
+    path, _, query = address.partition("?")
+    replaced = re.findall(r"(?:^|&)([^=&]+)", query)
+    kept = [pair for pair in parts.query.split("&") if pair.partition("=")[0] not in replaced]
+    path = parts.path.rstrip("/") + path if path else parts.path
+    return urlunsplit((parts.scheme, parts.netloc, path, "&".join(filter(None, (*kept, query))), ""))

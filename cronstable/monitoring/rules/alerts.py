@@ -1,0 +1,113 @@
+"""Decides when a job's failures cause an alert, a reminder or a recovery message."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+
+REPEAT_AFTER: Final[Seconds] = 86_400.0
+RESEND_DELAY: Final[Seconds] = 300.0
+"""How long a message may stay undelivered before it is sent again. The delay doubles each time."""
+MAX_RESENDS: Final = 8
+
+
+class AlertPolicy(Struct, frozen=True):
+    """A job's ``alert`` section. ``tolerated`` failures in a row cause no alert while a retry follows."""
+
+    reporters: Mapping[str, Json]
+    repeat_after: Seconds
+    tolerated: int
+
+
+def parse_policy(keys: Mapping[str, Json]) -> AlertPolicy | None:
+    """Parse the ``alert`` key of a job's raw options. Return None if alerts are off."""
+    section = keys.get("alert")
+    if not isinstance(section, dict) or section.get("enabled") is False:
+        return None
+    report, repeat_after, hook = section.get("report"), section.get("repeatAfter"), keys.get("onFailure")
+    retry = hook.get("retry") if isinstance(hook, dict) else None
+    retries = retry.get("maximumRetries") if isinstance(retry, dict) else None
+    return AlertPolicy(
+        report if isinstance(report, dict) else {},
+        repeat_after if isinstance(repeat_after, int | float) else REPEAT_AFTER,
+        max(retries, 0) if isinstance(retries, int) else 0,
+    )
+
+
+class Incident(Struct, frozen=True, rename="camel"):
+    """A job's streak of failures, as stored. Times are wall times.
+
+    ``run``: the history row of the latest run. ``kind``: the latest message, or None before the first.
+    ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
+    """
+
+    job: str
+    run: Mapping[str, Any]
+    since: float
+    changed_at: float
+    last_success_at: float | None = None
+    streak: int = 0
+    kind: Literal["failing", "reminder", "recovered"] | None = None
+    messages: int = 0
+    sent_at: float = 0.0
+    resends: int = 0
+    undelivered: tuple[str, ...] = ()
+
+    @property
+    def closed(self) -> bool:
+        """True if the job has recovered and no message is left to deliver."""
+        return self.kind == "recovered" and (not self.undelivered or self.resends >= MAX_RESENDS)
+
+    @property
+    def transmission(self) -> tuple[float, int, int]:
+        """A value that changes whenever a message is sent or resent."""
+        return self.since, self.messages, self.resends
+
+
+def add_failure(
+    incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float, *, final: bool
+) -> Incident:
+    """Count a failed run, unless it is the one counted last. ``final`` means that no retry follows."""
+    if any(run.get(key) != incident.run.get(key) for key in ("runId", "scheduledAt")):
+        incident = replace(incident, run=run, streak=incident.streak + 1)
+    if incident.kind is None and (final or incident.streak > policy.tolerated):
+        return _send(replace(incident, kind="failing"), policy, now)
+    return send_if_due(incident, policy, now)
+
+
+def add_success(incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float) -> Incident:
+    """End the streak. A streak that caused no alert ends without a message."""
+    if incident.kind == "recovered":
+        return incident
+    recovered = replace(incident, kind="recovered", run=run)
+    return recovered if incident.kind is None else _send(recovered, policy, now)
+
+
+def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
+    """Send a reminder, or resend an undelivered message, if its time has come."""
+    # A clock that was set back a long way must not silence the reminders.
+    waited = abs(now - incident.sent_at)
+    if incident.kind in ("failing", "reminder") and 0 < policy.repeat_after <= waited:
+        return _send(replace(incident, kind="reminder"), policy, now)
+    if incident.undelivered and incident.resends < MAX_RESENDS and waited >= RESEND_DELAY * 2**incident.resends:
+        return replace(incident, resends=incident.resends + 1)
+    return incident
+
+
+def confirm(incident: Incident, sent: Incident, reporter: str) -> Incident:
+    """Record that ``reporter`` delivered the message of ``sent``, unless a newer message has replaced it."""
+    if (incident.since, incident.messages) != (sent.since, sent.messages):
+        return incident
+    return replace(incident, undelivered=tuple(name for name in incident.undelivered if name != reporter))
+
+
+def _send(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
+    return replace(
+        incident, messages=incident.messages + 1, sent_at=now, resends=0, undelivered=tuple(policy.reporters)
+    )
