@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
 import yaml
@@ -130,7 +130,8 @@ def _parse_text(file: str, text: str) -> Document:
 def _walk(document: Document, node: Json, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str, int]]:
     """Yield the path, text and position of everything below ``node``. Mappings and lists have no text."""
     if isinstance(node, Map | Seq):
-        for i, (key, value) in enumerate(node.items() if isinstance(node, Map) else enumerate(node)):
+        entries: Iterable[tuple[str | int, Json]] = node.items() if isinstance(node, Map) else enumerate(node)
+        for i, (key, value) in enumerate(entries):
             yield (*path, key), value if isinstance(value, str) else "", document.positions[node.at + i]
             yield from _walk(document, value, (*path, key))
 
