@@ -113,7 +113,7 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         "command": job.command if isinstance(job.command, str) else shlex.join(job.command),
         "shell": job.options.shell,
         "schedule": job.schedule.text,
-        "scheduled_at": _format_time(record.key.scheduled_at),
+        "scheduled_at": _format_time(record.key.nominal_time),
         "started_at": _format_time(record.started_at),
         "finished_at": _format_time(record.finished_at),
         "at": _format_time(record.finished_at),

@@ -70,7 +70,7 @@ class FilesystemLeaseStore:
         )
         self._reboot_marks = RebootMarkFiles(host.fs, layout)
         self._claims = ClaimFiles(host.fs, layout, partial(host.log.warning, "cluster: %s"))
-        self._start_keys = StartKeyFiles(host, layout, election, platform)
+        self._start_keys = StartKeyFiles(host, layout, platform)
         self._platform = platform
         self._process_locks = (
             ProcessLocks(host.fs, layout.life, host.ids.token) if use_process_locks and platform == "linux" else None

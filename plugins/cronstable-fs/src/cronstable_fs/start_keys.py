@@ -8,7 +8,7 @@ from typing import Final
 from cronstable.api import Host, Seconds
 from cronstable_fs import disk
 from cronstable_fs.access import Access
-from cronstable_fs.layout import Layout, LockedPaths, encode_name
+from cronstable_fs.layout import Layout, LockedPaths
 from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
 
@@ -19,10 +19,11 @@ TIMEOUT: Final[Seconds] = 4.0
 class StartKeyFiles:
     """The idempotency keys of one election. Their directory is created by the first write."""
 
-    def __init__(self, host: Host, layout: Layout, election: str, platform: str) -> None:
+    def __init__(self, host: Host, layout: Layout, platform: str) -> None:
         self._fs = host.fs
         self._tmp = layout.tmp
-        self._directory = os.path.join(layout.root, "start-keys", encode_name(election))
+        # The state store may share the root, and its check reports an unknown directory there as damage.
+        self._directory = f"{layout.entries}.start-keys"
         directories = (self._directory, layout.tmp)
         self._access = Access(
             host, layout.root, directories, op_timeout=TIMEOUT, lane=LANE, platform=platform, created=True
