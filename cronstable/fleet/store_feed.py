@@ -165,8 +165,12 @@ class StoreFeed:
     def search_streak(self, job: str) -> None:
         """Read further back once, if the loaded history of a failing job does not reach its last success."""
         if self._has_open_streak(job):
-            self._outdated.add(job)
-            self._loader.request()
+            self.load_soon(job)
+
+    def load_soon(self, job: str) -> None:
+        """Read a job's stored history in the background."""
+        self._outdated.add(job)
+        self._loader.request()
 
     def _has_open_streak(self, job: str) -> bool:
         return job not in self._searched and self._replica.table.has_only_failures(job)

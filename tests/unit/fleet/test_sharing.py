@@ -2,13 +2,14 @@
 
 import json
 import logging
+from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 
 import anyio
 import pytest
 
-from cronstable.api import FleetReport, Outcome, RunKey, RunRecord, StoreInfo, Topology
+from cronstable.api import ClusterPolicy, FleetReport, Outcome, RunKey, RunRecord, StoreInfo, Topology
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.config import load
 from cronstable.daemon.assembly import assemble
@@ -199,6 +200,20 @@ def test_a_run_that_is_only_in_the_history_appears(play, cause):
         await cluster.view("b")
         await anyio.sleep(0.1)
         assert (await cluster.view("b")).history == (row,)
+
+    play(scenario)
+
+
+def test_an_old_node_s_failure_of_an_every_node_job_appears(play):
+    async def scenario(cluster):
+        b = cluster.daemons["b"]
+        job = replace(b.jobs["j0"], options=replace(b.jobs["j0"].options, cluster_policy=ClusterPolicy.EVERY_NODE))
+        b.parts.sharing.restore("j0", [cluster.make_row(outcome="success", node="old")])
+        await anyio.sleep(30)
+        await cluster.store.append("runs/j0", encode(encode_run(cluster.make_row(), "old")))
+        b.parts.sharing.on_finished(job, cluster.make_row(outcome="success"))
+        await anyio.sleep(1)
+        assert b.parts.sharing.get_job(job).nodes["old"].streak == 1
 
     play(scenario)
 

@@ -116,8 +116,9 @@ class StatusDocument:
 
 
 def _get_shared_inputs(snapshot: HostSnapshot) -> object:
-    members = [(member.name, member.status) for member in list_members(snapshot)]
-    return snapshot.cluster_runs and snapshot.cluster_runs.version, get_coverage(snapshot), members
+    coverage = get_coverage(snapshot)
+    members = [] if coverage.source == "local" else [(each.name, each.status) for each in list_members(snapshot)]
+    return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, members
 
 
 def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
