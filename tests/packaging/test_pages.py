@@ -81,7 +81,7 @@ def check_install_hint(shell, directory):
     """Check that the command in the error about a missing plugin installs that plugin."""
     shell.run(f"cd {directory}", "echo 'cluster: {backend: etcd, etcd: {ttl: 15}}' > ~/etcd.yaml")
     error = shell.run("! cronstable --validate-config -c ~/etcd.yaml")
-    shell.run(re.search(r"install it with: ([^(\n]*)", error)[1], "cronstable --validate-config -c ~/etcd.yaml")
+    shell.run(re.search(r"install it with: (.*?) +[(\[]", error)[1], "cronstable --validate-config -c ~/etcd.yaml")
 
 
 def test_the_readme_cluster_survives_a_kill(shell, free_ports):
