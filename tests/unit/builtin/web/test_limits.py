@@ -4,10 +4,12 @@ import gzip
 import re
 from collections import Counter
 
+import anyio
 import pytest
 
-from cronstable.api import Decision, DecisionRecord, Outcome, Reason, Resources, RunKey, RunRecord, Verdict
+from cronstable.api import Decision, DecisionRecord, Outcome, Reason, Resources, RunFinished, RunKey, RunRecord, Verdict
 from cronstable.builtin.web.documents import ical
+from cronstable.builtin.web.server.event_log import EventLog
 
 pytestmark = pytest.mark.anyio
 
@@ -32,6 +34,18 @@ async def test_the_calendar_drops_no_job(serve, host, make_job, monkeypatch, cou
     assert max(shown.values()) - min(shown.values()) <= 1
     assert notice in text
     assert ("X-CRONSTABLE-TRUNCATED" in text) == bool(notice)
+
+
+async def test_the_event_ring_keeps_no_output(host):
+    events = EventLog(host)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(events.run)
+        await anyio.wait_all_tasks_blocked()
+        host.bus.emit(RunFinished(RunRecord(RunKey("r", "a", 0), Outcome.SUCCESS, 0, 0, 0, 0, stdout="x", stderr="y")))
+        await events.wait_after(0)
+        tasks.cancel_scope.cancel()
+    record = events.read_after(0)[0][0].event.record
+    assert (record.key.run_id, record.stdout, record.stderr) == ("r", None, None)
 
 
 @pytest.mark.parametrize("path", ["/jobs/a/runs", "/jobs/a/decisions", "/jobs/a/resources"])

@@ -1,0 +1,49 @@
+"""Tests how a start request gives its idempotency key and its scheduled time."""
+
+import pytest
+
+from cronstable.api import InvalidSettings, Refused, StartRun
+from cronstable.builtin.web.settings import parse
+
+pytestmark = pytest.mark.anyio
+
+AT = 1_800_000_000
+
+
+@pytest.mark.parametrize(
+    ("headers", "body", "command"),
+    [
+        ({"Idempotency-Key": "k"}, "", StartRun("a", "k")),
+        ({"idempotency-key": '"k"'}, '{"ref": "main"}', StartRun("a", "k")),
+        ({"x-time": "2027-01-15T00:00:00.123456789-08:00"}, "", StartRun("a", None, AT)),
+        ({"X-Time": "2020-01-01T00:00:00Z"}, '{"scheduledAt": "2027-01-15T08:00:00Z"}', StartRun("a", None, AT)),
+        ({}, "payload=anything", StartRun("a")),
+        ({}, '{"scheduledAt": null}', StartRun("a")),
+        ({"Idempotency-Key": ""}, "", None),
+        ({"Idempotency-Key": "k" * 256}, "", None),
+        ({"Idempotency-Key": "k", "idempotency-key": "l"}, "", None),
+        ({"X-Time": "tonight"}, "", None),
+        ({}, '{"scheduledAt": "2027-01-15T08:00:00"}', None),
+        ({}, '{"scheduledAt": "9999-12-31T23:59:59-08:00"}', None),
+        ({}, '{"scheduledAt": 5}', None),
+        ({}, "{scheduledAt: 2027-01-15T08:00:00Z}", None),
+    ],
+)
+async def test_a_request_becomes_a_command_or_is_refused(serve, host, make_job, headers, body, command):
+    host.add(make_job("a"))
+    async with serve(scheduledAtHeader="X-Time") as call:
+        reply = await call("POST", "/jobs/a/start", headers, body.encode())
+    assert (reply.status, [given for given, _ in host.commands]) == ((200, [command]) if command else (400, []))
+
+
+async def test_an_unavailable_store_gets_a_status_that_senders_retry(serve, host):
+    host.answers["StartRun"] = Refused("no answer", temporary=True)
+    async with serve() as call:
+        assert (await call("POST", "/jobs/a/start", {"Idempotency-Key": "k"})).status == 503
+
+
+def test_the_time_header_is_off_by_default_and_must_be_a_name():
+    section = {"listen": ["http://127.0.0.1:8080"]}
+    assert parse(section).scheduled_at_header is None
+    with pytest.raises(InvalidSettings, match="not the name of a header"):
+        parse(section | {"scheduledAtHeader": "X-Time: now"})
