@@ -98,7 +98,7 @@ def parse(section: Section) -> SentrySettings | None:
     problems: list[Problem] = []
     if find_spec("sentry_sdk") is None:
         problems.append(
-            Problem((), "Sentry's SDK is not installed", hint="install it with: pip install 'cronstable[sentry]'")
+            Problem((), "Sentry's SDK is not installed", hint="install it with: pip install 'cronstable[sentry]>=2.1'")
         )
     if texts:
         from cronstable.builtin.templating import check_syntax

@@ -340,7 +340,7 @@ def test_http_transport_refuses_features_that_need_the_official_client(
         with pytest.raises(PluginError) as caught:
             await started(settings, account, host())
         assert what in str(caught.value)
-        assert "pip install 'cronstable[kubernetes]' cronstable-k8s" in str(caught.value)
+        assert "pip install 'cronstable[kubernetes]>=2.1'" in str(caught.value)
         assert "hunter2" not in str(caught.value)
 
     scenario(main)

@@ -56,7 +56,7 @@ def test_mistakes_are_findings_with_their_paths(monkeypatch: pytest.MonkeyPatch)
     with pytest.raises(InvalidSettings) as raised:
         sentry.parse({"dsn": DSN})
     (problem,) = raised.value.problems
-    assert problem.hint == "install it with: pip install 'cronstable[sentry]'"
+    assert problem.hint == "install it with: pip install 'cronstable[sentry]>=2.1'"
     assert sentry.parse({"dsn": None}) is None, "without a DSN the SDK is not missed"
 
 

@@ -26,7 +26,7 @@ from cronstable_k8s.settings import KubernetesSettings
 from cronstable_k8s.transport import UNAUTHORIZED
 
 PACKAGE: Final = "kubernetes"
-INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]' cronstable-k8s"
+INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]>=2.1'"
 LANE: Final = "cronstable-k8s-client"
 WATCH_LANE: Final = "cronstable-k8s-watch"
 """A separate thread lane for watches, so that a renewal never queues behind one."""
