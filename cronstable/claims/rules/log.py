@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.known_jobs import load_job_set, merge_known_times
-from cronstable.claims.rules.open_claims import keep_readable
+from cronstable.claims.rules.open_claims import keep_readable, pack
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
@@ -57,7 +57,6 @@ from cronstable.model.lease import Fenced, Full, Span, Taken, Unknown, Won
 
 FLUSH_AFTER: Final = 0.25
 """Seconds that starts and ends of runs wait to be included in another append before they get their own."""
-ENDS_PER_APPEND: Final = 1000
 LATE_WRITE_LIMIT: Final = 30.0
 """Seconds within which an unanswered append can still take effect. Until then only the same append is retried."""
 CLOCK_TOLERANCE: Final = 5
@@ -353,11 +352,11 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
         state.ledger, now.wall, state.store_at, state.window, _find_oldest_waiting(state, event.wants, starts)
     )
     head = _make_head(state, term, event.nonce, floor, now)
-    begun, ended = (*state.begun, *started_elsewhere)[:IDS_PER_APPEND], event.wants.ended
-    record = Record(head, starts, skips, begun, changes=RunChanges(ended[:ENDS_PER_APPEND]))
+    changes = RunChanges(pack(state.ledger.open, event.wants.ended))
+    record = Record(head, starts, skips, (*state.begun, *started_elsewhere)[:IDS_PER_APPEND], changes=changes)
     if state.full and (state.begun or any(at <= floor for at in state.ledger.firsts)):
         # A record without claims is small and lets old records be trimmed. Otherwise a full log would stay full.
-        record = Record(head, begun=state.begun[:CLAIMS_PER_APPEND], changes=RunChanges(ended[:CLAIMS_PER_APPEND]))
+        record = Record(head, begun=state.begun[:CLAIMS_PER_APPEND], changes=changes)
     state, sent = _send(state, state.ledger.last + 1, record)
     return state, (*commands, *sent)
 
@@ -377,12 +376,8 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     # Spawns in progress count as started, because the daemon waits for them before it exits.
     begun = (*state.begun, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
     claims = state.ledger.open
-    changes = RunChanges(
-        ended=tuple(run for run in event.wants.ended if run in claims)[:ENDS_PER_APPEND],
-        draining=tuple(run for run in event.wants.draining if run in claims and not claims[run].draining)[
-            :ENDS_PER_APPEND
-        ],
-    )
+    draining = (run for run in event.wants.draining if run in claims and not claims[run].draining)
+    changes = RunChanges(pack(claims, event.wants.ended), pack(claims, draining))
     if not (begun or returned or skips or changes.ended or changes.draining):
         return state, ()
     head = _make_head(state, term, event.nonce, state.ledger.floor, now)

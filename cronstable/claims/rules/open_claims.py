@@ -2,11 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from cronstable.claims.rules.types import CLAIMS_PER_APPEND, Ledger, OpenClaim, Record, RunChanges
+from cronstable.claims.rules.types import CLAIMS_PER_APPEND, ClaimSet, Ledger, OpenClaim, Record, RunChanges
+
+
+def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
+    """Return the stored form of those ``run_ids`` that are among the open ``claims``."""
+    masks: dict[int, int] = {}
+    for claim in (claims[run] for run in run_ids if run in claims):
+        masks[claim.number] = masks.get(claim.number, 0) | 1 << claim.index
+    return tuple(sorted(masks.items()))
+
+
+def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
+    """Return the run ids of the open ``claims`` that are in ``packed``."""
+    masks = dict(packed)
+    return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1}
 
 
 def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -> dict[str, OpenClaim]:
@@ -15,19 +29,23 @@ def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -
     if changes is None:
         # The writer is an older version. It logs no ends, so a missing end proves nothing.
         return {}
-    claims = {**before, **{run: replace(claim, number=number) for run, claim in changes.carried.items()}}
+    claims = dict(before)
+    for index, run in enumerate(sorted(changes.carried), len(record.starts)):
+        claims[run] = replace(changes.carried[run], number=number, index=index)
     for run in claims.keys() & record.begun:
         claim = claims[run]
         # A successor logs a start long after it happened. The time of the claim is closer then.
         claims[run] = replace(claim, started=True, since=head.at if head.node == claim.node else claim.since)
-    for run in claims.keys() & changes.draining:
+    for run in unpack(before, changes.draining):
         claims[run] = replace(claims[run], draining=True)
-    for run in changes.ended:
-        claims.pop(run, None)
+    for run in unpack(before, changes.ended):
+        del claims[run]
     decided = {(start.job, start.at) for start in record.starts} | {(skip.job, skip.at) for skip in record.skips}
     claims = {run: claim for run, claim in claims.items() if (claim.job, claim.at) not in decided}
     for index, start in enumerate(record.starts):
-        claims[record.derive_run_id(index)] = OpenClaim(start.job, start.at, start.attempt, head.node, head.at, number)
+        claims[record.derive_run_id(index)] = OpenClaim(
+            start.job, start.at, start.attempt, head.node, head.at, number, index
+        )
     return claims
 
 
@@ -37,9 +55,14 @@ def keep_readable(ledger: Ledger, record: Record, *, is_full: bool) -> Record:
     If the copies do not all fit, trimming waits for later records. A full log is trimmed regardless.
     """
     head, changes = record.head, record.changes or RunChanges()
-    ended = set(changes.ended)
+    ended = unpack(ledger.open, changes.ended)
     old = sorted((c.number, run) for run, c in ledger.open.items() if c.number < head.low and run not in ended)
     if len(old) > CLAIMS_PER_APPEND and not is_full:
         head = replace(head, low=min(head.low, max(ledger.low, old[CLAIMS_PER_APPEND][0])))
-    carried = {run: ledger.open[run] for _, run in old[:CLAIMS_PER_APPEND]}
+    # A reader that starts at this record cannot resolve the old positions, so each copy must be complete.
+    draining = unpack(ledger.open, changes.draining)
+    carried = {
+        run: replace(ledger.open[run], draining=True) if run in draining else ledger.open[run]
+        for _, run in old[:CLAIMS_PER_APPEND]
+    }
     return replace(record, head=head, changes=replace(changes, carried=carried))

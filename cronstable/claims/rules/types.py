@@ -6,9 +6,9 @@ import hashlib
 from collections.abc import Mapping
 from enum import StrEnum
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.lease import Appended, Span
@@ -79,16 +79,21 @@ class OpenClaim(Struct, frozen=True, array_like=True):
     node: str
     since: int  # wall time of the start, or of the claim if the start is not logged
     number: int  # the last record that describes it
+    index: Annotated[int, Meta(ge=0, le=1000)]  # position in that record: first the starts, then the carried claims
     started: bool = False
     draining: bool = False  # its process released the lease in order, and waits for the run
 
 
-class RunChanges(Struct, frozen=True, omit_defaults=True):
-    """The part of a record that tracks runs to their end. All strings are run ids."""
+ClaimSet: TypeAlias = tuple[tuple[int, int], ...]
+"""Open claims, as pairs of a record number and a bit mask of positions. Run ids would nearly double the log's size."""
 
-    ended: tuple[str, ...] = field(name="e", default=())
-    draining: tuple[str, ...] = field(name="d", default=())
-    carried: dict[str, OpenClaim] = field(name="c", default={})  # copies from records that may now be trimmed
+
+class RunChanges(Struct, frozen=True, omit_defaults=True):
+    """The part of a record that tracks runs to their end."""
+
+    ended: ClaimSet = field(name="e", default=())
+    draining: ClaimSet = field(name="d", default=())
+    carried: dict[str, OpenClaim] = field(name="c", default={})  # by run id; their records may now be trimmed
 
 
 class Record(Struct, frozen=True):
