@@ -175,7 +175,7 @@ class ClosingController(Controller):
 
     def factory(self) -> SMTP:
         instance = cast("SMTP", super().factory())  # type: ignore[no-untyped-call]
-        self.instance = [*getattr(self, "made", []), instance]
+        self.made = [*getattr(self, "made", []), instance]
         return instance
 
     def stop(self, no_assert: bool = False) -> None:
