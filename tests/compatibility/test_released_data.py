@@ -183,7 +183,8 @@ def test_only_the_interrupted_run_is_open():
     streams = read_streams("inflight/")
     (run,) = [run for name, rows in streams.items() for run in in_flight.find_open_runs(name.split("/")[1], rows)]
     assert run.key == RunKey("d7071ee05724b9c8", "slow", None, 0, Trigger.MANUAL)
-    assert (run.host, run.daemon[0], run.process[0], run.started_at) == ("node-a", 22831, 23025, 1798162391.6154747)
+    assert (run.daemon.host, run.daemon.process[0]) == ("node-a", 22831)
+    assert (run.process[0], run.started_at) == (23025, 1798162391.6154747)
 
 
 def test_the_claim_log_keeps_its_fences_skips_and_run_ids():

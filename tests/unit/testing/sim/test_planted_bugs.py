@@ -15,15 +15,15 @@ from cronstable.testing.sim.bugs import BUGS, Bug
 MAX_SEEDS = 2000
 """Seeds within which each bug has to be found."""
 KNOWN_SEEDS = {
-    "deadline-from-the-answer": 37,
-    "no-margin": 9,
+    "deadline-from-the-answer": 109,
+    "no-margin": 16,
     "takeover-by-wall-clock": 13,
-    "taken-counts-as-mine": 69,
-    "keeps-what-was-decided-since": 21,
-    "unknown-counts-as-lost": 9,
+    "taken-counts-as-mine": 43,
+    "keeps-what-was-decided-since": 5,
+    "unknown-counts-as-lost": 5,
     "fenced-counts-as-won": 3,
     "carries-its-old-fence": 82,
-    "fence-by-the-clock": 180,
+    "fence-by-the-clock": 61,
     "store-fence-dies-with-the-lease": 19,
     "store-says-won-for-taken": 3,
     "rerun-with-the-same-number": 7,
