@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
 
 import anyio
+from msgspec.structs import replace
 
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
@@ -85,7 +86,9 @@ class Interruptions:
     async def resolve(self, run: OpenRun, *, from_claim_log: bool = False) -> Fate | None:
         """Resolve a run whose daemon is gone. Return None if the store did not answer. Calls may be repeated."""
         async with self._resolving:
-            run = await self._lists.find(run.key.run_id) or run
+            if (listed := await self._lists.find(run.key.run_id)) is not None:
+                # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
+                run = replace(listed, daemon=run.daemon or listed.daemon)
             name, run_id = run.key.job, run.key.run_id
             job, stored = self._jobs().get(name), await self._read_rows(run)
             known = (*self._launcher.get_history().get(name, ()), *(stored or ()))
