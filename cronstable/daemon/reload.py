@@ -64,7 +64,7 @@ class Reloader:
 
     async def prime(self) -> None:
         """Record the current state of the files as the baseline for detecting changes."""
-        self._seen = await self._read_signature()
+        self._seen = await self._read_signature(self._watched)
 
     async def wait_and_check(self) -> LoadResult | None:
         """Wait until the next check is due, then return the result of ``check``."""
@@ -83,7 +83,8 @@ class Reloader:
 
     async def check(self) -> LoadResult | None:
         """Return the new configuration if it changed and is valid, or else None."""
-        seen = await self._read_signature()
+        watched = self._watched
+        seen = await self._read_signature(watched)
         if not self._forced and (seen is None or seen == self._seen):
             return None
         self._seen = seen
@@ -103,9 +104,11 @@ class Reloader:
             self._log.error("the edited configuration is not valid; the old job set stays in force:\n%s", text)
             self._record_failure(text)
             return None
-        self._forced = False
-        # The set of watched files may have changed, so take a new baseline.
-        self._seen = await self._read_signature()
+        # A request or an edit that arrived during the load may not be in its result, so it causes another load.
+        self._forced = self._sleep.cancel_called
+        if self._watched != watched:
+            self._forced = await self._read_signature(watched) != seen or self._sleep.cancel_called
+            self._seen = await self._read_signature(self._watched)
         wall = self._clock.now().wall
         self._previous_success = self.health.last_success
         self.health = ReloadHealth(ok=True, at=wall, last_success=wall)
@@ -116,9 +119,9 @@ class Reloader:
             ok=False, at=self._clock.now().wall, last_success=self.health.last_success, error=error
         )
 
-    async def _read_signature(self) -> FileSnapshot | None:
+    async def _read_signature(self, paths: tuple[str, ...]) -> FileSnapshot | None:
         try:
-            return await self._threads.run(lambda: take_snapshot(self._watched), timeout=STAT_DEADLINE, lane="config")
+            return await self._threads.run(lambda: take_snapshot(paths), timeout=STAT_DEADLINE, lane="config")
         except TimeoutError:
             self._log.warning("the configuration files could not be checked within %g s", STAT_DEADLINE)
             return None

@@ -31,6 +31,7 @@ class Harness:
     def __init__(self, *files: Path) -> None:
         self.files = files
         self.loads = 0
+        self.after_read = []
         self.explode: Exception | None = None
         self.clock = VirtualClock.of_loop(wall=MINUTE_START)
         watched = tuple(str(f) for f in files)
@@ -43,6 +44,8 @@ class Harness:
         if self.explode is not None:
             raise self.explode
         text = self.files[0].read_text()
+        if self.after_read:
+            self.after_read.pop()()
         watched = tuple(str(f) for f in self.files)
         if "bad" in text:
             finding = Finding(str(self.files[0]), 3, 1, ("jobs", 0, "schedule"), "minute 61 is out of range")
@@ -226,3 +229,21 @@ def test_a_reload_request_during_a_check_is_not_lost(config: Path) -> None:
             await bench.reloader.wait_and_check()
 
     assert scenario(body, config).loads == 2
+
+
+@pytest.mark.parametrize(("signal", "within"), [(True, 5), (False, 61)])
+def test_an_edit_during_a_load_is_loaded_next(config, signal, within):
+    async def body(bench):
+        def edit():
+            config.write_text("edited")
+            if signal:
+                bench.reloader.force()
+
+        bench.after_read.append(edit)
+        bench.reloader.force()
+        assert (await bench.reloader.wait_and_check()).config.job_set_id == "one"
+        with anyio.fail_after(within):
+            assert (await bench.reloader.wait_and_check()).config.job_set_id == "edited"
+        assert await bench.reloader.wait_and_check() is None
+
+    scenario(body, config)
