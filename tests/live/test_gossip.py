@@ -849,6 +849,9 @@ def test_one_differing_member_is_logged_and_jobs_continue(
         of.edit(i, range(3))
         fleet.nodes[i].start()
     waiting(lambda: fleet.leaders() == [fleet.nodes[0]], 60, "three to elect")
+    # Another node may have led while node-a was still starting.
+    waiting(lambda: any(node == "node-a" for node, _, _ in fleet.occurrences()), 30, "node-a to run the job")
+    before = set(fleet.occurrences())
     of.edit(3, (0, 1, 3))
     fleet.nodes[3].start()
     of.edit(1, (0, 1, 3))
@@ -858,6 +861,6 @@ def test_one_differing_member_is_logged_and_jobs_continue(
     assert [of.shown(i, "conflict") for i in range(4)] == [False] * 4
     count = len(fleet.occurrences())
     waiting(lambda: len(fleet.occurrences()) >= count + 3, 30, "the job to go on")
-    assert {node for node, _, _ in fleet.occurrences()} == {"node-a"}
+    assert {node for node, _, _ in set(fleet.occurrences()) - before} == {"node-a"}
     assert duplicates(fleet) == []
     assert fleet.two_leaders_at() == []

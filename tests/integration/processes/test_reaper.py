@@ -52,7 +52,7 @@ async def main():
         before = None
     spawner, clock = PosixSpawner(), SystemClock()
     tools = RunTools(spawner, clock, ThreadLanes(), Sink(), logging.getLogger(), dict(os.environ))
-    reaper = Reaper(spawner.owned, clock, grace=0.2)
+    reaper = Reaper(spawner.get_owned_pids, clock, grace=0.2)
     gate = anyio.Semaphore(16)
     codes = []
 
