@@ -13,6 +13,8 @@ PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
 WORKERS ?= 3
 MAKEFLAGS += --no-print-directory
+# The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
