@@ -3,24 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, convert
 
-from cronstable.api import (
-    Host,
-    HostSnapshot,
-    InvalidSettings,
-    Problem,
-    Seconds,
-    SecretSource,
-    Section,
-    Service,
-    ServiceProvider,
-    Started,
-    hookimpl,
-)
+from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section, ServiceProvider, hookimpl
 from cronstable.builtin.sections import secret, text
+
+if TYPE_CHECKING:
+    from cronstable.api import Host, HostSnapshot, Service, Started
 
 TIMEOUT: Final[Seconds] = 10.0
 RETRY_DELAY: Final[Seconds] = 5.0

@@ -11,27 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from cronstable.api import (
-    Host,
-    InvalidSettings,
-    Json,
-    Message,
-    NotDelivered,
-    Notifier,
-    NotifierBackend,
-    Problem,
-    Seconds,
-    SecretSource,
-    Section,
-    hookimpl,
-    template_variables,
-)
+from cronstable.api import InvalidSettings, Json, NotifierBackend, Problem, Seconds, SecretSource, Section, hookimpl
 from cronstable.builtin.sections import reporter, secret, template, text
 
 if TYPE_CHECKING:
     from email.message import EmailMessage
     from ssl import SSLContext
 
+    from cronstable.api import Host, Message, Notifier
     from cronstable.builtin.templating import Templates
 
 SMTP_TIMEOUT: Final[Seconds] = 30.0
@@ -157,6 +144,8 @@ class Mail:
 
     async def send(self, message: Message) -> None:
         """Send the message as one mail, unless it reports a success with an empty body."""
+        from cronstable.api import template_variables
+
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
         if mail is not None:
@@ -205,6 +194,8 @@ class Mail:
 
     async def _send(self, mail: EmailMessage) -> None:
         import aiosmtplib
+
+        from cronstable.api import NotDelivered
 
         settings = self._settings
         password = await settings.password.reveal_optional(self._host) if settings.password is not None else None

@@ -10,21 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from cronstable.api import (
-    Host,
-    InvalidSettings,
-    Json,
-    Message,
-    NotDelivered,
-    Notifier,
-    NotifierBackend,
-    Problem,
-    Seconds,
-    SecretSource,
-    Section,
-    hookimpl,
-    template_variables,
-)
+from cronstable.api import InvalidSettings, Json, NotifierBackend, Problem, Seconds, SecretSource, Section, hookimpl
 from cronstable.builtin.sections import reporter, secret, template, text
 
 if TYPE_CHECKING:
@@ -32,6 +18,7 @@ if TYPE_CHECKING:
 
     from sentry_sdk.types import Event
 
+    from cronstable.api import Host, Message, Notifier
     from cronstable.builtin.templating import Templates
 
 SEND_TIMEOUT: Final[Seconds] = 20.0
@@ -156,6 +143,8 @@ class Sentry:
 
     async def send(self, message: Message) -> None:
         """Deliver the message as one Sentry event."""
+        from cronstable.api import NotDelivered, template_variables
+
         event = self.build_event(template_variables(message, os.environ))
         dsn = await self._settings.dsn.reveal(self._host)
         try:
@@ -211,6 +200,8 @@ class Sentry:
         import urllib3
         from sentry_sdk.transport import HttpTransport
         from sentry_sdk.utils import BadDsn
+
+        from cronstable.api import NotDelivered
 
         dropped: list[str] = []
 

@@ -4,25 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from cronstable.api import (
-    Host,
-    InvalidSettings,
-    Json,
-    Message,
-    NotDelivered,
-    Notifier,
-    NotifierBackend,
-    Problem,
-    Seconds,
-    Section,
-    hookimpl,
-    template_variables,
-)
+from cronstable.api import InvalidSettings, Json, NotifierBackend, Problem, Seconds, Section, hookimpl
 from cronstable.builtin.sections import reporter
+
+if TYPE_CHECKING:
+    from cronstable.api import Host, Message, Notifier
 
 _TERMINATION_TIME: Final[Seconds] = 10.0
 """Seconds that it can take to terminate a command after its timeout."""
@@ -100,6 +90,8 @@ class Shell:
 
     async def send(self, message: Message) -> None:
         """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
+        from cronstable.api import NotDelivered, template_variables
+
         env = add_yacron_names(build_environment(template_variables(message)))
         try:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)

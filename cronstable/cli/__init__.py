@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 
@@ -13,6 +14,8 @@ def main() -> int:
 
         print(__version__)
         return 0
+    # Imports and loading create many objects but little garbage. The daemon sets its own threshold once it has loaded.
+    gc.set_threshold(100_000)
     from cronstable.cli.main import run
 
     return run(arguments)

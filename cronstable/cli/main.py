@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import atexit
+import gc
 import io
 import os
 import signal
@@ -114,6 +116,8 @@ def _validate(path: str, form: str, *, print_id: bool) -> int:
     """Run ``--validate-config`` or ``--job-set-id``. These must not import asyncio, click or rich."""
     from cronstable.cli.loading import load_once, print_findings
 
+    # Skip the interpreter's final collections. They would only free memory just before the process ends.
+    atexit.register(gc.freeze)
     result = load_once(path)
     if result.config is None or not print_id:
         print_findings(result, form)

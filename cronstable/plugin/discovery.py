@@ -75,11 +75,11 @@ def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None)
     return tuple(found)
 
 
-def _read_metadata(distribution: Distribution | None, key: str) -> str:
-    """Return a metadata field, or "unknown" if it is missing."""
-    if distribution is None or key not in distribution.metadata:
-        return "unknown"
-    return distribution.metadata[key]
+def _read_metadata(distribution: Distribution | None, *keys: str) -> list[str]:
+    """Return metadata fields, with "unknown" for a missing one."""
+    # Each access to this property parses the whole file.
+    metadata = distribution.metadata if distribution is not None else None
+    return [metadata[key] if metadata is not None and key in metadata else "unknown" for key in keys]
 
 
 class _Entry(EntryPoint):
@@ -91,7 +91,7 @@ class _Entry(EntryPoint):
 
     def __init__(self, entry: EntryPoint, timer: Callable[[], float] | None) -> None:
         super().__init__(entry.name, entry.value, entry.group)
-        name, version = _read_metadata(entry.dist, "Name"), _read_metadata(entry.dist, "Version")
+        name, version = _read_metadata(entry.dist, "Name", "Version")
         plugin = PluginInfo(entry.name, name, version, entry.value, builtin=False)
         # The base class forbids plain assignment.
         vars(self).update(dist=entry.dist, plugin=plugin, error=None, took=None, _timer=timer)

@@ -5,13 +5,16 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.text_files import read_text_file
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 READ_TIMEOUT: Seconds = 10.0
 

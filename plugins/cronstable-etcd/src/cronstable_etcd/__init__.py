@@ -7,8 +7,7 @@ from collections.abc import Iterable, Mapping
 from importlib import resources
 from typing import cast
 
-from cronstable.api import Capability, ElectionBackend, Json, JsonSchema, Problem, StateStoreBackend, hookimpl
-from cronstable_etcd.settings import find_advisories, parse, parse_state
+from cronstable.api import Capability, ElectionBackend, Json, JsonSchema, Problem, Section, StateStoreBackend, hookimpl
 
 CAPABILITIES = frozenset(
     {
@@ -29,7 +28,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
         factory="cronstable_etcd.backend:make",
         schema=_load_schema("schema.json"),
         capabilities=CAPABILITIES,
-        parse=parse,
+        parse=_parse,
     )
 
 
@@ -37,7 +36,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
 def cronstable_state_stores() -> Iterable[StateStoreBackend]:
     """Register the ``etcd`` state store."""
     yield StateStoreBackend(
-        name="etcd", factory="cronstable_etcd.state:make", schema=_load_schema("state.schema.json"), parse=parse_state
+        name="etcd", factory="cronstable_etcd.state:make", schema=_load_schema("state.schema.json"), parse=_parse_state
     )
 
 
@@ -47,6 +46,8 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     cluster = config.get("cluster")
     if not isinstance(cluster, Mapping) or cluster.get("backend") != "etcd":
         return
+    from cronstable_etcd.settings import find_advisories
+
     section = cluster.get("etcd")
     for problem in find_advisories(section if isinstance(section, Mapping) else {}):
         yield Problem(("cluster", "etcd", *problem.path), problem.message, problem.severity, hint=problem.hint)
@@ -55,3 +56,15 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 def _load_schema(name: str) -> JsonSchema:
     text = resources.files("cronstable_etcd").joinpath(name).read_text(encoding="utf-8")
     return cast("JsonSchema", json.loads(text))
+
+
+def _parse(section: Section) -> object:
+    from cronstable_etcd.settings import parse
+
+    return parse(section)
+
+
+def _parse_state(section: Section) -> object:
+    from cronstable_etcd.settings import parse_state
+
+    return parse_state(section)

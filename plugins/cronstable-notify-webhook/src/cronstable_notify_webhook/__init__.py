@@ -6,12 +6,19 @@ import json
 from collections.abc import Iterable
 from importlib import resources
 
-from cronstable.api import NotifierBackend, hookimpl
-from cronstable_notify_webhook.settings import parse
+from cronstable.api import NotifierBackend, Section, hookimpl
 
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Register the ``webhook`` reporter."""
     schema = json.loads(resources.files(__name__).joinpath("schema.json").read_bytes())
-    yield NotifierBackend(name="webhook", factory="cronstable_notify_webhook.notifier:make", schema=schema, parse=parse)
+    yield NotifierBackend(
+        name="webhook", factory="cronstable_notify_webhook.notifier:make", schema=schema, parse=_parse
+    )
+
+
+def _parse(section: Section) -> object:
+    from cronstable_notify_webhook.settings import parse
+
+    return parse(section)
