@@ -11,6 +11,7 @@ import math
 import re
 from array import array
 from collections.abc import Hashable, Mapping
+from functools import cached_property
 from typing import Any, Final, TypeAlias
 
 from cronstable.config.document import Map, Seq
@@ -50,12 +51,8 @@ class Rule:
     - ``text``: any text is valid here, so the shape omits it.
     - ``opaque``: the schema names no type, so scalars follow YAML 1.2.
     - ``secret``: the value is the source of a secret.
-    - ``secrets``: the value is or contains such a source.
     """
 
-    __slots__ = ("extra", "items", "opaque", "path", "props", "secret", "secrets", "text", "types")
-
-    secrets: bool
     extra: Rule | None
     items: Rule | None
 
@@ -69,14 +66,23 @@ class Rule:
         mask = mask and schema.keys() <= _NON_TEXT_KEYWORDS | _TEXT_KEYWORDS
         self.path = key in _PATH_KEYS
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
-        self.props = {name: Rule(child, root, mask, name) for name, child in properties.items()}
+        self._properties, self._root, self._mask = properties, root, mask
         extra = schema.get("additionalProperties")
         self.extra = Rule(extra, root, mask) if isinstance(extra, Mapping) else None
         items = schema.get("items")
         self.items = Rule(items, root, mask) if isinstance(items, Mapping) else None
         self.secret = properties.keys() >= _SECRET
+
+    @cached_property
+    def props(self) -> dict[str, Rule]:
+        """The rules of the named keys. They are compiled on first use, because a file uses few of the sections."""
+        return {name: Rule(child, self._root, self._mask, name) for name, child in self._properties.items()}
+
+    @cached_property
+    def secrets(self) -> bool:
+        """True if the value is or contains the source of a secret."""
         children = [*self.props.values(), *([self.items] if self.items else []), *([self.extra] if self.extra else [])]
-        self.secrets = self.secret or any(child.secrets for child in children)
+        return self.secret or any(child.secrets for child in children)
 
     def get_child(self, part: str | int) -> Rule | None:
         """Return the rule for a key or list index, or None if there is none."""

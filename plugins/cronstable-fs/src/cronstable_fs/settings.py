@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import Capability, InvalidSettings, Json, Problem, Seconds, Section
 
@@ -29,8 +30,7 @@ class Topology(StrEnum):
     SHARED = "shared"
 
 
-@dataclass(frozen=True, slots=True)
-class FilesystemSettings:
+class FilesystemSettings(Struct, frozen=True):
     """The parsed ``cluster.filesystem`` section. ``deployment`` is a namespace below the directory ``path``."""
 
     path: str

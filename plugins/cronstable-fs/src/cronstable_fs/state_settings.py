@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.api import InvalidSettings, JsonSchema, Problem, Section
 from cronstable_fs.settings import DEFAULT_DEPLOYMENT, Topology, parse_deployment, parse_path, parse_topology
@@ -32,8 +33,7 @@ SCHEMAS: Final[MappingProxyType[str, JsonSchema]] = MappingProxyType(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class StateSettings:
+class StateSettings(Struct, frozen=True):
     """The parsed store settings. ``deployment`` is a namespace below the directory ``path``."""
 
     path: str
