@@ -276,7 +276,8 @@ def test_the_plugin_provides_one_service_for_the_key_web() -> None:
     (provider,) = web.cronstable_services()
     assert isinstance(provider, ServiceProvider)
     assert (provider.name, provider.section, provider.factory) == ("web", "web", "cronstable.builtin.web.service:make")
-    assert provider.parse is parse
+    section = {"listen": ["http://127.0.0.1:8080"]}
+    assert provider.parse(section) == parse(section)
 
 
 @pytest.mark.parametrize(
