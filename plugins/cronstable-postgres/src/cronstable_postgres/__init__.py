@@ -1,0 +1,42 @@
+"""Hooks of the ``postgres`` election backend and state store. psycopg is imported only when one of them runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cronstable.api import Capability, CliCommand, ElectionBackend, Section, StateStoreBackend, hookimpl
+from cronstable_postgres.schema import CLUSTER_SCHEMA, STATE_SCHEMA
+
+CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
+
+
+@hookimpl
+def cronstable_election_backends() -> Iterable[ElectionBackend]:
+    """Register the ``postgres`` election backend."""
+    yield ElectionBackend(
+        name="postgres",
+        factory="cronstable_postgres.election:make",
+        schema=CLUSTER_SCHEMA,
+        capabilities=CAPABILITIES,
+        parse=_parse,
+    )
+
+
+@hookimpl
+def cronstable_state_stores() -> Iterable[StateStoreBackend]:
+    """Register the ``postgres`` state store."""
+    yield StateStoreBackend(
+        name="postgres", factory="cronstable_postgres.state:PostgresStateStore", schema=STATE_SCHEMA, parse=_parse
+    )
+
+
+@hookimpl
+def cronstable_cli_commands() -> Iterable[CliCommand]:
+    """Register ``cronstable postgres``."""
+    yield CliCommand(name="postgres", help="Set up a PostgreSQL database.", target="cronstable_postgres.cli:postgres")
+
+
+def _parse(section: Section) -> object:
+    from cronstable_postgres.settings import parse
+
+    return parse(section)

@@ -1,0 +1,135 @@
+"""Opens a connection, checks the server and its tables, and runs single statements."""
+
+from __future__ import annotations
+
+import select
+import ssl
+from collections.abc import Mapping
+from typing import Any, Final, TypeVar
+
+import psycopg
+from psycopg import AsyncClientCursor, AsyncConnection, pq, waiting
+from psycopg.abc import PQGen
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.rows import TupleRow
+
+from cronstable.api import Host, InvalidSettings, StoreUnavailable
+from cronstable_postgres.layout import VERSION, qualify_names, render_tables
+from cronstable_postgres.settings import Settings
+
+T = TypeVar("T")
+
+_INSPECT_SERVER: Final = """
+SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('transaction_read_only')::boolean,
+    current_setting('synchronous_commit') IN ('off', 'local'), to_regclass(%s) IS NOT NULL,
+    EXISTS (SELECT FROM pg_namespace WHERE nspname = %s)
+"""
+_LOCK_LAYOUT: Final = "SELECT pg_advisory_xact_lock(hashtext('cronstable_layout'));"
+_SETUP_HINT: Final = "have an administrator run the SQL that `cronstable postgres schema --grant ROLE` prints"
+
+
+class _Driver(AsyncConnection[TupleRow]):
+    async def wait(self, gen: PQGen[T], interval: float = 60.0, *args: Any, **kwargs: Any) -> T:
+        """Wait like psycopg, but send no cancel request when the task is cancelled.
+
+        That request can hang on a silent server. It also ends a commit's wait for the synchronous standby, which
+        makes a claim visible before it is replicated.
+        """
+        return await waiting.wait_async(gen, self.pgconn.socket, interval, *args, **kwargs)
+
+
+class Connection:
+    """A connection in autocommit mode. Behind a pooler, ``preamble`` repeats the settings in each transaction."""
+
+    def __init__(self, driver: AsyncConnection[TupleRow], preamble: str = "") -> None:
+        self.driver = driver
+        self._preamble = preamble
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether the connection has a server session of its own."""
+        return not self._preamble
+
+    def is_stale(self) -> bool:
+        """Return True if the server has written to this idle connection, as it does when it hangs up."""
+        poll = select.poll()
+        poll.register(self.driver.fileno(), select.POLLIN)
+        return bool(poll.poll(0))
+
+    async def run(self, statement: str, values: Mapping[str, object] | None = None) -> list[TupleRow]:
+        """Run one transaction and return its rows. It is one request, so a frozen node holds no lock."""
+        # A request with several statements needs client-side binding.
+        cursor = self.driver.cursor() if self.is_direct else AsyncClientCursor(self.driver)
+        await cursor.execute(self._preamble + statement, values)
+        while cursor.nextset():
+            pass
+        return [] if cursor.description is None else await cursor.fetchall()
+
+
+async def connect(settings: Settings, host: Host) -> Connection:
+    """Connect to a writable server, and create the tables if they are missing."""
+    driver = await _Driver.connect(await _build_conninfo(settings, host), autocommit=True, prepare_threshold=None)
+    try:
+        return await _prepare(driver, settings.schema)
+    except BaseException:
+        await driver.close()
+        raise
+
+
+def describe_error(error: Exception) -> str:
+    """Return an error as one line, without the statement and its values."""
+    primary = error.diag.message_primary if isinstance(error, psycopg.Error) else None
+    text = " ".join((primary or str(error)).split())
+    needs_setup = isinstance(error, psycopg.errors.InsufficientPrivilege | psycopg.errors.UndefinedTable)
+    return f"{text}; {_SETUP_HINT}" if needs_setup else text
+
+
+async def _build_conninfo(settings: Settings, host: Host) -> str:
+    try:
+        options = {**conninfo_to_dict(settings.url), **settings.parameters, "client_encoding": "UTF8"}
+    except (psycopg.Error, UnicodeError):
+        # libpq's message can quote the password.
+        raise StoreUnavailable("libpq rejects the url; check the names and encoding of its parameters") from None
+    options.setdefault("fallback_application_name", "cronstable")
+    if "," in str(options.get("host")):
+        options.setdefault("target_session_attrs", "read-write")
+    if pq.version() >= 160000:
+        # In a fixed order, a silent first host would use up the deadline of every call.
+        options.setdefault("load_balance_hosts", "random")
+    if settings.password is not None:
+        try:
+            options["password"] = await settings.password.reveal(host)
+        except InvalidSettings as error:
+            raise StoreUnavailable(f"password: {error}") from None
+    if (tls := settings.tls) is not None:
+        # The OpenSSL inside psycopg's wheel may not know where this system keeps its CAs.
+        ca = tls.ca or options.get("sslrootcert") or ssl.get_default_verify_paths().cafile or "system"
+        options.update(sslmode="verify-full", sslrootcert=ca)
+        if tls.cert is not None:
+            options.update(sslcert=tls.cert, sslkey=tls.key)
+    return make_conninfo("", **options)
+
+
+async def _prepare(driver: _Driver, schema: str | None) -> Connection:
+    layout = qualify_names(schema)["layout"]
+    cursor = await driver.execute(_INSPECT_SERVER, (layout, schema))
+    [(pid, is_standby, is_read_only, commits_early, has_tables, has_schema)] = await cursor.fetchall()
+    if is_standby or is_read_only:
+        reason = "it is a standby" if is_standby else "default_transaction_read_only is on"
+        raise StoreUnavailable(f"the server is read-only, because {reason}; connect to a writable primary")
+    # A pooler reports a process ID of its own. Its sessions are shared, so they must not keep our settings.
+    is_direct = pid == driver.info.backend_pid
+    # Without lock_timeout, abandoned statements would pile up behind a lock and use all of the server's connections.
+    options = [f"{'default_' if is_direct else ''}transaction_isolation = 'read committed'", "lock_timeout = '3s'"]
+    if commits_early:
+        options.append("synchronous_commit = on")
+    if is_direct:
+        await driver.execute("".join(f"SET {option};" for option in options))
+    connection = Connection(driver, "" if is_direct else "".join(f"SET LOCAL {option};" for option in options))
+    if not has_tables:
+        await connection.run(_LOCK_LAYOUT + render_tables(schema, create_schema=not has_schema))
+    [(version,)] = await connection.run(f"SELECT coalesce(max(version), 0) FROM {layout}")
+    if version != VERSION:
+        remedy = "upgrade cronstable-postgres" if version > VERSION else _SETUP_HINT
+        raise StoreUnavailable(f"the tables have layout version {version}, but {VERSION} is needed; {remedy}")
+    return connection

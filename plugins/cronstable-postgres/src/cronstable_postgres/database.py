@@ -1,0 +1,75 @@
+"""Runs the statements of one namespace on a few reused connections.
+
+psycopg_pool does not fit here. It connects in the background, so a caller sees a timeout instead of the reason.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import anyio
+import psycopg
+from psycopg.rows import TupleRow
+
+from cronstable.api import Host, StoreUnavailable
+from cronstable_postgres.connection import Connection, connect, describe_error
+from cronstable_postgres.layout import qualify_names
+from cronstable_postgres.settings import Settings
+
+MAX_CONNECTIONS: Final = 4
+
+
+class Database:
+    """Connects on demand and raises only ``StoreUnavailable``. A statement is never sent twice.
+
+    Statements name tables as ``{records}`` and values as ``%(name)s``. ``%(namespace)s`` is always available.
+    """
+
+    def __init__(self, settings: Settings, host: Host) -> None:
+        self.settings = settings
+        self._host = host
+        self._names = {key: name.replace("%", "%%") for key, name in qualify_names(settings.schema).items()}
+        self._slots = anyio.Semaphore(MAX_CONNECTIONS)
+        self._idle: list[Connection] = []
+        self._generation = 0
+
+    async def read(self, statement: str, **values: object) -> list[TupleRow]:
+        """Run a query and return its rows."""
+        return await self._run(statement, values, writes=False)
+
+    async def write(self, statement: str, **values: object) -> list[TupleRow]:
+        """Run and commit a statement, and return its rows."""
+        return await self._run(statement, values, writes=True)
+
+    async def aclose(self) -> None:
+        """Close idle connections without waiting, and busy ones when their call ends. A later call reconnects."""
+        self._generation += 1
+        while self._idle:
+            await self._idle.pop().driver.close()
+
+    async def _run(self, statement: str, values: dict[str, object], *, writes: bool) -> list[TupleRow]:
+        async with self._slots:
+            generation, connection = self._generation, None
+            try:
+                connection = await self._take_connection()
+                values["namespace"] = self.settings.namespace
+                return await connection.run(statement.format_map(self._names), values)
+            except BaseException as error:
+                # The other connections probably lead to the same dead or demoted server.
+                await self.aclose()
+                if isinstance(error, psycopg.Error | OSError | UnicodeError):
+                    raise StoreUnavailable(describe_error(error), ambiguous=writes and connection is not None) from None
+                raise
+            finally:
+                if connection is not None and generation == self._generation:
+                    self._idle.append(connection)
+                elif connection is not None:
+                    await connection.driver.close()
+
+    async def _take_connection(self) -> Connection:
+        while self._idle:
+            connection = self._idle.pop()
+            if not connection.is_stale():
+                return connection
+            await connection.driver.close()
+        return await connect(self.settings, self._host)

@@ -1,0 +1,88 @@
+"""Parses ``cluster.postgres`` and ``state.postgres`` without the driver. No message quotes the URL."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from typing import Final, cast
+from urllib.parse import parse_qs
+
+from msgspec import Struct
+
+from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section, TlsFiles, redact_url
+from cronstable_postgres.layout import IDENTIFIER_RULE, is_identifier
+from cronstable_postgres.schema import DEFAULT_NAMESPACE, DEFAULT_TTL
+
+_LIBPQ_NAMES: Final = {"service": "service", "host": "host", "port": "port", "database": "dbname", "username": "user"}
+_URL: Final = re.compile(r"postgres(?:ql)?://(?:[^@/]*@)?(?P<hosts>[^@/?]*)(?:/[^@?]*)?(?:\?[^@]*)?")
+_HOST: Final = re.compile(r"(?:\[[^\]]+\]|[^:\[\]]*)(?::(?P<port>[0-9]{1,5}))?")
+
+
+class Settings(Struct, frozen=True):
+    """One parsed section. ``parameters`` have libpq's names. ``namespace`` is the name of the election or state."""
+
+    url: str
+    parameters: Mapping[str, str]
+    password: SecretSource | None
+    tls: TlsFiles | None
+    schema: str | None
+    namespace: str
+    ttl: Seconds
+
+    @property
+    def location(self) -> str:
+        """The server and schema for display, without secrets."""
+        keys = {**self.parameters, "schema": self.schema}
+        parts = [redact_url(self.url), *(f"{key}={value}" for key, value in keys.items() if value)]
+        return " ".join(parts).strip() or "libpq's default server"
+
+    def __repr__(self) -> str:
+        return f"Settings({self.location}, {self.namespace})"
+
+
+def parse(section: Section) -> Settings:
+    """Validate a section beyond its JSON Schema. Raise ``InvalidSettings`` with all problems."""
+    problems: list[Problem] = []
+    texts: dict[str, str] = {}
+    for key, value in section.items():
+        if not isinstance(value, str):
+            continue
+        if value.strip() and value.strip().isprintable():
+            texts[key] = value.strip()
+        else:
+            message = f"{key} must not be blank or contain control characters"
+            problems.append(Problem((key,), message, hint="give it a value, or leave the key out"))
+    if isinstance(port := section.get("port"), int | float):
+        texts["port"] = str(int(port))
+    url, schema = texts.get("url", ""), texts.get("schema")
+    if url and (error := _check_url(url)):
+        hint = "write postgresql://USER@HOST:PORT/DATABASE, and percent-encode special characters"
+        problems.append(Problem(("url",), f"url is not usable: {error}", hint=hint))
+    if schema is not None and not is_identifier(schema):
+        problems.append(Problem(("schema",), f"schema {IDENTIFIER_RULE}", hint="choose a shorter name"))
+    tls = None if section.get("tls") is None else TlsFiles.parse(section["tls"], problems)
+    if tls is not None and parse_qs(url.partition("?")[2]).get("sslmode") == ["disable"]:
+        problems.append(Problem(("tls",), "tls contradicts sslmode=disable in url", hint="remove one of them"))
+    ttl = cast("float", section.get("ttl", DEFAULT_TTL))
+    if not ttl < math.inf:
+        problems.append(Problem(("ttl",), "ttl must be a finite number of seconds", hint=f"use {DEFAULT_TTL}"))
+    if problems:
+        raise InvalidSettings(problems)
+    parameters = {name: texts[key] for key, name in _LIBPQ_NAMES.items() if key in texts}
+    namespace = texts.get("electionName", texts.get("namespace", DEFAULT_NAMESPACE))
+    return Settings(url, parameters, SecretSource.of(section.get("password")), tls, schema, namespace, ttl)
+
+
+def _check_url(url: str) -> str | None:
+    if not url.startswith(("postgresql://", "postgres://")):
+        return "it must begin with postgresql:// or postgres://"
+    # libpq would take a part of such a password for the host or port, and quote it in errors.
+    parts = _URL.fullmatch(url)
+    if parts is None or re.search(r" |%(?![0-9a-fA-F]{2})|%00", url):
+        return "it contains an unencoded @, /, % or space"
+    for text in parts["hosts"].split(","):
+        host = _HOST.fullmatch(text)
+        if host is None or (host["port"] and not 0 < int(host["port"]) < 65536):
+            return "its port is not a number from 1 to 65535"
+    return None

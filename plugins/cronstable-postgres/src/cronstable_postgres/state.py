@@ -1,0 +1,164 @@
+"""The ``postgres`` state store. Each read or write is one statement."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from cronstable.api import Damage, Document, Host, LeaseStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
+from cronstable.leadership import LeaseTiming
+from cronstable_postgres.database import Database
+from cronstable_postgres.election import PostgresStore
+from cronstable_postgres.layout import qualify_names
+from cronstable_postgres.settings import Settings
+
+DIGITS: Final = 19
+MAX_BYTES: Final = 1 << 20
+MAX_QUARANTINED: Final = 256
+LOCK_CLASS: Final = int.from_bytes(b"cron")
+"""The first half of the advisory lock of a stream. It keeps these locks apart from other applications' locks."""
+
+# The number is drawn under a lock that lasts until the commit, so a stream's records become visible in order.
+_APPEND: Final = """
+WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock(%(lock)s::bigint))
+INSERT INTO {records} SELECT %(namespace)s, %(stream)s, nextval(%(sequence)s), %(data)s FROM locked RETURNING number
+"""
+_READ: Final = """
+SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number > %(after)s
+ORDER BY number DESC LIMIT %(limit)s
+"""
+_TRIM: Final = """
+DELETE FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number <= (
+    SELECT number FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s
+    ORDER BY number DESC OFFSET %(keep)s LIMIT 1
+)
+"""
+_QUARANTINE: Final = """
+WITH moved AS (
+    DELETE FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number = %(number)s RETURNING *
+), dropped AS (
+    DELETE FROM {quarantine} WHERE namespace = %(namespace)s AND EXISTS (SELECT FROM moved) AND number IN (
+        SELECT number FROM {quarantine} WHERE namespace = %(namespace)s ORDER BY number DESC OFFSET %(keep)s
+    )
+)
+INSERT INTO {quarantine} SELECT * FROM moved ON CONFLICT DO NOTHING
+"""
+# This takes one index lookup per stream. DISTINCT would visit every record.
+_LIST_STREAMS: Final = """
+WITH RECURSIVE found (name) AS (
+    (SELECT stream FROM {records} WHERE namespace = %(namespace)s AND stream >= %(start)s ORDER BY stream LIMIT 1)
+    UNION ALL
+    SELECT (SELECT stream FROM {records} WHERE namespace = %(namespace)s AND stream > name ORDER BY stream LIMIT 1)
+    FROM found WHERE name < %(stop)s
+)
+SELECT name FROM found WHERE name < %(stop)s
+"""
+_LIST_DOCUMENTS: Final = """
+SELECT name FROM {documents} WHERE namespace = %(namespace)s AND name >= %(start)s AND name < %(stop)s
+"""
+_GET: Final = "SELECT data, version FROM {documents} WHERE namespace = %(namespace)s AND name = %(name)s"
+_CREATE: Final = """
+INSERT INTO {documents} VALUES (%(namespace)s, %(name)s, %(version)s, %(data)s) ON CONFLICT DO NOTHING RETURNING 1
+"""
+_REPLACE: Final = """
+UPDATE {documents} SET version = %(version)s, data = %(data)s
+WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RETURNING 1
+"""
+_DELETE: Final = """
+DELETE FROM {documents} WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RETURNING 1
+"""
+_FIND_NUMBER_AHEAD: Final = """
+SELECT max(number) FROM {records} HAVING max(number) >= (SELECT last_value + is_called::integer FROM {numbers})
+"""
+_RAISE_SEQUENCE: Final = "SELECT setval(%(sequence)s, greatest(%(number)s, last_value)) FROM {numbers}"
+
+
+class PostgresStateStore:
+    """``StateStore`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
+
+    def __init__(self, settings: Settings, host: Host) -> None:
+        self._settings = settings
+        self._host = host
+        self._database = Database(settings, host)
+        self._sequence = qualify_names(settings.schema)["numbers"]
+
+    async def open(self) -> StoreInfo:
+        await self.get("")
+        return StoreInfo("postgres", Topology.SHARED, f"{self._settings.location} namespace={self._settings.namespace}")
+
+    async def aclose(self) -> None:
+        await self._database.aclose()
+
+    async def append(self, stream: str, data: bytes) -> str:
+        _check_size(stream, data)
+        lock = LOCK_CLASS << 32 | zlib.crc32(_encode(f"{self._settings.namespace}/{stream}"))
+        [(number,)] = await self._database.write(
+            _APPEND, lock=lock, stream=_encode(stream), sequence=self._sequence, data=data
+        )
+        return _format_number(number)
+
+    async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
+        rows = await self._database.read(
+            _READ, stream=_encode(stream), after=_parse_number(after), limit=None if limit is None else max(limit, 0)
+        )
+        return [StoredRecord(name, data) for number, data in reversed(rows) if (name := _format_number(number)) > after]
+
+    async def trim(self, stream: str, keep: int) -> None:
+        await self._database.write(_TRIM, stream=_encode(stream), keep=max(keep, 0))
+
+    async def put_aside(self, stream: str, name: str) -> None:
+        number = _parse_number(name)
+        await self._database.write(_QUARANTINE, stream=_encode(stream), number=number, keep=MAX_QUARANTINED - 1)
+
+    async def get(self, document: str) -> Document | None:
+        rows = await self._database.read(_GET, name=_encode(document))
+        return Document(*rows[0]) if rows else None
+
+    async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
+        _check_size(document, data)
+        statement, version = _CREATE if expect is None else _REPLACE, self._host.ids.token(12)
+        rows = await self._database.write(statement, name=_encode(document), version=version, data=data, expect=expect)
+        return Document(data, version) if rows else None
+
+    async def delete(self, document: str, expect: str) -> bool:
+        return bool(await self._database.write(_DELETE, name=_encode(document), expect=expect))
+
+    async def streams(self, prefix: str = "") -> Sequence[str]:
+        return await self._list_names(_LIST_STREAMS, prefix)
+
+    async def documents(self, prefix: str = "") -> Sequence[str]:
+        return await self._list_names(_LIST_DOCUMENTS, prefix)
+
+    def lease(self, name: str) -> LeaseStore:
+        return PostgresStore(self._host, LeaseTiming.for_ttl(self._settings.ttl), self._database, _encode(name))
+
+    async def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
+        """Find a sequence that is behind the records, as after logical replication or a partial restore."""
+        for (number,) in await self._database.read(_FIND_NUMBER_AHEAD):
+            if repair:
+                await self._database.write(_RAISE_SEQUENCE, sequence=self._sequence, number=number)
+            yield Damage(f"sequence {self._sequence}", f"is behind record number {number}", repaired=repair)
+
+    async def _list_names(self, statement: str, prefix: str) -> Sequence[str]:
+        # UTF-8 never contains the byte 0xff.
+        rows = await self._database.read(statement, start=_encode(prefix), stop=_encode(prefix) + b"\xff")
+        return sorted(name.decode("utf-8", "surrogateescape") for (name,) in rows)
+
+
+def _encode(name: str) -> bytes:
+    return name.encode("utf-8", "surrogateescape")
+
+
+def _format_number(number: int) -> str:
+    return f"{number:0{DIGITS}d}"
+
+
+def _parse_number(name: str) -> int:
+    """Return the number of a record, or 0 if ``name`` is not a record name of this store."""
+    return int(name) if len(name) == DIGITS and name.isdecimal() else 0
+
+
+def _check_size(name: str, data: bytes) -> None:
+    if len(data) > MAX_BYTES:
+        raise StoreUnavailable(f"{name}: {len(data)} bytes exceed the limit of {MAX_BYTES}")

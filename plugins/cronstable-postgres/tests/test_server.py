@@ -1,0 +1,206 @@
+"""Tests logins, rights, notifications and ordering on a real server."""
+
+import time
+from contextlib import AsyncExitStack
+from dataclasses import replace
+
+import anyio
+import psycopg
+import pytest
+import trustme
+from click.testing import CliRunner
+from cronstable_postgres.cli import postgres
+from cronstable_postgres.database import Database
+from cronstable_postgres.election import PostgresStore
+from cronstable_postgres.settings import parse
+from cronstable_postgres.state import PostgresStateStore
+
+from cronstable.api import Held, StoreUnavailable, Vacant
+from cronstable.leadership import LeaseTiming
+from cronstable.testing.clock import VirtualClock
+from cronstable.testing.host import FakeHost
+from cronstable.testing.lease_contract import TTL, A, B, expect_held
+
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+
+CA = trustme.CA()
+LISTENERS = "SELECT pid FROM pg_stat_activity WHERE starts_with(query, 'LISTEN')"
+WAITING = "SELECT pid FROM pg_locks WHERE NOT granted"
+
+
+@pytest.fixture(scope="module")
+def server(make_server):
+    with make_server(
+        ssl="on", ssl_cert_file="tls.pem", ssl_key_file="tls.pem", ssl_ca_file="ca.pem", synchronous_commit="off"
+    ) as server:
+        server.write_file("data/ca.pem", CA.cert_pem.bytes().decode())
+        server.write_file("data/tls.pem", CA.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.bytes().decode())
+        rules = "hostssl all by_cert all cert\nhost all by_password all scram-sha-256\nhost all all all trust\n"
+        server.write_file("data/pg_hba.conf", rules + "host replication all all trust\n")
+        server.start()
+        server.query("CREATE USER by_cert SUPERUSER; CREATE USER by_password SUPERUSER PASSWORD 's3 ''cret'")
+        yield server
+
+
+@pytest.fixture
+async def make(server, namespace):
+    """Provide a factory for an election store, a state store or a database. Keywords are configuration keys."""
+
+    def make(kind=PostgresStore, **keys):
+        section = {"url": server.url, "namespace": namespace, **keys}
+        settings, host = parse(section), FakeHost(VirtualClock(time=time.monotonic), "node")
+        # The watch is so long that only a notification or a poll ends it in time.
+        timing = replace(LeaseTiming.for_ttl(TTL).with_watch(), watch=600)
+        made = kind(host, timing, Database(settings, host)) if kind is PostgresStore else kind(settings, host)
+        stack.push_async_callback(made.aclose)
+        return made
+
+    async with AsyncExitStack() as stack:
+        yield make
+
+
+async def wait_until(condition):
+    with anyio.fail_after(30):
+        while not condition():  # noqa: ASYNC110 - the condition is in another process
+            await anyio.sleep(0.02)
+
+
+async def test_keys_and_service_file_replace_the_url(make, server, tmp_path, monkeypatch):
+    (tmp_path / "services").write_text(f"[app]\nhost=127.0.0.1\nport={server.port}\nuser=postgres\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+    await make(url=None, service="app").swap("k", None, b"v", {})
+    by_keys = make(url=None, host="127.0.0.1", port=server.port, username="postgres", database="postgres")
+    assert await by_keys.get(["k"]) == {"k": b"v"}
+
+
+async def test_password_file_is_read_for_each_connection(make, tmp_path):
+    file = tmp_path / "password"
+    store = make(username="by_password", password={"fromFile": str(file)})
+    with pytest.raises(StoreUnavailable, match=r"password: .*cannot be read"):
+        await store.check()
+    file.write_text("wrong")
+    with pytest.raises(StoreUnavailable, match="password authentication failed"):
+        await store.check()
+    file.write_text("s3 'cret\n")
+    await store.check()
+
+
+async def test_tls_verifies_both_sides(make, server, tmp_path):
+    client = tmp_path / "client.pem"
+    CA.issue_cert("client", common_name="by_cert").private_key_and_cert_chain_pem.write_to_path(client)
+    client.chmod(0o600)
+    tls = {"ca": str(server.directory / "data/ca.pem")}
+    await make(username="by_cert", tls={**tls, "cert": str(client), "key": str(client)}).check()
+    for keys, reason in [
+        ({"username": "by_cert", "tls": tls}, "valid client certificate"),
+        ({"url": f"{server.url}?hostaddr=127.0.0.1", "host": "localhost", "tls": tls}, "does not match host name"),
+        ({"tls": {}}, "certificate verify failed"),
+    ]:
+        with pytest.raises(StoreUnavailable, match=reason):
+            await make(**keys).check()
+
+
+async def test_rejected_url_is_not_quoted(make, server):
+    with pytest.raises(StoreUnavailable, match="rejects the url") as caught:
+        await make(url=f"{server.url}?password=a&s3cret").check()
+    assert "s3cret" not in str(caught.value)
+
+
+async def test_read_only_server_is_refused(make, server):
+    with pytest.raises(StoreUnavailable, match="read-only, because default_transaction_read_only"):
+        await make(url=f"{server.url}?options=-cdefault_transaction_read_only%3Don").observe()
+
+
+async def test_standby_is_refused(make, server, make_server):
+    with make_server(primary=server) as standby:
+        standby.start()
+        with pytest.raises(StoreUnavailable, match="read-only, because it is a standby"):
+            await make(url=standby.url).observe()
+
+
+async def test_printed_sql_is_enough_for_a_role_without_rights(make, server):
+    keys = {"username": "plain", "schema": "Odd \"%s' {x}.;"}
+    server.query("CREATE USER plain")
+    store, state = make(**keys), make(PostgresStateStore, **keys)
+    with pytest.raises(StoreUnavailable, match=r"permission denied.*cronstable postgres schema"):
+        await store.check()
+    script = CliRunner().invoke(postgres, ["schema", "--schema", keys["schema"], "--grant", "plain"]).output
+    server.query(script * 2)
+    expect_held(await store.acquire(A, TTL, nonce="n"))
+    await state.put_aside("s", await state.append("s", b"1"))
+    assert await state.put("d", b"1", None)
+    assert [damage async for damage in state.inspect(repair=True)] == []
+
+
+async def test_nodes_create_the_tables_together_and_refuse_a_newer_layout(make, server, namespace):
+    async with anyio.create_task_group() as tasks:
+        for _ in range(5):
+            tasks.start_soon(make(schema=namespace).check)
+    server.query(f"UPDATE {namespace}.cronstable_layout SET version = 2")
+    with pytest.raises(StoreUnavailable, match=r"layout version 2.*upgrade"):
+        await make(schema=namespace).check()
+
+
+async def test_clusters_in_one_database_are_independent(make, namespace):
+    for keys in ({}, {"electionName": "other"}, {"schema": namespace}):
+        assert isinstance(await make(**keys).acquire(A, TTL, nonce="n"), Held)
+    assert not isinstance(await make().acquire(B, TTL, nonce="n"), Held)
+
+
+async def test_follower_hears_a_release_and_stops_listening_as_leader(make, server):
+    async def release():
+        await wait_until(lambda: server.query(LISTENERS))
+        [(first,)] = server.query(LISTENERS)
+        server.query("SELECT pg_terminate_backend(%s)", first)
+        await wait_until(lambda: {*server.query(LISTENERS)} - {(first,)})
+        await leader.release(grant, ())
+
+    leader, follower = make(), make()
+    grant = expect_held(await leader.acquire(A, TTL, nonce="n1"))
+    await follower.observe()
+    with anyio.fail_after(30):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(release)
+            assert isinstance(await follower.observe(), Vacant)
+        grant = expect_held(await follower.acquire(B, TTL, nonce="n2"))
+        # The listener is subscribed by now, so only a notification ends this wait.
+        await follower.watch("lease", None, 600)
+    await follower.renew(grant, nonce="n3")
+    await wait_until(lambda: not server.query(LISTENERS))
+
+
+async def test_pgbouncer_sessions_keep_no_settings_or_subscriptions(make, server, pgbouncer):
+    store = make(port=pgbouncer)
+    with anyio.fail_after(30):
+        for _ in range(2):
+            assert await store.watch("lease", None, 600) is None
+    for port in (server.port, pgbouncer):
+        assert await make(Database, port=port).read("SHOW synchronous_commit") == [("on",)]
+    with psycopg.connect(server.url, port=pgbouncer, autocommit=True) as other:
+        for _ in range(3):
+            statement = "SELECT current_setting('lock_timeout'), count(*) FROM pg_listening_channels()"
+            assert other.execute(statement).fetchall() == [("0", 0)]
+
+
+async def test_append_waits_for_an_uncommitted_earlier_record(make, server, namespace):
+    state = make(PostgresStateStore, schema=namespace)
+    await state.open()
+    with psycopg.connect(server.url) as blocker:
+        # The first append draws number 1, and then waits for this uncommitted row.
+        blocker.execute(f"INSERT INTO {namespace}.cronstable_records VALUES (%s, 's', 1, '')", [namespace])
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(state.append, "s", b"first")
+            await wait_until(lambda: blocker.execute(WAITING).rowcount == 1)
+            tasks.start_soon(state.append, "s", b"second")
+            await wait_until(lambda: blocker.execute(WAITING).rowcount == 2)
+            blocker.rollback()
+    assert [record.data for record in await state.read("s")] == [b"first", b"second"]
+
+
+async def test_check_repairs_a_sequence_that_is_behind(make, server, namespace):
+    state = make(PostgresStateStore, schema=namespace)
+    last = await state.append("s", b"1")
+    server.query(f"ALTER SEQUENCE {namespace}.cronstable_numbers RESTART")
+    for repair, expected in [(False, [False]), (True, [True]), (False, [])]:
+        assert [damage.repaired async for damage in state.inspect(repair=repair)] == expected
+    assert await state.append("s", b"2") > last
