@@ -112,7 +112,7 @@ clean: ## remove .venv, build output and caches
 
 # -- the demo ---------------------------------------------------------------------------------------------------------
 
-.PHONY: demo demo-etcd demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
+.PHONY: demo demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
 NODES ?= 3
 
 demo: $(READY) ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
@@ -129,6 +129,9 @@ demo-cluster-large: $(READY) ## run ten gossip nodes, like example/cluster-large
 
 demo-etcd: $(READY) ## run the demo on a temporary etcd (needs etcd-server)
 	@$(BIN)/python example/demo/demo.py --backend etcd
+
+demo-postgres: $(READY) ## run the demo on a temporary PostgreSQL (needs postgresql)
+	@$(BIN)/python example/demo/demo.py --backend postgres
 
 demo-kubernetes: $(READY) ## run the demo on a fake Kubernetes API server
 	@$(BIN)/python example/demo/demo.py --backend kubernetes

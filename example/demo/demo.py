@@ -1,6 +1,6 @@
 """Starts a local cronstable cluster, so that you can kill the leader and watch another node take over.
 
-Run it with ``make demo``, ``make demo-etcd``, ``make demo-kubernetes`` or ``make demo-gossip``. On a terminal, control
+Run it with ``make demo``, or with a backend as in ``make demo-postgres`` (see ``make help``). On a terminal, control
 it with single keys. Otherwise set a script, such as ``DEMO_SCRIPT="wait 5; kill; wait 10; quit"``. ``DEMO_PORT`` is the
 first node's port (8080 by default, 0 for any free ports).
 """
@@ -61,7 +61,7 @@ LEASE_HELP = """\
   s  SIGSTOP the leader        like a frozen machine: it is replaced after the TTL and wakes up as a follower
   c  SIGCONT frozen nodes
   r  restart dead nodes
-  a  take the store away       no node leads without it (only in make demo-etcd and demo-kubernetes)
+  a  take the store away       no node leads without it (only with etcd, PostgreSQL or Kubernetes)
   b  bring the store back      missed runs are caught up
   q  quit: stop the daemons and remove the directory"""
 GOSSIP_HELP = """\

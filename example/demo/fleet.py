@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from stores import Apiserver, DemoError, Directory, Etcd, Peers, Store, spawn
+from stores import Apiserver, DemoError, Directory, Etcd, Peers, Postgres, Store, spawn
 
 MAX_NODES = 10
 FIRST_PORT = 8080
-BACKENDS = ("filesystem", "etcd", "gossip", "kubernetes")
+BACKENDS = ("filesystem", "etcd", "gossip", "kubernetes", "postgres")
 LEADER_JOB = "leader-every-second"
 OTHER_JOBS = "other-jobs.yaml"
 """A second job file with one changed schedule, and therefore a different job-set ID."""
@@ -164,6 +164,8 @@ class Fleet:
                 return Peers(self.directory, ports, self._command, spread=spread)
             if backend == "kubernetes":
                 return Apiserver(self.directory, *find_free_ports(0, 1))
+            if backend == "postgres":
+                return Postgres(*find_free_ports(0, 1))
             return Etcd(self.directory, *find_free_ports(0, 2))
         except DemoError:
             shutil.rmtree(self.directory, ignore_errors=True)

@@ -1,8 +1,9 @@
-"""The demo's election backends: a directory, etcd, gossip and a fake Kubernetes API server."""
+"""The demo's election backends: a directory, etcd, PostgreSQL, gossip and a fake Kubernetes API server."""
 
 from __future__ import annotations
 
 import http.client
+import runpy
 import shutil
 import signal
 import subprocess
@@ -15,6 +16,7 @@ from typing import Protocol
 TTL = 5
 FAKE_SERVER = Path(__file__).parents[2] / "plugins" / "cronstable-k8s" / "tests" / "apiserver.py"
 """A fake API server that supports only Leases. A real one is too heavy for a demo."""
+POSTGRES_SERVER = Path(__file__).parents[2] / "plugins" / "cronstable-postgres" / "tests" / "postgres_server.py"
 START_TIMEOUT = 30.0
 
 
@@ -119,6 +121,38 @@ class Etcd:
             return False
         finally:
             connection.close()
+
+
+class Postgres:
+    """A PostgreSQL server in a temporary directory of its own."""
+
+    title = "one PostgreSQL"
+
+    def __init__(self, port: int) -> None:
+        try:
+            server_class = runpy.run_path(str(POSTGRES_SERVER))["Server"]
+            if not server_class.find():
+                raise DemoError(server_class.MISSING)
+            self._server = server_class(port)
+        except (ImportError, OSError) as error:
+            raise DemoError(f"cannot set up PostgreSQL: {error}") from None
+        query = "SELECT convert_from(value, 'UTF8') FROM cronstable_keys WHERE key = 'lease'"
+        self.hint = f'who leads: psql {self._server.url} -c "{query}"'
+
+    def render_section(self, name: str) -> str:
+        return f"  backend: postgres\n  postgres:\n    url: {self._server.url}\n    ttl: {TTL}\n"
+
+    def start(self) -> None:
+        try:
+            self._server.start()
+        except OSError as error:
+            raise DemoError(f"cannot start PostgreSQL: {error}") from None
+
+    def stop(self) -> None:
+        self._server.stop()
+
+    def close(self) -> None:
+        self._server.close()
 
 
 class Peers:
