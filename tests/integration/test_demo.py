@@ -246,6 +246,18 @@ def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
     assert "edit one node's jobs" not in done.stdout
 
 
+def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
+    done = run_script("wait leader; quit", "--backend", "postgres")
+    if "is not installed" in done.stderr:
+        pytest.skip(done.stderr.strip())
+    assert done.returncode == 0, done.stderr
+    assert "LEADER is node-" in done.stdout
+    [port] = re.findall(r"postgres@127.0.0.1:(\d+)", done.stdout)
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", int(port)), timeout=5)
+    assert_nothing_is_left(done.stdout)
+
+
 def test_kubernetes_demo_survives_a_kill_and_a_store_outage() -> None:
     script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
     done = run_script(script, "--backend", "kubernetes")

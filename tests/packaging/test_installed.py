@@ -100,6 +100,7 @@ def test_the_default_listing_is_a_table(run: Run) -> None:
     assert done.returncode == 0, done.stderr
     assert f"cronstable-fs {__version__}" in done.stdout
     assert f"cronstable-etcd {__version__}" in done.stdout
+    assert f"cronstable-postgres {__version__}" in done.stdout
 
 
 def test_a_broken_plugin_is_listed_and_the_listing_succeeds(run: Run, tmp_path: Path) -> None:

@@ -54,6 +54,7 @@ def test_no_section_means_no_cluster(load_files: Any) -> None:
         ("  backend: gossip\n", 2, "cluster.backend", "/plugins/cronstable-gossip"),
         ("  listen: 'a:1'\n  peers: []\n  interval: x\n", 1, "cluster", "`gossip` (the default)"),
         ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "cluster.backend", "/plugins/cronstable-etcd"),
+        ("  backend: postgres\n", 2, "cluster.backend", "/plugins/cronstable-postgres"),
         ("  backend: kubernetes\n", 2, "cluster.backend", "/plugins/cronstable-k8s"),
         ("  backend: shelve\n", 2, "cluster.backend", "did you mean `shelf`?"),
         ("  backend: shelf\n  shelf: {place: x}\n  etcd: {}\n", 4, "cluster.etcd", "belongs to `backend: etcd`"),

@@ -79,6 +79,7 @@ def test_no_section_means_no_state(load_files: Any) -> None:
         ("  path: /x\n  vault: {place: x}\n", 3, "state.vault", "set `backend: vault`"),
         ("  path: /x\n  etcd: {}\n", 3, "state.etcd", "belongs to the store `etcd`"),
         ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "state.backend", "/plugins/cronstable-etcd"),
+        ("  backend: postgres\n", 2, "state.backend", "/plugins/cronstable-postgres"),
         ("  backend: vaults\n", 2, "state.backend", "did you mean `vault`?"),
         ("  path: /x\n  gcGraceSeconds: 86399\n", 3, "state.gcGraceSeconds", "less than a day"),
         ("  path: /x\n  slotTtlSeconds: 4\n", 3, "state.slotTtlSeconds", "5"),
