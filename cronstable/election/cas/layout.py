@@ -66,6 +66,11 @@ def locate_mark(job: str) -> str:
     return MARKS[zlib.crc32(job.encode()) % len(MARKS)]
 
 
+def locate_start_keys(shard: int) -> str:
+    """Return the key of a shard of idempotency keys."""
+    return f"start-keys/{shard:x}"
+
+
 def decode(key: str, value: bytes, kind: type[T]) -> T:
     """Decode a stored value. Raise ``StoreUnavailable`` if it is damaged or of another version."""
     try:

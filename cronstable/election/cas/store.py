@@ -23,6 +23,7 @@ from cronstable.election.cas.layout import (
     decode_lease,
     locate_mark,
     locate_record,
+    locate_start_keys,
 )
 from cronstable.election.rules.lease_state import LeaseTiming
 from cronstable.model.clock import Seconds
@@ -56,7 +57,7 @@ STORE_TIME_MAX_AGE: Seconds = 60.0
 
 
 class CasStore(ABC):
-    """A ``LeaseStore``, ``ClaimLog`` and ``RebootMarks`` for any store with compare-and-swap.
+    """A ``LeaseStore``, ``ClaimLog``, ``RebootMarks`` and ``StartKeys`` for any store with compare-and-swap.
 
     Implement ``get`` and ``swap``. ``watch``, ``read_time``, ``check`` and ``aclose`` are optional. Keys are short
     ASCII names such as ``lease``; add your own prefix for each election. Never let a key expire.
@@ -287,6 +288,22 @@ class CasStore(ABC):
             kept = [*sets.items(), (job_set_id, {**jobs, job: nonce})][-KEPT_JOB_SETS:]
             if await self.__write(found[LEASE], lease, {key: encode(Marks(1, dict(kept)))}):
                 return True
+
+    # -- StartKeys -----------------------------------------------------------------------------------------------------
+
+    start_keys_limit = 32 * 1024
+
+    async def read_start_keys(self, shard: int) -> bytes:
+        key = locate_start_keys(shard)
+        return (await self.__get(key)).get(key, b"")
+
+    async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
+        key = locate_start_keys(shard)
+        # An empty shard is either an absent key or an empty value.
+        for old in (before,) if before else (None, b""):
+            if await self.__call(self.swap(key, old, after, {}), write=True):
+                return True
+        return False
 
     # -- access to the primitives -------------------------------------------------------------------------------------
 

@@ -212,3 +212,16 @@ async def test_only_the_marks_of_recent_job_sets_are_kept(server):
     for number in range(9):
         assert await store.mark_reboot(grant, str(number), "job", nonce="m")
     assert [await store.reboot_marks(name) for name in "018"] == [set(), {"job"}, {"job"}]
+
+
+@virtual
+async def test_any_node_swaps_start_keys_without_the_lease(server):
+    one, other = server.store(), server.store()
+    for before, after in [(b"", b"a"), (b"a", b""), (b"", b"b")]:
+        assert await one.swap_start_keys(15, before, after)
+        assert not await other.swap_start_keys(15, before, b"late")
+        assert await other.read_start_keys(15) == after
+    assert await one.read_start_keys(1) == b""
+    async with server.outage():
+        with pytest.raises(StoreUnavailable):
+            await one.swap_start_keys(15, b"b", b"c")
