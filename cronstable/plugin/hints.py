@@ -23,6 +23,8 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (ELECTION_BACKEND, "kubernetes"): "cronstable-k8s",
         (ELECTION_BACKEND, "etcd"): "cronstable-etcd",
         (ELECTION_BACKEND, "filesystem"): _FS,
+        (ELECTION_BACKEND, "redis"): "cronstable-redis",
+        (ELECTION_BACKEND, "consul"): "cronstable-consul",
         (ELECTION_BACKEND, "postgres"): "cronstable-postgres",
         (STATE_STORE, "etcd"): "cronstable-etcd",
         (STATE_STORE, "filesystem"): _FS,

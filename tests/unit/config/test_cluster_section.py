@@ -56,6 +56,8 @@ def test_no_section_means_no_cluster(load_files: Any) -> None:
         ("  backend: etcd\n  etcd: {endpoints: 5}\n", 2, "cluster.backend", "/plugins/cronstable-etcd"),
         ("  backend: postgres\n", 2, "cluster.backend", "/plugins/cronstable-postgres"),
         ("  backend: kubernetes\n", 2, "cluster.backend", "/plugins/cronstable-k8s"),
+        ("  backend: redis\n", 2, "cluster.backend", "/plugins/cronstable-redis"),
+        ("  backend: consul\n", 2, "cluster.backend", "/plugins/cronstable-consul"),
         ("  backend: shelve\n", 2, "cluster.backend", "did you mean `shelf`?"),
         ("  backend: shelf\n  shelf: {place: x}\n  etcd: {}\n", 4, "cluster.etcd", "belongs to `backend: etcd`"),
         ("  backend: shelf\n  shelf: {}\n", 3, "cluster.shelf", "`place` is missing"),

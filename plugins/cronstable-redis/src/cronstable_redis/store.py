@@ -1,0 +1,106 @@
+"""Compare-and-swap on one Redis hash. Redis evicts whole keys, so it cannot drop claims and keep their lease."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from redis.exceptions import RedisError, ResponseError
+
+from cronstable.api import ElectionContext, Host, Seconds, StoreUnavailable
+from cronstable.leadership import CasBackend, CasStore, LeaseTiming
+from cronstable_redis.client import Client
+from cronstable_redis.settings import Settings
+
+# KEYS[1] is the hash. KEYS[2] is a stream whose only entry is replaced by each write, which wakes the followers.
+
+READ: Final = """
+-- This deletes nothing. It fails on a replica, whose values may be stale.
+redis.call('HDEL', KEYS[1], '')
+local change = redis.call('XREVRANGE', KEYS[2], '+', '-', 'COUNT', 1)[1]
+return {change and change[1] or '0', redis.call('HMGET', KEYS[1], unpack(ARGV))}
+"""
+
+SWAP: Final = """
+local field, exists, old, last_set = ARGV[1], ARGV[2] == '1', ARGV[3], 4 + ARGV[4]
+if redis.call('HGET', KEYS[1], field) ~= (exists and old) then return 0 end
+redis.call('XADD', KEYS[2], 'MAXLEN', 1, '*', 'field', field)
+-- A failed script is not rolled back, so one command writes all values.
+redis.call('HSET', KEYS[1], unpack(ARGV, 5, last_set))
+if #ARGV > last_set then redis.call('HDEL', KEYS[1], unpack(ARGV, last_set + 1)) end
+return 1
+"""
+
+
+def make(context: ElectionContext, host: Host) -> CasBackend:
+    """Create the election without accessing files or the network."""
+    settings = context.settings
+    assert isinstance(settings, Settings)
+    return CasBackend(
+        RedisStore(host, LeaseTiming.for_ttl(settings.ttl, context.connect_timeout).with_watch(), settings),
+        context,
+        lease_fields=[("electionName", settings.election)],
+        describe=lambda me: f"at {settings.url} (election={settings.election}, identity={me}, ttl={settings.ttl:g})",
+    )
+
+
+class RedisStore(CasStore):
+    """A ``CasStore`` whose keys are the fields of the hash ``{electionName}:data``."""
+
+    errors = (RedisError,)
+
+    def __init__(self, host: Host, timing: LeaseTiming, settings: Settings) -> None:
+        super().__init__(host, timing)
+        self._client = Client(host, settings)
+        self._hash, self._changes = f"{{{settings.election}}}:data", f"{{{settings.election}}}:changes"
+        self._inspected = False
+
+    async def get(self, keys: Sequence[str]) -> Mapping[str, bytes]:
+        if not self._inspected:
+            await self._warn_about_data_loss()
+        _, values = await self._run(READ, *keys)
+        return {key: value for key, value in zip(keys, values, strict=True) if value is not None}
+
+    async def swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:
+        written: list[str | bytes] = [key, new]
+        for name, value in also.items():
+            if value is not None:
+                written += [name, value]
+        deleted = [name for name, value in also.items() if value is None]
+        return bool(await self._run(SWAP, key, int(old is not None), old or b"", len(written), *written, *deleted))
+
+    async def watch(self, key: str, known: bytes | None, timeout: Seconds) -> bytes | None:
+        change, (value,) = await self._run(READ, key)
+        if value == known:
+            block = max(1, math.floor(timeout * 1000))  # 0 would wait forever
+            await self._execute("XREAD", "BLOCK", block, "STREAMS", self._changes, change, wait=timeout)
+        return (await self.get([key])).get(key)
+
+    async def read_time(self) -> float:
+        seconds, microseconds = await self._execute("TIME")
+        return float(seconds + microseconds / 1e6)
+
+    async def aclose(self) -> None:
+        await self._client.aclose()
+
+    async def _run(self, script: str, *arguments: str | bytes | int) -> Any:
+        try:
+            return await self._execute("EVAL", script, 2, self._hash, self._changes, *arguments)
+        except ResponseError as error:
+            if "read only replica" in str(error):
+                raise StoreUnavailable("the server is a read-only replica: url must lead to the primary") from None
+            raise
+
+    async def _execute(self, *command: str | bytes | int, wait: Seconds = 0) -> Any:
+        return await self._client.execute(*command, timeout=wait + self.timing.op_timeout)
+
+    async def _warn_about_data_loss(self) -> None:
+        with suppress(ResponseError):  # An ACL may forbid INFO.
+            info = await self._execute("INFO")
+            if info.get("aof_enabled") == 0:
+                self.host.log.warning("cluster: Redis can lose claims when it restarts: set appendonly yes")
+            if info.get("maxmemory") and str(info.get("maxmemory_policy")).startswith("allkeys"):
+                self.host.log.warning("cluster: Redis can evict the lease and claims: set maxmemory-policy noeviction")
+        self._inspected = True

@@ -1,0 +1,121 @@
+"""Tests what the contract kit does not cover, on a real Redis."""
+
+import anyio
+import pytest
+
+from cronstable.api import StoreUnavailable
+from cronstable.testing.lease_contract import A, expect_held
+
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+
+
+async def test_a_watch_waits_until_a_write_or_its_timeout(server, connect):
+    writer, watcher = connect(server.url), connect(server.url)
+    assert await writer.swap("key", None, b"old", {})
+    assert await watcher.watch("key", b"old", 0.05) == b"old"
+    with anyio.move_on_after(0.5):
+        await watcher.watch("key", b"old", 60)
+        pytest.fail("the watch did not wait")
+    with anyio.fail_after(20):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(writer.swap, "key", b"old", b"new", {})
+            assert await watcher.watch("key", b"old", 60) == b"new"
+
+
+async def test_a_swap_is_all_or_nothing_and_tells_empty_from_absent(server, connect):
+    store, many = connect(server.url), {f"key{i}": bytes(range(256)) for i in range(50)}
+    assert not await store.swap("key", b"", b"x", many)
+    assert await store.swap("key", None, b"", many)
+    assert not await store.swap("key", None, b"x", dict.fromkeys(many))
+    assert await store.get(["key"]) == {"key": b""}
+    assert await store.get(list(many)) == many
+    assert await store.swap("key", b"", b"x", dict.fromkeys(many))
+    assert await store.get(list(many)) == {}
+
+
+async def test_tls_verifies_both_sides(make_server, free_ports, tls, connect):
+    (port,) = free_ports(1)
+    options = {
+        "tls-port": port,
+        "tls-ca-cert-file": tls["ca"],
+        "tls-cert-file": tls["cert"],
+        "tls-key-file": tls["key"],
+    }
+    with make_server(options):
+        expect_held(await connect(f"rediss://127.0.0.1:{port}", tls=tls).acquire(A, 15, nonce="n"))
+        for name, files, reason in [
+            ("127.0.0.1", None, "certificate verify failed"),
+            ("localhost", tls, "mismatch"),
+            ("127.0.0.1", {"ca": tls["ca"]}, None),
+            ("127.0.0.1", {"ca": tls["ca"] + ".absent"}, "cluster.redis.tls"),
+        ]:
+            with pytest.raises(StoreUnavailable, match=reason):
+                await connect(f"rediss://{name}:{port}", tls=files).check()
+
+
+async def test_the_documented_acl_suffices_and_a_rotated_password_is_used(server, connect, tmp_path):
+    commands = "+eval +hget +hmget +hset +hdel +xadd +xread +xrevrange +time +select"
+    server.call("ACL", "SETUSER", "cron", "on", ">right", "~{acl}:*", *commands.split())
+    file = tmp_path / "password"
+    store = connect(f"{server.url}/2", electionName="acl", username="cron", password={"fromFile": str(file)})
+    with pytest.raises(StoreUnavailable, match="cannot be read"):
+        await store.check()
+    file.write_text("hunter2")
+    with pytest.raises(StoreUnavailable, match="invalid username-password") as caught:
+        await store.check()
+    assert "hunter2" not in str(caught.value)
+    file.write_text("right\n")
+    await store.append(expect_held(await store.acquire(A, 15, nonce="n")), 1, b"record")
+    assert await store.watch("absent", None, 0.01) is None
+    assert await store.read(1) == b"record"
+    assert await connect(server.url, electionName="acl").read(1) is None
+
+
+async def test_a_replica_is_refused_until_it_is_promoted(server, make_server, connect):
+    with make_server({}) as replica:
+        store = connect(replica.url)
+        replica.call("REPLICAOF", "127.0.0.1", server.port)
+        with pytest.raises(StoreUnavailable, match="must lead to the primary"):
+            await store.check()
+        replica.call("REPLICAOF", "NO", "ONE")
+        await store.check()
+
+
+async def test_a_full_server_refuses_the_whole_write(make_server, connect):
+    with make_server({"maxmemory": 1}) as server:
+        store = connect(server.url)
+        with pytest.raises(StoreUnavailable, match="maxmemory"):
+            await store.acquire(A, 15, nonce="n")
+        assert server.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "remedies"),
+    [
+        ({"appendonly": "yes", "maxmemory-policy": "volatile-lru"}, []),
+        ({"maxmemory-policy": "allkeys-lru"}, ["appendonly yes", "maxmemory-policy noeviction"]),
+    ],
+)
+async def test_settings_that_lose_data_are_reported_once(make_server, connect, options, remedies):
+    with make_server({"maxmemory": "1gb", **options}) as server:
+        store = connect(server.url)
+        await store.check()
+        await store.check()
+        assert [text.partition(": set ")[2] for _, text in store.host.log_lines] == remedies
+
+
+async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_server, free_ports, connect):
+    if server.call("INFO")["redis_version"].startswith("6."):
+        pytest.skip("the option cluster-port needs Redis 7")
+    buses = free_ports(2)
+    owner, other = (make_server({"cluster-enabled": "yes", "cluster-port": bus}) for bus in buses)
+    with owner, other, anyio.fail_after(60):
+        owner.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        other.call("CLUSTER", "MEET", "127.0.0.1", owner.port, buses[0])
+        for member in (owner, other):
+            while b"cluster_state:ok" not in member.call("CLUSTER", "INFO"):  # noqa: ASYNC110 - polls a server
+                await anyio.sleep(0.1)
+        store = connect(other.url)
+        expect_held(await store.acquire(A, 15, nonce="n"))
+        assert await store.watch("absent", None, 0.01) is None
+        assert (owner.call("DBSIZE"), other.call("DBSIZE")) == (2, 0)
