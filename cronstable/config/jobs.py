@@ -34,7 +34,7 @@ class JobSet(Struct):
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
 
     def add_file(self, document: Document, checked: Validation, defaults: FileDefaults) -> None:
-        """Add the valid jobs of a YAML file and report the problems of the others."""
+        """Add the jobs of a YAML file and report their problems. A disabled job is added without its invalid keys."""
         jobs = document.root.get("jobs") if document.root is not None else None
         for i, job in enumerate(jobs if isinstance(jobs, list) else ()):
             if not isinstance(job, Map):
@@ -45,7 +45,8 @@ class JobSet(Struct):
             )
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
             prepared = self.options.prepare(own, defaults)
-            problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=not invalid_keys)]
+            complete = not invalid_keys or not prepared.options.enabled
+            problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=complete)]
             for problem in problems:
                 layers = (Layer(document, ("jobs", i)), *defaults.layers)
                 self._report(layers, problem if prepared.options.enabled else excuse_disabled(problem))

@@ -159,15 +159,19 @@ class _Loader(Struct):
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
-        self._report(source, map(self._add_plugin_hint, checked.problems))
+        invalid = [self._add_plugin_hint(problem) for problem in checked.problems]
+        if not checked.complete:
+            self._report(source, invalid)
+            raise LoadAborted
         unset = self._interpolate(source, root, checked)
         defaults = self._load_defaults(source, root, checked, parents)
-        self._report(source, (_excuse_if_disabled(problem, root, defaults) for problem in unset))
+        invalid = [_excuse_if_disabled(problem, root, defaults) for problem in invalid]
+        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in unset)])
         inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
         self.job_set.add_file(document, checked, defaults)
         self._load_sections(source, root, checked, selections)
-        if not checked.problems:
-            self._run_plugin_checks(source, root, defaults)
+        if all(problem.severity is Severity.ADVISORY for problem in invalid):
+            self._run_plugin_checks(source, root, defaults, checked)
         return inherited
 
     def _count_jobs(self, source: Source, count: int) -> None:
@@ -229,8 +233,9 @@ class _Loader(Struct):
                 message = f"this file inherits more than {MAX_DEFAULTS} `defaults` sections"
                 self._abort(source, Problem(("include", i), message, hint="include each file once"))
         own = root.get("defaults")
-        if isinstance(own, dict) and ("defaults",) not in checked.invalid_paths:
-            bad = {path[1] for path in checked.invalid_paths if path[:1] == ("defaults",)}
+        if isinstance(own, dict):
+            paths = (*checked.invalid_paths, *(problem.path for problem in checked.problems))
+            bad = {path[1] for path in paths if len(path) > 1 and path[0] == "defaults"}
             merged = deep_merge(merged, {key: value for key, value in own.items() if key not in bad})
             layers = (Layer(source.document, ("defaults",)), *layers)
         return FileDefaults(merged, layers, digest(merged) if merged else b"")
@@ -330,14 +335,17 @@ class _Loader(Struct):
             prefix = ("state",) if backend.schema is None else ("state", backend.name)
             self._report(source, prefix_paths(prefix, error.problems), owner)
 
-    def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults) -> None:
-        """Run the plugins' ``cronstable_check_config`` hooks on a file that passed the schema."""
-        config: dict[str, Json] = {key: value for key, value in root.items() if key not in ("jobs", "include")}
+    def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults, checked: Validation) -> None:
+        """Run the plugins' ``cronstable_check_config`` hooks on the parts of a file that passed the schema."""
+        hidden = {"jobs", "include", *(path[0] for path in checked.invalid_paths)}
+        config: dict[str, Json] = {key: value for key, value in root.items() if key not in hidden}
         for key in config.keys() & self.sections.keys():
             config[key] = dict(self.sections[key])
-        config["jobs"] = MergedJobs(_list_jobs(root), defaults.merged)  # type: ignore[assignment]
+        jobs = _list_jobs(root)
+        valid = [i for i in range(len(jobs)) if i not in checked.invalid_keys]
+        config["jobs"] = MergedJobs([jobs[i] for i in valid], defaults.merged)  # type: ignore[assignment]
         for plugin, problem in self.plugins.check_config(config):
-            self._report(source, [_excuse_if_disabled(problem, root, defaults)], plugin.distribution)
+            self._report(source, [_excuse_if_disabled(_renumber(problem, valid), root, defaults)], plugin.distribution)
 
     def _report(self, source: Source, problems: Iterable[Problem], plugin: str | None = None) -> None:
         for problem in problems:
@@ -351,12 +359,20 @@ def _list_jobs(root: Map) -> list[Json]:
     return jobs if isinstance(jobs, list) else []
 
 
+def _renumber(problem: Problem, indexes: Sequence[int]) -> Problem:
+    """Translate the problem's index among the selected jobs into the job's index in its file."""
+    match problem.path:
+        case ("jobs", int(i), *rest) if 0 <= i < len(indexes):
+            return replace(problem, path=("jobs", indexes[i], *rest))
+    return problem
+
+
 def _excuse_if_disabled(problem: Problem, root: Map, defaults: FileDefaults) -> Problem:
     """Return the problem as an advisory if it concerns only disabled jobs."""
     match problem.path:
         case ("jobs", int(i), *_):
             jobs = _list_jobs(root)[i : i + 1]
-        case ("defaults", *_):
+        case ("defaults", *keys) if keys != ["enabled"]:
             jobs = _list_jobs(root)
         case _:
             jobs = []

@@ -34,7 +34,8 @@ class Validation(Struct):
     """The result of validating one file.
 
     ``invalid_keys`` maps the index of each invalid job to its invalid keys. ``invalid_paths`` locates errors outside
-    jobs. Only the parts of the file that contain a ``$`` or a file path are marked for interpolation.
+    jobs. Only the parts of the file that contain a ``$`` or a file path are marked for interpolation. ``complete`` is
+    False if there were too many errors to check all jobs.
     """
 
     problems: list[Problem] = field(default_factory=list)
@@ -42,6 +43,7 @@ class Validation(Struct):
     invalid_paths: set[KeyPath] = field(default_factory=set)
     jobs_to_interpolate: list[int] = field(default_factory=list)
     interpolate_sections: bool = False
+    complete: bool = True
 
 
 class Validator:
@@ -98,7 +100,7 @@ class Validator:
         return iter(self._job.iter_errors(job))
 
     def _check_jobs(self, jobs: Seq, converter: Converter, checked: Validation) -> None:
-        rule, valid_shapes = self.job_rule, self._valid_shapes
+        rule, valid_shapes, disabled = self.job_rule, self._valid_shapes, 0
         for i, job in enumerate(jobs):
             if type(job) is Map:
                 converter.needs_interpolation = False
@@ -114,11 +116,14 @@ class Validator:
             else:
                 errors = list(self.validate_job(job))
             # The job's other keys get further checks, so that all mistakes are reported at once.
-            checked.invalid_keys[i] = {str(error.absolute_path[0]) for error in errors if error.absolute_path}
-            for error in errors:
-                checked.problems += prefix_paths(("jobs", i), explain_error(error))
-            if len(checked.invalid_keys) > MAX_FINDINGS:
-                return  # Reporting this many errors ends the load.
+            problems = [problem for error in errors for problem in explain_error(error)]
+            paths = [*(error.absolute_path for error in errors), *(problem.path for problem in problems)]
+            checked.invalid_keys[i] = {str(path[0]) for path in paths if path}
+            checked.problems += prefix_paths(("jobs", i), problems)
+            disabled += isinstance(job, Map) and job.get("enabled") is False
+            if len(checked.invalid_keys) - disabled > MAX_FINDINGS:
+                checked.complete = False
+                return
 
 
 def _load_jsonschema(schema: Schema) -> Draft202012Validator:
