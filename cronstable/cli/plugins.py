@@ -7,6 +7,7 @@ import os
 
 import click
 
+from cronstable.cli.terminal import BAD, GOOD, WARNING, Cell, sanitize, show_table
 from cronstable.plugin.manager import PluginHealth, load_plugins
 from cronstable.system.clock import SystemClock
 
@@ -46,20 +47,15 @@ def _to_json(health: PluginHealth) -> dict[str, object]:
 
 
 def _print_table(healths: tuple[PluginHealth, ...]) -> None:
-    # Imported here, because --json does not need rich.
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
-    table = Table("plugin", "distribution", "health", "provides", box=None, pad_edge=False)
+    rows = []
     for health in healths:
         plugin = health.plugin
         if health.error is not None:
-            state = Text(f"broken: {health.error}", style="red")
+            state = Cell(f"broken: {sanitize(health.error)}", BAD)
         elif health.disabled:
-            state = Text("disabled", style="yellow")
+            state = Cell("disabled", WARNING)
         else:
-            state = Text("ok", style="green")
+            state = Cell("ok", GOOD)
         provides = ", ".join(health.provides) or ("checks" if health.ok else "")
-        table.add_row(Text(plugin.name), Text(f"{plugin.distribution} {plugin.version}"), state, Text(provides))
-    Console().print(table)
+        rows.append([Cell(plugin.name, "bold"), Cell(f"{plugin.distribution} {plugin.version}"), state, Cell(provides)])
+    show_table(["plugin", "distribution", "health", "provides"], rows, flexible="health")

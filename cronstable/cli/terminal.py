@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
+
+if TYPE_CHECKING:
+    from rich.console import Console
+    from rich.text import Text
 
 _ESCAPE: Final = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[@-_]?)")
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
@@ -45,12 +49,17 @@ def show_json(value: object) -> None:
     click.echo(json.dumps(value, indent=2))
 
 
-def show_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
-    """Print a table that fits the terminal. Without a terminal, print plain columns and truncate nothing."""
+def show_table(
+    headings: Sequence[str], rows: Sequence[Sequence[Cell]], stack: Sequence[str] = (), flexible: str = "JOB"
+) -> None:
+    """Print a table that fits the terminal (see ``fit_table``). Without a terminal, print one plain line per row."""
     if is_terminal():
         from rich.console import Console
 
-        Console(highlight=False).print(build_table(headings, rows))
+        console = Console(highlight=False)
+        for text in render_table(console, headings, rows, stack, flexible):
+            # The terminal wraps a name that is wider than itself, so the name can still be copied in one piece.
+            console.print(text, soft_wrap=True)
         return
     lines = [list(headings), *([cell.text for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(headings))]
@@ -58,17 +67,20 @@ def show_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
         click.echo("  ".join(text.ljust(width) for text, width in zip(line, widths, strict=True)).rstrip())
 
 
-def build_table(headings: Sequence[str], rows: Sequence[Sequence[Cell]]) -> object:
-    """Build a table for rich, which handles NO_COLOR itself."""
-    from rich.table import Table
+def render_table(
+    console: Console,
+    headings: Sequence[str],
+    rows: Sequence[Sequence[Cell]],
+    stack: Sequence[str] = (),
+    flexible: str = "JOB",
+) -> Iterator[Text]:
+    """Yield the headings and each row as text for rich, which handles NO_COLOR itself."""
     from rich.text import Text
 
-    table = Table(box=None, pad_edge=False, header_style="bold", padding=(0, 2, 0, 0))
-    for heading in headings:
-        table.add_column(heading, overflow="ellipsis", no_wrap=True)
-    for row in rows:
-        table.add_row(*(Text(cell.text, style=cell.style) for cell in row))
-    return table
+    from cronstable.cli.table_layout import fit_table
+
+    table = [[Cell(heading, "bold") for heading in headings], *rows]
+    return fit_table(console, [[Text(cell.text, cell.style) for cell in row] for row in table], stack, flexible)
 
 
 def sanitize(text: object) -> str:

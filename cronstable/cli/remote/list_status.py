@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
+from itertools import accumulate
 from typing import Final
 
 import click
@@ -20,13 +21,13 @@ from cronstable.cli.terminal import (
     OUTCOMES,
     WARNING,
     Cell,
-    build_table,
     format_age,
     format_duration,
     format_span,
     format_time,
     is_terminal,
     parse_time,
+    render_table,
     sanitize,
     show_json,
     show_table,
@@ -43,6 +44,8 @@ _STATES: Final = {
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
+_STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
+"""The columns of ``status`` that move below their row first on a narrow terminal."""
 
 
 @click.command("list", epilog=EPILOG)
@@ -69,7 +72,7 @@ def list_command(patterns: tuple[str, ...], node: Node, ran_on: str | None, as_j
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
     if _is_cluster(entries):
         _insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
-    show_table(headings, rows)
+    show_table(headings, rows, stack=("COMMAND", "WHEN", "LAST", "SCHEDULE"))
     if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
         click.echo(f"cronstable: {sanitize(note)}", err=True)
 
@@ -116,7 +119,7 @@ def status_command(
         else:
             for cell in _format_summary(summary):
                 click.echo(cell.text)
-            show_table(*_build_status_table(entries, read_clock(context)))
+            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK)
         if not watch:
             return
         threading.Event().wait(interval)
@@ -135,10 +138,13 @@ def _watch(context: click.Context, node: Node, ran_on: str | None, patterns: Seq
                 summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
-                room = max(1, console.height - len(lines) - 3)
-                more = [Text(f"and {len(rows) - room} more", style=DIM)] if len(rows) > room else []
-                table = build_table(headings, rows[:room])
-                live.update(Group(*lines, Text(), table, *more), refresh=True)  # type: ignore[arg-type]  # a renderable
+                header, *jobs = render_table(console, headings, rows[: console.height], _STATUS_STACK)
+                lines += [Text(), header]
+                room = console.height - 1 - sum(len(line.wrap(console, console.width)) for line in lines)
+                heights = accumulate(len(job.wrap(console, console.width)) for job in jobs)
+                count = sum(height <= room for height in heights)
+                more = [Text(f"and {len(rows) - count} more", style=DIM)] if len(rows) > count else []
+                live.update(Group(*lines, *jobs[:count], *more), refresh=True)
             except click.ClickException as error:
                 live.update(Text(error.format_message(), style=BAD), refresh=True)
             threading.Event().wait(interval)
@@ -171,7 +177,7 @@ def runs_command(job: str, node: Node, ran_on: str | None, count: int, as_json: 
     headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
     if len({str(row.get("node")) for row in runs}) > 1:
         _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
-    show_table(headings, rows)
+    show_table(headings, rows, stack=("REASON", "BY", "NODE", "TOOK", "EXIT"))
 
 
 def _insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cells: Sequence[Cell]) -> None:
@@ -255,8 +261,10 @@ def _fetch_jobs(node: Node, ran_on: str | None, patterns: Sequence[str]) -> list
 
 
 def _format_job(entry: Row) -> list[Cell]:
-    zone = entry.get("timezone")
-    words = f"{entry.get('schedule_words') or ''}{'' if zone in (None, 'UTC') else f', {zone}'}"
+    zone, words = entry.get("timezone"), str(entry.get("schedule_words") or "")
+    # Scripts read the piped text, which leaves out UTC and local time.
+    if zone not in (None, "UTC") or (is_terminal() and entry.get("schedule") != "@reboot"):
+        words += f", {zone or 'local time of the node'}"
     return [Cell(sanitize(entry.get("name")), "bold"), Cell(str(entry.get("schedule"))), Cell(words)]
 
 

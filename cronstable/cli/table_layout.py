@@ -1,0 +1,72 @@
+"""Fits a table into a terminal without cutting off any text. Widths count terminal cells, not characters."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from rich.console import Console
+from rich.text import Text
+
+GAP: Final = 2
+INDENT: Final = 4
+MIN_FLEXIBLE_WIDTH: Final = 20
+
+
+def fit_table(console: Console, table: Sequence[Sequence[Text]], stack: Sequence[str], flexible: str) -> Iterator[Text]:
+    """Yield the text of each row of ``table``, whose first row holds the headings.
+
+    Columns that do not fit move below their row: first those in ``stack``, then the others from the right. The column
+    ``flexible`` shrinks instead. After a cell that is too long for it, the row continues on the next line.
+    """
+    headings, room = [cell.plain for cell in table[0]], console.width
+    rows = [dict(zip(headings, row, strict=True)) for row in table]
+    widths = _choose_widths(rows, room, stack, flexible)
+    yield from _align(rows[0], widths, room)
+    for row in rows[1:]:
+        below = [Text.assemble((f"{key.lower()}: ", "dim"), row[key]) for key in row if key not in widths and row[key]]
+        yield Text("\n").join([*_align(row, widths, room), *_indent(console, below, max(2, room - INDENT))])
+
+
+def _choose_widths(
+    rows: Sequence[Mapping[str, Text]], room: int, stack: Sequence[str], flexible: str
+) -> dict[str, int]:
+    """Return the width of each column that stays in the row."""
+    widths = {key: max(row[key].cell_len for row in rows) for key in rows[0]}
+
+    def count_spare() -> int:
+        return room - sum(widths.values()) - GAP * (len(widths) - 1)
+
+    if flexible in widths:
+        # Reserve room for most cells, so that a few long ones do not displace other columns.
+        usual = sorted(row[flexible].cell_len for row in rows)[len(rows) * 3 // 4]
+        widths[flexible] = min(widths[flexible], max(MIN_FLEXIBLE_WIDTH, min(usual, room // 4)))
+    for key in (*stack, *reversed(widths)):
+        if count_spare() < 0 and key != flexible and len(widths) > 1:
+            widths.pop(key, None)
+    if flexible in widths:
+        limit = widths[flexible] + max(0, count_spare())
+        widths[flexible] = max(size for row in rows if (size := row[flexible].cell_len) <= limit)
+    return widths
+
+
+def _align(row: Mapping[str, Text], widths: Mapping[str, int], room: int) -> Iterator[Text]:
+    line, column = Text(), 0
+    for key, width in widths.items():
+        if cell := row[key]:
+            start = max(0, min(column, room - cell.cell_len))
+            if line and line.cell_len + GAP > start:
+                yield line
+                line = Text()
+            line.append(" " * (start - line.cell_len)).append(cell)
+        column += width + GAP
+    yield line
+
+
+def _indent(console: Console, parts: Sequence[Text], room: int) -> Iterator[Text]:
+    """Yield ``parts`` on one indented line if they fit, or else wrapped one below the other."""
+    joined = Text(" " * GAP).join(parts)
+    for part in [joined] if 0 < joined.cell_len <= room else parts:
+        for line in part.wrap(console, room, overflow="fold"):
+            line.rstrip()
+            yield Text(" " * INDENT) + line
