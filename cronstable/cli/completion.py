@@ -17,7 +17,7 @@ from click.shell_completion import (
     split_arg_string,
 )
 
-from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE
+from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, REPLACEABLE
 
 SHELLS: Final = ("bash", "zsh", "fish")
 
@@ -122,7 +122,8 @@ def _list_targets() -> dict[str, str]:
 
     provided = load_plugins_and_warn(lambda _: None).cli_commands
     builtin = {name: f"cronstable.cli.{target}" for name, (_, target) in COMMANDS.items()}
-    return {name: command.descriptor.target for name, command in provided.items()} | builtin
+    usable = [name for name in provided if name not in COMMANDS or name in REPLACEABLE]
+    return builtin | {name: provided[name].descriptor.target for name in usable}
 
 
 def _build_root() -> click.Group:

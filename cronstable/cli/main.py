@@ -16,6 +16,8 @@ from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG,
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
+_SHARED_OPTIONS: Final = ("-c", "--config", "--url", "--socket", "--token-file", "--json")
+"""The options of subcommands that may also come before the subcommand's name."""
 
 
 class _Parser(argparse.ArgumentParser):
@@ -44,6 +46,7 @@ def _build_parser() -> _Parser:
     )
     parser.add_argument("-v", "--validate-config", action="store_true", help="validate the configuration and exit")
     parser.add_argument("--format", choices=("text", "json"), default="text", help="output format of findings")
+    parser.add_argument("--json", action="store_const", dest="format", const="json", help="the same as --format json")
     parser.add_argument("--job-set-id", action="store_true", help="print the job-set ID and exit")
     parser.add_argument("--version", action="store_true", help="print the version and exit")
     parser.add_argument("--debug", action="store_true", help="show tracebacks")
@@ -60,10 +63,10 @@ def run(arguments: Sequence[str]) -> int:
             from cronstable.cli.completion import complete
 
             return complete()
-        if arguments and not arguments[0].startswith("-"):
+        if words := _find_subcommand(arguments):
             from cronstable.cli.subcommand import invoke
 
-            return invoke(arguments[0], arguments[1:])
+            return invoke(words[0], words[1:])
         return _run_options(_build_parser().parse_args(arguments))
     except KeyboardInterrupt:
         return 130
@@ -71,6 +74,17 @@ def run(arguments: Sequence[str]) -> int:
         # A reader such as head closed the pipe. Redirect stdout so that the flush at exit does not fail too.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return OK
+
+
+def _find_subcommand(arguments: Sequence[str]) -> list[str]:
+    """Return the subcommand's name and arguments, including shared options before the name, or an empty list."""
+    at = 0
+    while at < len(arguments) and arguments[at].partition("=")[0] in _SHARED_OPTIONS:
+        at += 1 if arguments[at] == "--json" or "=" in arguments[at] else 2
+    words = arguments[at:]
+    if not words or words[0].startswith("-"):
+        return []
+    return [words[0], *arguments[:at], *words[1:]]
 
 
 def _run_options(options: argparse.Namespace) -> int:

@@ -19,6 +19,7 @@ from cronstable.cli.remote.client import ApiError, Node, NodeError
 from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, require_config, select_node
 from cronstable.cli.schedule_tools import (
     Fire,
+    check_quoting,
     format_error,
     format_rfc3339,
     iterate_times,
@@ -91,6 +92,7 @@ def next_command(
     """
     if config is not None and (url is not None or socket is not None):
         raise click.UsageError("-c reads a configuration, --url and --socket ask a node: give one of them")
+    check_quoting(what, "next")
     text = " ".join(what)
     query = Query(count, None if start is None else parse_start(start), None if zone is None else parse_zone(zone))
     try:

@@ -41,3 +41,6 @@ COMMANDS: Final = MappingProxyType(
     }
 )
 """The help line of each subcommand and its click command, as ``module:attribute`` below ``cronstable.cli``."""
+
+REPLACEABLE: Final = frozenset({"health"})
+"""The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os.path
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import islice
@@ -49,6 +50,7 @@ def explain_command(
 
     Exit code: 0 on success, 1 if the expression or time zone is invalid.
     """
+    check_quoting(expression, "explain")
     schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
     warn_of_unnamed_hash(schedule, job_name)
     now = int(read_clock(context))
@@ -76,6 +78,21 @@ def explain_command(
         click.echo(f"  note: {finding}")
     if not schedule.reboot:
         print_fires(localize_times(schedule, schedule.zone, fires), reboot=False)
+
+
+def check_quoting(words: Sequence[str], command: str) -> None:
+    """Fail if the shell replaced the stars of an expression with file names. Only warn if the result is valid."""
+    if len(words) < 5 or not any(os.path.lexists(word) for word in words):
+        return
+    message = (
+        "the shell seems to have replaced * with file names\n"
+        f"hint: quote the expression, as in cronstable {command} '*/5 * * * *'"
+    )
+    try:
+        Schedule.parse(" ".join(words), job_name="", zone=UTC)
+    except ScheduleError:
+        raise click.ClickException(message) from None
+    click.echo(f"note: {message}", err=True)
 
 
 def warn_of_unnamed_hash(schedule: Schedule, job_name: str) -> None:

@@ -12,6 +12,7 @@ from cronstable.config import compose_schema
 
 @click.command("schema")
 @click.option("--indent", default=2, show_default=True, help="Spaces per level. 0 prints one line.")
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, which is the default.")
 def schema_command(indent: int) -> int:
     """Print the JSON Schema of the configuration, as composed from the plugins that are installed here.
 

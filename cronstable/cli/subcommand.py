@@ -10,16 +10,16 @@ from collections.abc import Sequence
 
 import click
 
-from cronstable.cli.registry import COMMANDS
+from cronstable.cli.registry import COMMANDS, REPLACEABLE
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_factory, load_plugins
 
 
 def invoke(name: str, arguments: Sequence[str]) -> int:
     """Run the subcommand ``name`` and return its exit code. For an unknown name, suggest a similar one."""
-    if name in COMMANDS:
+    plugins = None if name in COMMANDS and name not in REPLACEABLE else load_plugins(os.environ)
+    if plugins is None or (name in COMMANDS and name not in plugins.cli_commands):
         return _run(pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}"), name, arguments)
-    plugins = load_plugins(os.environ)
     if name not in plugins.cli_commands:
         missing = plugins.explain_missing("command", name)
         near = difflib.get_close_matches(name, [*COMMANDS, *plugins.cli_commands], n=1)
@@ -39,6 +39,9 @@ def _run(command: object, name: str, arguments: Sequence[str]) -> int:
     if not isinstance(command, click.Command):
         print(f"cronstable: {name} is not a click command", file=sys.stderr)
         return 1
+    if not _forwards_options(command):
+        # Subcommands inherit this. A command that has its own -h keeps it.
+        command.context_settings = {"help_option_names": ["--help", "-h"], **command.context_settings}
     try:
         result = command.main(list(arguments), prog_name=f"cronstable {name}", standalone_mode=False)
     except click.exceptions.Exit as stop:
@@ -49,3 +52,10 @@ def _run(command: object, name: str, arguments: Sequence[str]) -> int:
         error.show(sys.stderr)
         return error.exit_code
     return result if isinstance(result, int) else 0
+
+
+def _forwards_options(command: click.Command) -> bool:
+    """Return True if the command or a subcommand accepts unknown options, for example for another program."""
+    children = command.commands.values() if isinstance(command, click.Group) else ()
+    forwards = command.context_settings.get("ignore_unknown_options", command.ignore_unknown_options)
+    return bool(forwards) or any(map(_forwards_options, children))

@@ -48,8 +48,10 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print one JSON obj
 
 
 @click.group("state", invoke_without_command=True)
+@_config
+@_json
 @click.pass_context
-def state_command(context: click.Context) -> None:
+def state_command(context: click.Context, config: str, as_json: bool) -> None:
     """Inspect, check, clean up, back up, restore or migrate a state store.
 
     These commands access the store directly and need no daemon. Daemons may keep running. A backup or migration then
@@ -60,6 +62,7 @@ def state_command(context: click.Context) -> None:
     """
     if context.invoked_subcommand is None:
         raise click.UsageError("name a command: info, check, gc, backup, restore or migrate")
+    context.default_map = {context.invoked_subcommand: {"config": config, "as_json": as_json}}
 
 
 @state_command.command("info")
@@ -117,23 +120,28 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
 @state_command.command("gc")
 @_config
 @click.option("--dry-run", is_flag=True, help="List the streams without deleting them.")
-def gc_command(config: str, dry_run: bool) -> None:
+@_json
+def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
     """Delete the records of jobs that no node has had for gcGraceSeconds. Daemons also do this once a day."""
+
+    def report(names: list[str], text: str) -> None:
+        click.echo(json.dumps({"streams": names, "dry_run": dry_run, "message": text}) if as_json else text)
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         if state.gc_grace is None:
-            click.echo("garbage collection is turned off by gcGraceSeconds")
+            report([], "garbage collection is turned off by gcGraceSeconds")
             return
         retention = await read_retention(store, state.gc_grace, SystemClock().now().wall)
         if not retention.covered:
             days = state.gc_grace / 86_400
-            click.echo(f"nothing can be deleted yet: the nodes' job lists do not cover the last {days:g} days")
+            report([], f"nothing can be deleted yet: the nodes' job lists do not cover the last {days:g} days")
             return
-        count = 0
+        names, verb = [], "would go" if dry_run else "dropped"
         async for name in collect(store, retention, dry_run=dry_run):
-            count += 1
-            click.echo(f"{'would go' if dry_run else 'dropped'}  {name}")
-        click.echo(f"{count} streams {'would go' if dry_run else 'dropped'}")
+            names.append(name)
+            if not as_json:
+                click.echo(f"{verb}  {name}")
+        report(names, f"{len(names)} streams {verb}")
 
     _run_on_store(config, work)
 
@@ -142,7 +150,8 @@ def gc_command(config: str, dry_run: bool) -> None:
 @_config
 @click.argument("file", type=click.Path(dir_okay=False))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
-def backup_command(config: str, file: str, force: bool) -> None:
+@_json
+def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
     """Back up the store to FILE as JSON Lines, and verify the backup.
 
     Run the command again to resume an interrupted backup from FILE.partial. The file contains job output, so protect it
@@ -166,6 +175,9 @@ def backup_command(config: str, file: str, force: bool) -> None:
         finally:
             writer.close()
         kinds = Counter(kind for kind, _ in contents.digests)
+        if as_json:
+            click.echo(json.dumps({"file": file, "streams": kinds["stream"], "documents": kinds["document"]}))
+            return
         click.echo(f"{file}: {kinds['stream']} streams and {kinds['document']} documents, read back and found whole")
 
     _run_on_store(config, work)
@@ -175,7 +187,8 @@ def backup_command(config: str, file: str, force: bool) -> None:
 @_config
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
 @click.option("--force", is_flag=True, help="Allow a store that is not empty, and replace items that differ.")
-def restore_command(config: str, file: str, force: bool) -> None:
+@_json
+def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
     """Restore the backup FILE into an empty store, and verify the result.
 
     Run the command again to resume an interrupted restore. With --force, streams and documents that differ are
@@ -197,7 +210,7 @@ def restore_command(config: str, file: str, force: bool) -> None:
         with _show_progress("restoring", 2 * len(items)) as advance:
             await copying.copy_all(copying.iterate_async(items), store, copied, advance, replace=force)
             mismatches = await copying.verify(copied, store, advance)
-        _report_copy(copied, mismatches)
+        _report_copy(copied, mismatches, as_json)
 
     _run_on_store(config, work)
 
@@ -205,7 +218,8 @@ def restore_command(config: str, file: str, force: bool) -> None:
 @state_command.command("migrate")
 @_config
 @click.option("--to", "target", metavar="PATH", required=True, help="The configuration of the store to move to.")
-def migrate_command(config: str, target: str) -> None:
+@_json
+def migrate_command(config: str, target: str, as_json: bool) -> None:
     """Copy the store to another store of any backend, and verify the copy. The source keeps its data.
 
     Run the command again to resume an interrupted migration. Items that exist in the target with different content are
@@ -221,7 +235,7 @@ def migrate_command(config: str, target: str) -> None:
                 found = copying.read_items(source)
                 await copying.copy_all(found, store, copied, advance, replace=False)
                 mismatches = await copying.verify(copied, store, advance)
-            _report_copy(copied, mismatches)
+            _report_copy(copied, mismatches, as_json)
 
     _run_on_store(config, work)
 
@@ -233,15 +247,20 @@ _SCOPES: Final = {
 }
 
 
-def _report_copy(copied: copying.CopyResult, mismatches: list[str]) -> None:
-    click.echo(f"{copied.written} records written, {copied.existing} were there")
+def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: bool) -> None:
+    if as_json:
+        counts = {"written": copied.written, "existing": copied.existing}
+        click.echo(json.dumps({**counts, "conflicts": copied.conflicts, "mismatches": mismatches}))
+    else:
+        click.echo(f"{copied.written} records written, {copied.existing} were there")
     if copied.conflicts:
         raise click.ClickException(
             f"not copied, because the target has different content: {_format_names(copied.conflicts)}"
         )
     if mismatches:
         raise click.ClickException(f"verification failed: {_format_names(mismatches)}")
-    click.echo("read back and found whole")
+    if not as_json:
+        click.echo("read back and found whole")
 
 
 def _format_names(names: list[str]) -> str:

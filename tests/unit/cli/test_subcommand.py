@@ -1,0 +1,52 @@
+"""Help, unquoted expressions and the precedence of plugin commands."""
+
+import pytest
+
+from cronstable.cli.main import COMMANDS, run
+
+PLUGIN = """
+import click
+from cronstable.api import CliCommand, hookimpl
+
+@hookimpl
+def cronstable_cli_commands():
+    for name, target in (("health", "probe"), ("explain", "probe"), ("wrap", "wrap")):
+        yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{target}")
+
+@click.command()
+@click.option("-h", "host")
+def probe(host):
+    click.echo(host)
+
+@click.command(context_settings={"ignore_unknown_options": True})
+@click.argument("word")
+def wrap(word):
+    click.echo(word)
+"""
+
+
+@pytest.mark.parametrize("command", [*COMMANDS, "state gc", "import crontab"])
+def test_every_command_has_short_help(command, capsys):
+    assert run([*command.split(), "-h"]) == 0
+    assert capsys.readouterr().out.startswith(f"Usage: cronstable {command}")
+
+
+def test_plugin_commands_keep_their_names_and_options(tmp_path, monkeypatch, capsys):
+    (tmp_path / "acme_probe.py").write_text(PLUGIN)
+    (info := tmp_path / "acme_probe-1.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: acme-probe\nVersion: 1\n")
+    (info / "entry_points.txt").write_text("[cronstable.plugins]\nprobe = acme_probe\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert (run(["health", "-h", "db"]), run(["wrap", "-h"])) == (0, 0)
+    assert capsys.readouterr().out == "db\n-h\n"
+    assert run(["explain", "@daily"]) == 0
+
+
+@pytest.mark.parametrize("command", ["explain", "next"])
+@pytest.mark.parametrize(("files", "code"), [([], 0), (["a.yaml"], 1), (["a", "b"], 1), (["1"], 0)])
+def test_expanded_stars_get_the_hint_to_quote(command, files, code, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    for name in files:
+        (tmp_path / name).touch()
+    assert run([command, "*/5", *(files or ["*"]) * 4]) == code
+    assert ("quote the expression" in capsys.readouterr().err) == bool(files)
