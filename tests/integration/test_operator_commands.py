@@ -209,6 +209,24 @@ def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable: Any) -> Non
     assert cronstable("pause", "good", "--for", "1h", "--until", "2099-01-01T00:00:00Z")[0] == 2
 
 
+def test_a_pause_ends_at_a_time_of_day(cronstable: Any) -> None:
+    assert "T23:00:00Z (" in cronstable("pause", "good", "--until", "23:00")[1]
+    assert "T14:00:00Z (" in cronstable("pause", "good", "--until", "23:00+09:00")[1]
+    assert cronstable("resume", "good")[0] == 0
+
+
+def test_run_ids_can_be_abbreviated(daemon: Daemon, cronstable: Any) -> None:
+    # Two of 17 hexadecimal IDs share their first digit.
+    start = ("--json", "--socket", str(daemon.socket), "run", "good", "--wait")
+    ids = [json.loads(cronstable(*start)[1])["run_id"] for _ in range(17)]
+    assert cronstable("logs", "good", "--run", ids[-1][:9]) == (0, "one\n", "two\n")
+    digits = [run_id[0] for run_id in ids]
+    for given, says in [(max(digits, key=digits.count), "give more"), ("zz", "unknown run"), ("0" * 16, "unknown run")]:
+        code, _, err = cronstable("logs", "good", "--run", given)
+        assert code == 1
+        assert says in err
+
+
 def test_diff_shows_what_a_reload_would_change(
     daemon: Daemon, cronstable: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ from cronstable.cli.remote.client import (
     to_rows,
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable.cli.remote.run_ids import expand_run_id, require_run
 from cronstable.cli.terminal import format_time, parse_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
@@ -38,7 +39,7 @@ FETCH_TIMEOUT: Final[Seconds] = 4.0
 @node_options
 @ran_on_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
-@click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest.")
+@click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest. A unique prefix is enough.")
 @click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
 def logs_command(
@@ -52,11 +53,12 @@ def logs_command(
     \b
     cronstable logs nightly-backup --url http://node-a:8080
     cronstable logs -f charge-cards | grep -i error
-    cronstable logs nightly-backup --run 9cc2b32cda5d5de0 --json
+    cronstable logs nightly-backup --run 9cc2b32 --json
 
-    Exit code: 0 on success, 1 if the request fails, the job is unknown or the output of a finished run times out,
-    2 for wrong usage, 130 after Ctrl-C.
+    Exit code: 0 on success, 1 if the request fails, the job or run is unknown or the output of a finished run times
+    out, 2 for wrong usage, 130 after Ctrl-C.
     """
+    run_id = run_id and expand_run_id(node, job, run_id)
     # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
     summary = {} if follow else node.get("/summary")
     cutoff = parse_time(summary.get("generated_at"))
@@ -79,6 +81,8 @@ def logs_command(
                 elif message.event == "gap":
                     _print_notice(f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more")
                 elif message.event == "end":
+                    if run_id and message.data.get("reason") == "no-output":
+                        require_run(node, job, run_id)
                     _explain_end(message.data, shown)
         if not follow or run_id is not None:
             return

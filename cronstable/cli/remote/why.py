@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final, TypeAlias
-from zoneinfo import ZoneInfo
 
 import click
 from msgspec import Struct
 
 from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
+from cronstable.cli.remote.time_of_day import get_job_zone
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due, is_in_dst_gap
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
@@ -110,7 +110,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
     if moment is None:
         matches = [row for group in _group_by_time(answer.rows)[:1] for row in group]
     else:
-        zone = _get_zone(entry)
+        zone = get_job_zone(entry)
         in_gap = moment.is_in_dst_gap(now, zone)
         matches = [] if in_gap and moment.instant is None else _filter_by_time(answer.rows, moment.get_spans(now, zone))
         schedule = None if matches else _check_not_due(node, job, moment, now, zone)
@@ -266,15 +266,6 @@ def _find_runs(row: Row, history: list[Row], answer: Decisions) -> list[Row]:
     return [run for run in reversed(local) if run["run_id"] is not None]
 
 
-def _get_zone(entry: Mapping[str, Json]) -> tzinfo | None:
-    """Return the job's time zone, or None for local time."""
-    name = entry.get("timezone")
-    try:
-        return ZoneInfo(name) if isinstance(name, str) else None
-    except (KeyError, ValueError, OSError):
-        raise NodeError(f"the job's time zone {name!r} is not known here; give T with an offset") from None
-
-
 def _explain_no_match(
     node: Node, job: str, moment: Moment | None, answer: Decisions, entry: Mapping[str, Json], now: float
 ) -> str:
@@ -286,7 +277,7 @@ def _explain_no_match(
         due = "; the job is disabled"
     if moment is None:
         return f"{node.label} has not decided about {job!r} yet{due}"
-    start, _ = moment.get_spans(now, _get_zone(entry))[0]
+    start, _ = moment.get_spans(now, get_job_zone(entry))[0]
     if start > now:
         return f"{job!r} at {format_rfc3339(start)}: that time has not come{due}"
     since = (
