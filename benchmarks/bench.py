@@ -1,0 +1,167 @@
+"""Measures validation, idle cost, bursts and failover on Linux, and prints the tables of docs/performance.md."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import platform
+import shutil
+import signal
+import statistics
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import burst
+import failover
+import idle
+import psutil
+import validation
+from harness import Case, MeasurementFailed
+
+SCENARIOS = ("validate", "idle", "burst", *failover.BACKENDS)
+SIZES = (1_000, 10_000, 100_000)
+TOOLS = {"etcd": ("etcd", "etcd-server"), "gossip": ("openssl", "openssl")}
+"""The command that a scenario needs, and its Debian package."""
+
+Result = tuple[float, ...] | str
+"""The figures of a row, or the reason why there are none."""
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """One table. ``rounds`` gives the default number of measurements for a number of jobs."""
+
+    columns: tuple[str, ...]
+    measure: Callable[[Case], tuple[float, ...]]
+    sizes: tuple[int, ...] = SIZES
+    rounds: Callable[[int], int] = lambda jobs: 1
+    concurrent: bool = False
+
+
+def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
+    """Return the scenario ``name`` with its options applied."""
+    if name == "validate":
+        return Scenario(validation.COLUMNS, validation.measure, (1, *SIZES), lambda jobs: 15 if jobs < 1000 else 3)
+    if name == "idle":
+        measure = partial(idle.measure, seconds=options.seconds, starting=threading.Lock())
+        return Scenario(idle.COLUMNS, measure, concurrent=True)
+    if name == "burst":
+        return Scenario(burst.COLUMNS, partial(burst.measure, due=options.due))
+    stop = signal.Signals[f"SIG{options.signal}"]
+    return Scenario(failover.COLUMNS, partial(failover.measure, backend=name, stop=stop))
+
+
+def measure_size(scenario: Scenario, options: argparse.Namespace, jobs: int) -> list[Result]:
+    """Return each program's medians. The programs take turns, so that they see the same machine load."""
+    programs = [options.program, *options.beside]
+    samples: list[list[tuple[float, ...]]] = [[] for _ in programs]
+    failures: dict[int, str] = {}
+    for _ in range(options.rounds or scenario.rounds(jobs)):
+        for i, program in enumerate(programs):
+            if i in failures:
+                continue
+            try:
+                samples[i].append(scenario.measure(Case(program, jobs, options.timeout)))
+            except MeasurementFailed as error:
+                failures[i] = str(error)
+    return [failures.get(i) or summarize(rows) for i, rows in enumerate(samples)]
+
+
+def summarize(rows: list[tuple[float, ...]]) -> tuple[float, ...]:
+    """Return the median of each column. For a count, return the maximum: a median would hide a rare lost run."""
+    columns = zip(*rows, strict=True)
+    return tuple(max(values) if isinstance(values[0], int) else statistics.median(values) for values in columns)
+
+
+def measure_sizes(scenario: Scenario, options: argparse.Namespace) -> Iterator[tuple[int, list[Result]]]:
+    """Yield each number of jobs with its results."""
+    sizes, measure = options.jobs or scenario.sizes, partial(measure_size, scenario, options)
+    with ThreadPoolExecutor(len(sizes)) as pool:
+        yield from zip(sizes, pool.map(measure, sizes) if scenario.concurrent else map(measure, sizes), strict=True)
+
+
+def print_table(scenario: Scenario, options: argparse.Namespace) -> bool:
+    """Measure a scenario and print its Markdown table. Return False if the first program failed."""
+    labels = [[label] for label in ("cronstable", *options.beside)] if options.beside else [[]]
+    header = ["Jobs", *(["Program"] if options.beside else []), *scenario.columns]
+    _print_row(header)
+    print("|--:" * len(header) + "|")
+    complete = True
+    for jobs, results in measure_sizes(scenario, options):
+        complete &= not isinstance(results[0], str)
+        for label, result in zip(labels, results, strict=True):
+            cells = [result] if isinstance(result, str) else [_format_number(value) for value in result]
+            _print_row([f"{jobs:,}", *label, *cells, *[""] * (len(scenario.columns) - len(cells))])
+    print(f"\nLoad average: {os.getloadavg()[0]:.1f}")
+    return complete
+
+
+def _print_row(cells: Iterable[str]) -> None:
+    print("|", " | ".join(cell.replace("|", "\\|") for cell in cells), "|", flush=True)
+
+
+def _format_number(value: float) -> str:
+    return f"{value:,.0f}" if isinstance(value, int) or value >= 10 else f"{value:.2f}"
+
+
+def describe_machine() -> str:
+    """Return the hardware and the Python version."""
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    cpu = next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), platform.machine())
+    memory = psutil.virtual_memory().total / 2**30
+    return f"{cpu}, {len(os.sched_getaffinity(0))} cores, {memory:.0f} GiB, Python {platform.python_version()}"
+
+
+def _parse_count(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive whole number")
+    return int(text)
+
+
+def _find_program(text: str) -> str:
+    if (path := shutil.which(text)) is None:
+        raise argparse.ArgumentTypeError(f"{text} is not an executable")
+    return path
+
+
+def parse_options() -> argparse.Namespace:
+    """Parse the command line."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    add, own = parser.add_argument, str(Path(sys.executable).with_name("cronstable"))
+    add("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
+    add("--program", type=_find_program, default=own, help="the executable to measure (default: this environment's)")
+    add("--beside", type=_find_program, action="append", default=[], metavar="PROGRAM", help="measure this one too")
+    add("--jobs", type=_parse_count, nargs="+", help="the numbers of jobs (default: 1000 10000 100000)")
+    add("--rounds", type=_parse_count, help="measurements per row (default: 1, and more for validate)")
+    add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
+    add("--seconds", type=_parse_count, default=60, help="how long idle daemons are watched (default: 60)")
+    add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
+    add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
+    options = parser.parse_args()
+    if unknown := set(options.scenarios).difference(SCENARIOS):
+        parser.error(f"unknown scenario {min(unknown)!r}; choose from {', '.join(SCENARIOS)}")
+    return options
+
+
+def main() -> int:
+    """Print one table per scenario, and return the exit code."""
+    options, complete = parse_options(), True
+    # An editable install would otherwise compile its sources at every start.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    print(describe_machine())
+    for name in options.scenarios or SCENARIOS:
+        print(f"\n## {name}\n")
+        if name in TOOLS and not shutil.which(TOOLS[name][0]):
+            print("Skipped, because {} is not installed: apt-get install {}".format(*TOOLS[name]))
+        else:
+            complete &= print_table(build_scenario(name, options), options)
+    return 0 if complete else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
