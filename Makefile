@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test pytest check years endurance test-kubernetes test-install dist snapshot clean
+.PHONY: help venv lint format typecheck test pytest check bench years endurance test-kubernetes test-install dist snapshot clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -58,6 +58,9 @@ test: $(READY) ## run lint and all tests
 check: $(READY) ## run lint and the tests that need no server
 	$(MAKE) lint
 	$(BIN)/python -m pytest -m "not integration" tests/unit tests/architecture $(TESTS)
+
+bench: $(READY) ## print the tables of docs/performance.md (five minutes); select with BENCH_ARGS="idle --jobs 1000"
+	@$(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
 # How often `make endurance` repeats the live tests.
 REPEATS ?= 50
