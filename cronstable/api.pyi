@@ -136,6 +136,13 @@ from cronstable.plugin.contract.notifier import Message as Message
 from cronstable.plugin.contract.notifier import Notifier as Notifier
 from cronstable.plugin.contract.notifier import QuorumLoss as QuorumLoss
 from cronstable.plugin.contract.notifier import Report as Report
+from cronstable.plugin.contract.runner import Occurrence as Occurrence
+from cronstable.plugin.contract.runner import RunEnd as RunEnd
+from cronstable.plugin.contract.runner import Runner as Runner
+from cronstable.plugin.contract.runner import RunnerUnavailable as RunnerUnavailable
+from cronstable.plugin.contract.runner import StartRefused as StartRefused
+from cronstable.plugin.contract.runner import StartRequest as StartRequest
+from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
 from cronstable.plugin.contract.state_store import Damage as Damage
 from cronstable.plugin.contract.state_store import Document as Document
 from cronstable.plugin.contract.state_store import HasLockCounts as HasLockCounts
@@ -166,6 +173,7 @@ from cronstable.plugin.descriptors import Descriptor as Descriptor
 from cronstable.plugin.descriptors import ElectionBackend as ElectionBackend
 from cronstable.plugin.descriptors import JsonSchema as JsonSchema
 from cronstable.plugin.descriptors import NotifierBackend as NotifierBackend
+from cronstable.plugin.descriptors import RunnerBackend as RunnerBackend
 from cronstable.plugin.descriptors import Section as Section
 from cronstable.plugin.descriptors import ServiceProvider as ServiceProvider
 from cronstable.plugin.descriptors import StateStoreBackend as StateStoreBackend

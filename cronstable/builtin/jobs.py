@@ -6,7 +6,15 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
-from cronstable.api import ClusterPolicy, ConcurrencyPolicy, ConfigFragment, JsonSchema, hookimpl
+from cronstable.api import (
+    ClusterPolicy,
+    ConcurrencyPolicy,
+    ConfigFragment,
+    JsonSchema,
+    RunnerBackend,
+    Section,
+    hookimpl,
+)
 from cronstable.builtin.sections import secret
 
 _ID: Final = "https://cronstable.dev/schema/jobs"
@@ -220,6 +228,57 @@ _FILES: Final = ConfigFragment(
         },
     },
 )
+
+_STATUS: Final[JsonSchema] = {"type": "integer", "minimum": 200, "maximum": 599}
+_TEXT_OR_SECRET: Final[JsonSchema] = {**secret("Text or a secret"), "type": ["string", "object"]}
+
+_HTTP: Final = _mapping(
+    "Send an HTTP request instead of running a command.",
+    {"url": "https://app.example.org/tasks/cleanup"},
+    required=["url"],
+    url={**_TEXT_OR_SECRET, "description": "The URL, as text or as a secret."},
+    method=_choice("The HTTP method.", "POST", "GET", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"),
+    headers=_define(
+        "object",
+        "Headers, each as text or as a secret.",
+        {"Accept": "text/plain"},
+        additionalProperties=_TEXT_OR_SECRET,
+    ),
+    body=_text("The body, as a Jinja2 template.", '{"due": "{{ scheduled_at }}"}'),
+    contentType=_text("The media type of the body.", "text/plain", default="application/json"),
+    secrets=_define(
+        "object",
+        "Secrets for the body, by name.",
+        {"key": {"fromEnvVar": "KEY"}},
+        additionalProperties=secret("A secret"),
+    ),
+    timeout=_number("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
+    expectedStatus={
+        **_STATUS,
+        **_define(["integer", "array"], "The statuses that mean success. By default, any 2xx.", [200, 409]),
+        "items": _STATUS,
+        "minItems": 1,
+    },
+)
+
+
+def _parse_http(section: Section) -> object:
+    from cronstable.builtin.http.settings import parse
+
+    return parse(section)
+
+
+@hookimpl
+def cronstable_runners() -> Iterable[RunnerBackend]:
+    """Provide the job key ``http``."""
+    yield RunnerBackend(
+        name="http",
+        factory="cronstable.builtin.http.runner:HttpRunner",
+        schema={"$id": "https://cronstable.dev/schema/http", **_HTTP},
+        parse=_parse_http,
+        describe=str,
+        durable=False,
+    )
 
 
 @hookimpl

@@ -20,7 +20,7 @@ from cronstable.daemon.assembly import assemble
 from cronstable.daemon.components import Dependencies, Supervisor
 from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
-from cronstable.daemon.run_factory import make_execute
+from cronstable.daemon.run_factory import OutputSink, make_execute
 from cronstable.model.clock import Seconds
 from cronstable.monitoring.tracing import RunSpans, create_tracer
 from cronstable.plugin.contract.election import Election, ElectionContext
@@ -85,6 +85,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
     spawner = PosixSpawner()
     configure(first.config.logging)
     clock = SystemClock()
+    render = format_json_lines if options.log_format == "json" else LineBatch.format_text
     deps = Dependencies(
         seams=Seams(
             clock=clock,
@@ -100,12 +101,8 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
         make_service=_PluginFactories(plugins).service,
         make_notifier=_PluginFactories(plugins).notifier,
         make_store=_PluginFactories(plugins).store,
-        make_execute=make_execute(
-            output,
-            spawner,
-            dict(os.environ),
-            format_json_lines if options.log_format == "json" else LineBatch.format_text,
-        ),
+        make_execute=make_execute(output, spawner, dict(os.environ), render),
+        make_sink=lambda hub: OutputSink(output, hub, clock, render),
         load=load,
         hostname=socket.gethostname(),
         log=log,

@@ -72,6 +72,17 @@ class JobSet(Struct):
         if isinstance(name, str):
             self._check_name(document, i, name, line)
         parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
+        if not self.composed.runners.isdisjoint(job):
+            # Imported late, because most configurations have only commands.
+            from cronstable.config.validation.runners import parse_runner
+
+            runner, found = parse_runner(job, prepared.options, self.options)
+            if complete and isinstance(name, str) and parsed is not None:
+                source = f"{document.file}:{line}"
+                self.jobs.append(
+                    Job(name, runner.summary, parsed, prepared.options, source, runner.name, runner.settings)
+                )
+            return problems + found
         if not isinstance(command, str | list):
             return problems
         argv = command if isinstance(command, str) else tuple(str(word) for word in command)

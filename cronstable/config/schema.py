@@ -19,6 +19,7 @@ from cronstable.plugin.manager import Plugins
 
 JOB: Final = "jobs[]"
 JOB_REQUIRED: Final = ("name", "command", "schedule")
+RUNNER_JOB_REQUIRED: Final = ("name", "schedule")
 REPORT_PATHS: Final = (
     "jobs[].onFailure.report",
     "jobs[].onPermanentFailure.report",
@@ -45,12 +46,13 @@ class ComposedSchema(Struct, frozen=True):
     """The schema of this installation.
 
     ``owners`` maps dotted key paths to distributions. ``conflicts`` has a message for each path with two owners. A
-    schema with conflicts is unusable.
+    schema with conflicts is unusable. ``schema`` requires ``command``; a key in ``runners`` lifts that requirement.
     """
 
     schema: Schema
     owners: Mapping[str, str]
     conflicts: tuple[str, ...] = ()
+    runners: frozenset[str] = frozenset()
 
     def find_owner(self, path: KeyPath) -> str:
         """Return the distribution that owns ``path`` or its nearest parent."""
@@ -63,11 +65,11 @@ class ComposedSchema(Struct, frozen=True):
 
 
 def compose(plugins: Plugins) -> ComposedSchema:
-    """Combine the schemas of all fragments, backends, services and notifiers."""
+    """Combine the schemas of all fragments, backends, services, runners and notifiers."""
     tree = _PathNode()
     owners: dict[str, str] = {}
     conflicts: list[str] = []
-    not_in_defaults: set[str] = set()
+    not_in_defaults = set(plugins.runners)
     for path, owned, owner in _list_schemas(plugins):
         part = _walk_to(tree, path)
         if part.schema is not None:
@@ -96,7 +98,7 @@ def compose(plugins: Plugins) -> ComposedSchema:
         "properties": properties,
         "additionalProperties": False,
     }
-    return ComposedSchema(root, owners, tuple(conflicts))
+    return ComposedSchema(root, owners, tuple(conflicts), frozenset(plugins.runners))
 
 
 def to_dotted_path(path: KeyPath) -> str:
@@ -115,6 +117,8 @@ def to_dotted_path(path: KeyPath) -> str:
 def compose_schema(plugins: Plugins) -> dict[str, Json]:
     """Return the JSON Schema (draft 2020-12) of this installation, for use in editors."""
     schema = compose(plugins).schema
+    one_of = [{"required": [key]} for key in ("command", *plugins.runners)]
+    schema["properties"]["jobs"]["items"] |= {"required": list(RUNNER_JOB_REQUIRED), "oneOf": one_of}
     _list_backends(schema, "cluster", [name for name in plugins.election_backends if name != "none"])
     _list_backends(schema, "state", list(plugins.state_stores))
     return schema
@@ -160,6 +164,8 @@ def _list_schemas(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
     for service in plugins.services.values():
         if service.descriptor.section and service.descriptor.schema is not None:
             yield service.descriptor.section, service.descriptor.schema, service.plugin.distribution
+    for name, runner in plugins.runners.items():
+        yield f"{JOB}.{name}", runner.descriptor.schema, runner.plugin.distribution
     for name, notifier in plugins.notifiers.items():
         if notifier.descriptor.schema is not None:
             for path in REPORT_PATHS:

@@ -13,6 +13,7 @@ from cronstable.daemon.components import Components, Dependencies
 from cronstable.daemon.daemon import Daemon
 from cronstable.daemon.host import DaemonAccess, DaemonHost
 from cronstable.daemon.reload import Reloader
+from cronstable.daemon.runners import Runners
 from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
 from cronstable.fleet.sharing import RunSharing
@@ -92,7 +93,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     resources = ResourceMonitor(tasks=tasks, clock=clock, threads=threads, log=log)
     launcher = Launcher(
         tasks=run_tasks,
-        execute=deps.make_execute(host, output, node),
+        execute=lambda request, on_started, permit: runners.execute(request, on_started, permit),
         clock=clock,
         ids=ids,
         bus=bus,
@@ -190,6 +191,15 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         jobs=jobs,
         log=log,
     )
+    runners: Runners = Runners(
+        backends=deps.plugins.runners,
+        run_command=deps.make_execute(host, output, node),
+        processes=in_flight,
+        launcher=launcher,
+        lists=run_lists,
+        host=host,
+        sink=deps.make_sink(output),
+    )
 
     def report_interruption(job: Job, record: RunRecord, will_rerun: bool) -> None:
         reports.report_result(job, record, will_retry=will_rerun)
@@ -201,7 +211,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         launcher=launcher,
         clock=clock,
         jobs=jobs,
-        follower=in_flight,
+        follower=runners,
+        leads=lambda: (view := cluster.view()) is None or not view.elect_leader or view.is_leader,
         on_claim_adopted=claims.adopt,
         report=report_interruption,
         log=log,

@@ -13,6 +13,7 @@ from cronstable.claims.driver import ClaimsDriver
 from cronstable.config import LoadResult
 from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.daemon.reload import Reloader
+from cronstable.daemon.run_factory import LiveLogSink
 from cronstable.daemon.services import MakeService, Services
 from cronstable.election.manager import ClusterManager, MakeElection
 from cronstable.fleet.sharing import RunSharing
@@ -25,6 +26,7 @@ from cronstable.plugin.manager import Plugins
 from cronstable.process.process_table import ProcessTable, ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.retry.retries import Retries
+from cronstable.runs.capture import LineSink
 from cronstable.runs.launcher import Execute, Launcher, Tracer
 from cronstable.runs.lease_guard import LeaseGuard
 from cronstable.runs.recent_output import RecentOutput
@@ -71,6 +73,8 @@ class Dependencies(Struct, frozen=True):
     table: ProcessTable = field(default_factory=ProcTable)
     pid: int = 0
     supervisor: Supervisor | None = None
+    make_sink: Callable[[RecentOutput], LineSink] = LiveLogSink
+    """Creates the receiver of the output of remote runs."""
 
 
 class Components(Struct, frozen=True, kw_only=True):

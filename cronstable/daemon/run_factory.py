@@ -56,6 +56,19 @@ class OutputSink:
             self._timed_out = False
 
 
+class LiveLogSink:
+    """A ``LineSink`` that writes only to the live log."""
+
+    def __init__(self, hub: RecentOutput) -> None:
+        self._hub = hub
+
+    def write(self, batch: LineBatch) -> None:
+        self._hub.extend(batch.key.run_id, batch)
+
+    async def ready(self) -> None:
+        """Return at once."""
+
+
 def make_execute(
     console: Console,
     spawner: Spawner,

@@ -69,6 +69,8 @@ def _hash_document(job: Job, options: str) -> str:
         if isinstance(job.command, str)
         else {"argv": [str(word) for word in job.command]}
     )
+    if job.runner is not None:
+        command = {"runner": job.runner, "settings": _normalise_runner(job.options.raw.get(job.runner))}
     schedule: Json = job.schedule.text
     if job.schedule.day_match != "any":
         schedule = {"dayMatch": job.schedule.day_match, "line": job.schedule.text}
@@ -127,6 +129,13 @@ def _dump_options(options: JobOptions, env: list[str]) -> str:
     if options.priority != "normal":
         document["priority"] = options.priority
     return dump_canonical(_normalise_numbers(document))
+
+
+def _normalise_runner(section: Json) -> Json:
+    """Return a runner's section without literal secrets and the values of headers."""
+    if isinstance(section, dict) and isinstance(headers := section.get("headers"), dict):
+        section = {**section, "headers": dict.fromkeys(headers, REDACTED)}
+    return _normalise_numbers(_redact_sources(section))
 
 
 def _normalise_hook(hook: Json) -> dict[str, Json]:

@@ -79,6 +79,8 @@ class Job:
 
     ``command``: a string is run by the shell (``[shell, "-c", command]``), a tuple is executed directly.
     ``source``: ``file:line`` of the definition, for messages.
+    ``runner``: the key that the job has instead of a command, such as ``http``. ``command`` is then only a summary to
+    display, and ``runner_settings`` is the parsed form of ``options.raw[runner]``.
     """
 
     name: str
@@ -86,3 +88,5 @@ class Job:
     schedule: Schedule
     options: JobOptions
     source: str = ""
+    runner: str | None = None
+    runner_settings: object = field(default=None, compare=False, repr=False)

@@ -28,6 +28,7 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
     process: tuple[int, str] | None = None  # pid and start mark
     output: dict[str, str] = {}  # the end of each archived stream, already redacted
     daemon: DaemonId | None = None  # None if the source does not name it
+    handle: tuple[str, str] | None = None  # the name of its runner, and that runner's handle
 
     def make_interrupted_record(self, now: float) -> RunRecord:
         """Return the history row for an interruption that was noticed at wall time ``now``."""

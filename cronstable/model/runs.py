@@ -59,7 +59,7 @@ class RunKey:
 
 @dataclass(frozen=True, slots=True)
 class LiveRun:
-    """A run whose process is still running. ``started_at`` is in wall seconds."""
+    """A run that is still going. ``started_at`` is in wall seconds. ``pid`` is 0 if it has no local process."""
 
     key: RunKey
     pid: int

@@ -109,7 +109,7 @@ class ResourceMonitor(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         monitoring = parse_sampling(job.options.raw)
-        if monitoring is not None:
+        if monitoring is not None and job.runner is None:
             watched = self._watched[run.key.run_id] = _SampledRun(deque(maxlen=monitoring.history))
             self._tasks.start_soon(self._sample_run, run, monitoring, watched)
 

@@ -87,6 +87,29 @@ class NotifierBackend:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RunnerBackend:
+    """A way to run jobs. It owns the job key ``name``, which holds a mapping and takes the place of ``command``.
+
+    ``factory(settings, host)`` returns a ``Runner``. Its module is imported in a thread. It is then called on the event
+    loop for each run, so it must not block, and clients should be shared.
+    ``describe(settings)`` returns the line that is shown in place of a command. It must contain no secret.
+    ``idempotent``: a second ``start`` of an attempt returns the first run. Only then is an unconfirmed start repeated.
+    ``durable``: runs outlive their daemon, and another daemon can follow them.
+    ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
+    """
+
+    name: str
+    factory: str
+    schema: JsonSchema
+    parse: Callable[[Section], object] | None = None
+    describe: Callable[[Any], str] | None = None
+    idempotent: bool = False
+    durable: bool = True
+    cancellable: bool = True
+    api: tuple[int, int] = API_VERSION
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigFragment:
     """A set of configuration keys that a plugin adds. Each key may belong to only one plugin.
 
@@ -127,5 +150,11 @@ class CliCommand:
 
 
 Descriptor: TypeAlias = (
-    ElectionBackend | StateStoreBackend | NotifierBackend | ConfigFragment | ServiceProvider | CliCommand
+    ElectionBackend
+    | StateStoreBackend
+    | NotifierBackend
+    | ConfigFragment
+    | ServiceProvider
+    | CliCommand
+    | RunnerBackend
 )

@@ -13,6 +13,7 @@ from cronstable.plugin.descriptors import (
     ConfigFragment,
     ElectionBackend,
     NotifierBackend,
+    RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
 )
@@ -68,6 +69,20 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:  # type: ignore[empty-b
         @hookimpl
         def cronstable_notifiers():
             yield NotifierBackend(name="pager", factory="cronstable_pager:make", schema=SCHEMA)
+    """
+
+
+@hookspec
+def cronstable_runners() -> Iterable[RunnerBackend]:  # type: ignore[empty-body]
+    """Yield runners, which hand a job's runs to another system.
+
+    A whole plugin::
+
+        from cronstable.api import RunnerBackend, hookimpl
+
+        @hookimpl
+        def cronstable_runners():
+            yield RunnerBackend(name="batch", factory="cronstable_batch:Batch", schema=SCHEMA, idempotent=True)
     """
 
 

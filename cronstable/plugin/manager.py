@@ -30,6 +30,7 @@ from cronstable.plugin.descriptors import (
     Descriptor,
     ElectionBackend,
     NotifierBackend,
+    RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
 )
@@ -55,6 +56,7 @@ _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_config_fragments": ("configuration fragment", ConfigFragment),
         "cronstable_services": ("service", ServiceProvider),
         "cronstable_cli_commands": ("command", CliCommand),
+        "cronstable_runners": ("runner", RunnerBackend),
     }
 )
 """The display name and type of the descriptors that each hook yields."""
@@ -104,6 +106,7 @@ class Plugins:
     health: tuple[PluginHealth, ...]
     unknown_disabled: tuple[str, ...] = ()
     _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = field(default=(), repr=False)
+    runners: Mapping[str, Provided[RunnerBackend]] = field(default_factory=dict)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
         """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.
@@ -359,6 +362,7 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
         election_backends=_index_by_name(usable, ElectionBackend),
         state_stores=_index_by_name(usable, StateStoreBackend),
         notifiers=_index_by_name(usable, NotifierBackend),
+        runners=_index_by_name(usable, RunnerBackend),
         services=_index_by_name(usable, ServiceProvider),
         cli_commands=_index_by_name(usable, CliCommand),
         fragments=tuple(_index_by_name(usable, ConfigFragment).values()),

@@ -18,6 +18,7 @@ from cronstable.plugin.descriptors import (
     Descriptor,
     ElectionBackend,
     JsonSchema,
+    RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
 )
@@ -51,6 +52,8 @@ def check(descriptor: Descriptor) -> None:
             if isinstance(descriptor, ElectionBackend | StateStoreBackend):
                 _check_capabilities(descriptor.capabilities)
             _check_section(descriptor.schema)
+            if isinstance(descriptor, RunnerBackend) and (descriptor.schema or {}).get("type") != "object":
+                raise PluginError("its schema must describe a mapping; say type: object")
             if isinstance(descriptor, ServiceProvider) and descriptor.section:
                 _check_name(descriptor.section.removeprefix("cluster."))
 
@@ -101,6 +104,8 @@ def list_key_paths(descriptor: Descriptor) -> tuple[str, ...]:
             return tuple(descriptor.schemas)
         case ElectionBackend(name=name, schema=schema) if schema is not None:
             return (f"cluster.{name}",)
+        case RunnerBackend(name=name):
+            return (f"jobs[].{name}",)
         case ServiceProvider(section=section, schema=schema) if section and schema is not None:
             return (section,)
         case _:

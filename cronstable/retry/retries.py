@@ -125,6 +125,11 @@ class Retries(RunObserver):
             self._jobs[job.name] = job
         self._step(job.name, Admitted(key, policy))
 
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        """Continue the retries of a remote run, unless a newer run has begun its own."""
+        if not run.pid and job.name not in self._sequences:
+            self.on_admitted(job, run.key)
+
     def on_started(self, job: Job, run: LiveRun) -> None:
         if run.key.trigger is Trigger.RETRY and self._saved is not None:
             self._saved.mark_launched(job.name)

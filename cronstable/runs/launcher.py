@@ -420,6 +420,21 @@ class Launcher:
         self._notify(job.name, lambda observer: observer.on_adopted(job, run))
         return active
 
+    def resume(self, job: Job, run: LiveRun, follow: Callable[[Cancellation], Awaitable[RunRecord]]) -> None:
+        """Adopt a run whose result ``follow`` returns. Its end is reported and retried like that of any other run."""
+        self._hub.open(run.key.run_id)
+        self._tasks.start_soon(self._follow, self.adopt(job, run), follow)
+
+    async def _follow(self, active: ActiveRun, follow: Callable[[Cancellation], Awaitable[RunRecord]]) -> None:
+        record: RunRecord | None = None
+        try:
+            record = await follow(active.cancellation)
+        except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
+            self._log.exception("job %s: run %s cannot be followed", active.job.name, active.key.run_id)
+            record = self._make_error_record(active, error)
+        finally:
+            self.ends.submit(active.job.name, partial(self._finish, active, record, None))
+
     def release(self, active: ActiveRun, record: RunRecord | None) -> None:
         """Stop tracking an adopted run. ``record`` is its result, or None if it is still running."""
         self._remove(active)

@@ -57,6 +57,7 @@ class Interruptions:
         clock: Clock,
         jobs: Callable[[], Mapping[str, Job]],
         follower: Follower,
+        leads: Callable[[], bool],
         on_claim_adopted: Callable[[str], None],
         report: Callable[[Job, RunRecord, bool], None],
         log: logging.Logger,
@@ -67,6 +68,7 @@ class Interruptions:
         self._clock = clock
         self._jobs = jobs
         self._follower = follower
+        self._leads = leads
         self._on_claim_adopted = on_claim_adopted
         self._report = report
         self._log = log
@@ -95,7 +97,13 @@ class Interruptions:
             row = next(iter(merge_rows(1, (row for row in known if row.key.run_id == run_id))), None)
             if row is not None and not row.interrupted:
                 return Fate.FINISHED
-            if job is not None and await self._follow(job, run):
+            is_remote = job is not None and job.runner is not None and run.process is None
+            if is_remote and row is None and not from_claim_log:
+                if run.claimed and not self._state.shared:
+                    return Fate.FOLLOWED  # by the leader, which finds it in the claim log
+                if stored is None or not await self._is_chosen(run):
+                    return None
+            if job is not None and not (is_remote and row is not None) and await self._follow(job, run):
                 return Fate.FOLLOWED
             # Without a shared store, only the claim log can ensure that a claimed run is reported once.
             log_decides = run.claimed and not self._state.shared
@@ -110,6 +118,15 @@ class Interruptions:
             if job is not None and (from_claim_log if log_decides else is_first is not False):
                 self._report(job, record, needs_rerun(job, run))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
+
+    async def _is_chosen(self, run: OpenRun) -> bool:
+        """Return True if this daemon is the one to resolve a listed remote run, which any node could follow."""
+        if not self._state.shared or run.daemon is None or self._lists.get_own(run.key.run_id) is not None:
+            return True
+        if run.claimed:
+            return self._leads()
+        mark = f"{run.key.run_id}/{run.daemon.token}"
+        return mark in self._won or bool(await self.mark_once(mark))
 
     async def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:

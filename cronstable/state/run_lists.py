@@ -87,7 +87,7 @@ class RunLists(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._state.configured:
-            process = (run.pid, self._table.identify(run.pid) or "")
+            process = (run.pid, self._table.identify(run.pid) or "") if job.runner is None else None
             self.add(OpenRun(run.key, self._node(), run.started_at, self._is_claimed(run.key.run_id), process))
 
     def on_recorded(self, record: RunRecord) -> None:
@@ -98,6 +98,11 @@ class RunLists(RunObserver):
         """List a run until it has a history row."""
         self._runs[run.key.run_id] = replace(run, daemon=None)
         self._changed.set()
+
+    def set_handle(self, run_id: str, runner: str, handle: str) -> None:
+        """Add a runner's handle to a listed run."""
+        if (run := self._runs.get(run_id)) is not None:
+            self.add(replace(run, handle=(runner, handle)))
 
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""

@@ -19,16 +19,18 @@ HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert
 SHOWN: Final = """
 alert.enabled alert.repeatAfter archiveOutput captureStderr captureStdout catchupJitterSeconds clusterPolicy command
 concurrencyPolicy concurrencyScope enabled env_file executionTimeout failsWhen.always failsWhen.nonzeroReturn
-failsWhen.producesStderr failsWhen.producesStdout group killTimeout maxLineLength monitor.fail monitor.log
-monitor.method monitor.start monitor.success monitor.url.fromEnvVar monitor.url.fromFile monitorResources
-monitorResources.enabled monitorResources.history monitorResources.interval name onFailure.retry.backoffMultiplier
-onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay onFailure.retry.maximumRetries
-onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded priority redactArchivedSecrets report.mail.from
-report.mail.html report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort
-report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username report.mail.validate_certs
-report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint
-report.sentry.level report.sentry.maxStringLength report.shell.command report.shell.shell report.shell.timeout
-report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.method
+failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar
+http.headers.*.fromFile http.method http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.url.fromEnvVar
+http.url.fromFile killTimeout maxLineLength monitor.fail monitor.log monitor.method monitor.start monitor.success
+monitor.url.fromEnvVar monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history
+monitorResources.interval name onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter
+onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded
+priority redactArchivedSecrets report.mail.from report.mail.html report.mail.password.fromEnvVar
+report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
+report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.sentry.dsn.fromEnvVar
+report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
+report.sentry.maxStringLength report.shell.command report.shell.shell report.shell.timeout report.webhook.contentType
+report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.method
 report.webhook.signature.header report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile
 report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.dayMatch
 schedule.dayOfMonth schedule.dayOfWeek schedule.hour schedule.minute schedule.month schedule.second schedule.year shell
@@ -36,9 +38,10 @@ sla.lateAfterSeconds sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.mi
 statsd.host statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
 """
 HIDDEN: Final = """
-environment monitor.url.value report.mail.body report.mail.password.value report.sentry.body report.sentry.dsn.value
-report.sentry.extra.* report.webhook.body report.webhook.headers.* report.webhook.headers.*.value
-report.webhook.signature.secret.value report.webhook.url.value
+environment http.body http.headers.* http.headers.*.value http.secrets.*.value http.url http.url.value monitor.url.value
+report.mail.body report.mail.password.value report.sentry.body report.sentry.dsn.value report.sentry.extra.*
+report.webhook.body report.webhook.headers.* report.webhook.headers.*.value report.webhook.signature.secret.value
+report.webhook.url.value
 """
 """``report`` is the same under each hook; ``*`` stands for any key."""
 

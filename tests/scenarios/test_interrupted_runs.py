@@ -3,6 +3,7 @@
 import json
 import logging
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from unittest.mock import Mock
 
 import anyio
@@ -24,6 +25,7 @@ from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads, NoHttp, NoProcesses, SeededIds, SeededRng
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
+from cronstable.testing.memory_runner import MemoryEngine
 
 DUE = 1_800_000_000
 PLUGINS = load_plugins({})
@@ -57,7 +59,7 @@ class Node:
         self.pid = fleet.spawn(name, None)
         self.scope = anyio.CancelScope()
         clock, shared = fleet.clock, "shared" in fleet.setup
-        first = load(str(fleet.config), plugins=PLUGINS, environ={}, hostname=name)
+        first = load(str(fleet.config), plugins=fleet.plugins, environ={}, hostname=name)
         assert first.config is not None, first.findings
         contents = fleet.stores.setdefault("all" if shared else name, Contents())
         seams = Seams(
@@ -71,7 +73,7 @@ class Node:
         )
         dependencies = Dependencies(
             seams=seams,
-            plugins=PLUGINS,
+            plugins=fleet.plugins,
             make_election=self.make_election,
             make_service=Mock(),
             make_notifier=lambda *_: self,
@@ -139,6 +141,7 @@ class Fleet:
         self.lease, self.stores, self.processes, self.last_pid = MemoryLease(), {}, {}, 0
         self.nodes, self.reports, self.completed, self.calls = [], [], [], []
         self.prepare, self.lasts = 0.0, 20.0
+        self.plugins, self.work = PLUGINS, {"command": "true"}
 
     def spawn(self, node, run_id):
         self.last_pid += 1
@@ -156,8 +159,8 @@ class Fleet:
 
     @asynccontextmanager
     async def running(self, *others, **keys):
-        job = {"name": "job", "command": "true", "schedule": "0 * * * *", **keys}
-        job["onFailure"] = {"report": {"shell": {"command": "true"}}}
+        job = {"name": "job", **self.work, "schedule": "0 * * * *", **keys}
+        job["onFailure"] = {**keys.get("onFailure", {}), "report": {"shell": {"command": "true"}}}
         path = {"path": str(self.config.parent)}
         document = {"cluster": {"backend": "filesystem", "filesystem": path}, "jobs": [job, *others]}
         self.config.write_text(json.dumps(document | ({} if self.setup == "log" else {"state": path})))
@@ -333,5 +336,104 @@ def test_a_dead_follower_is_reported_with_redacted_output_and_polling_ends(fleet
             fleet.calls.clear()
             await fleet.wait_until(120)
             assert "running/" not in repr(fleet.calls)
+
+    run_virtual(scenario)
+
+
+# -- runs in an engine ------------------------------------------------------------------------------------------------
+
+
+def add_engine(fleet, **declared):
+    engine = MemoryEngine()
+    provided = replace(PLUGINS.runners["http"], descriptor=replace(engine.backend, **declared))
+    fleet.plugins, fleet.work = replace(PLUGINS, runners={"memory": provided}), {"memory": {}, "captureStdout": True}
+    return engine
+
+
+@EVERY_SETUP
+@pytest.mark.parametrize(("restart_at", "ends_at"), [(3, 40), (15, 40), (3, 3)])
+def test_a_remote_run_is_taken_over_reported_once_and_retried(fleet, restart_at, ends_at):
+    engine = add_engine(fleet)
+    retry = {"maximumRetries": 1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}
+
+    async def scenario():
+        async with fleet.running(onFailure={"retry": retry}, onUnfinishedClaim="rerun") as (a, _):
+            await fleet.wait_until(2)
+            a.kill()
+            await fleet.wait_until(restart_at)
+            await fleet.start("a")
+            await fleet.wait_until(ends_at + 1)
+            await engine.finish(*engine.runs, 3, b"done\n")
+            await fleet.wait_until(120)
+            assert [(row.exit_code, row.stdout) for row in fleet.reports] == [(3, "done\n")]
+            assert [handle[-1] for handle in engine.runs] == ["0", "1"]
+
+    run_virtual(scenario)
+
+
+@pytest.mark.parametrize("setup", ["log"])
+@pytest.mark.parametrize(("durable", "reason"), [(True, "executionTimeout of 60 s expired"), (False, "interrupted")])
+def test_a_takeover_outlasts_an_outage_and_keeps_the_timeout(fleet, durable, reason):
+    engine = add_engine(fleet, durable=durable)
+
+    async def scenario():
+        async with fleet.running(executionTimeout=60) as (a, _):
+            await fleet.wait_until(2)
+            a.kill()
+            with engine.outage():
+                await fleet.wait_until(40)
+            await fleet.wait_until(62)
+            assert [row.fail_reason for row in fleet.reports] == [reason]
+            assert await engine.count_running() == (0 if durable else 1)
+
+    run_virtual(scenario)
+
+
+@pytest.mark.parametrize("setup", ["log"])
+@pytest.mark.parametrize("idempotent", [True, False])
+def test_only_an_idempotent_start_is_repeated(fleet, idempotent):
+    engine = add_engine(fleet, idempotent=idempotent)
+
+    async def scenario():
+        async with fleet.running():
+            with engine.outage():
+                await fleet.wait_until(1)
+            await fleet.wait_until(10)
+            assert len(engine.runs) == idempotent
+            assert ["may have started" in row.fail_reason for row in fleet.reports] == [True] * (not idempotent)
+
+    run_virtual(scenario)
+
+
+@pytest.mark.parametrize("setup", ["log"])
+@pytest.mark.parametrize("back_at", [8, 30])
+def test_an_outage_doubles_no_output_and_an_unconfirmed_end_is_named(fleet, back_at):
+    engine = add_engine(fleet)
+
+    async def scenario():
+        async with fleet.running(executionTimeout=15, killTimeout=1):
+            await fleet.wait_until(1)
+            with engine.outage():
+                await engine.finish(*engine.runs, 3, b"once\n")
+                await fleet.wait_until(back_at)
+            await fleet.wait_until(31)
+            (row,) = fleet.reports
+            assert (row.stdout, "may still be going" in row.fail_reason) == ("once\n", back_at == 30)
+
+    run_virtual(scenario)
+
+
+@pytest.mark.parametrize("setup", ["log"])
+def test_replace_and_a_lost_lease_end_remote_runs(fleet):
+    engine = add_engine(fleet)
+
+    async def scenario():
+        async with fleet.running(schedule="0,2 0 * * * * *", concurrencyPolicy="Replace", onLeaseLost="kill") as (a, _):
+            await fleet.wait_until(3)
+            assert (len(engine.runs), await engine.count_running()) == (2, 1)
+            a.cut_off = True
+            await fleet.wait_until(8)
+            assert await engine.count_running() == 0
+            assert [row.outcome for row in await a.read_rows()] == ["cancelled"] * 2
 
     run_virtual(scenario)

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 from cronstable.config.document import Document, Map, Seq
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.config.model import prefix_paths
-from cronstable.config.schema import ComposedSchema, Schema
+from cronstable.config.schema import RUNNER_JOB_REQUIRED, ComposedSchema, Schema
 from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
 from cronstable.config.validation.messages import explain_error
 from cronstable.model.finding import KeyPath, Problem
@@ -52,12 +52,12 @@ class Validator:
     def __init__(self, composed: ComposedSchema) -> None:
         self.composed = composed
         self.schema = schema = composed.schema
-        self._job_schema = schema["properties"]["jobs"]["items"]
+        self._job_schema: Schema = schema["properties"]["jobs"]["items"]
+        self._runner_job_schema = self._job_schema | {"required": list(RUNNER_JOB_REQUIRED)}
         self.rule = Rule(schema, schema, True)
         jobs = self.rule.props["jobs"].items
         assert jobs is not None
         self.job_rule = jobs
-        self._job: Draft202012Validator | None = None
         self._valid_shapes: set[JobShape] = set()
 
     def check(self, document: Document, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
@@ -95,9 +95,12 @@ class Validator:
 
     def validate_job(self, job: object) -> Iterator[ValidationError]:
         """Validate one converted job with jsonschema, without shortcuts."""
-        if self._job is None:
-            self._job = _load_jsonschema(self._job_schema)
-        return iter(self._job.iter_errors(job))
+        return iter(_load_jsonschema(self._choose_schema(job)).iter_errors(job))
+
+    def _choose_schema(self, job: object) -> Schema:
+        """Return the schema for a job with a command or with a runner. A ``oneOf`` would defeat both shortcuts."""
+        has_runner = isinstance(job, dict) and not self.composed.runners.isdisjoint(job)
+        return self._runner_job_schema if has_runner else self._job_schema
 
     def _check_jobs(self, jobs: Seq, converter: Converter, checked: Validation) -> None:
         rule, valid_shapes, disabled = self.job_rule, self._valid_shapes, 0
@@ -109,7 +112,7 @@ class Validator:
                     checked.jobs_to_interpolate.append(i)
                 if shape in valid_shapes:
                     continue
-                errors = [] if is_surely_valid(job, self._job_schema) else list(self.validate_job(job))
+                errors = [] if is_surely_valid(job, self._choose_schema(job)) else list(self.validate_job(job))
                 if not errors:
                     valid_shapes.add(shape)
                     continue

@@ -148,7 +148,7 @@ class World:
         self.inflight = InFlight(
             tasks=self.tasks, resolve=lambda run: resolver.resolve(run), table=machine, threads=Mock(), **common
         )
-        resolver = Interruptions(follower=self.inflight, on_claim_adopted=Mock(), report=Mock(), **common)
+        resolver = Interruptions(follower=self.inflight, leads=Mock(), on_claim_adopted=Mock(), report=Mock(), **common)
         self.observers = [self.history, lists, self.inflight]
 
     async def _execute(

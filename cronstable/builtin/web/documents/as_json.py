@@ -172,7 +172,7 @@ def describe_job_parts(
         "utc": options.utc,
         "timezone": options.timezone or ("UTC" if options.utc else None),
         "running": bool(live),
-        "pids": [run.pid for run in live],
+        "pids": [run.pid for run in live if run.pid],
     }
     after: dict[str, Json] = {
         "never_fires": _has_no_future_run(snapshot, job),
@@ -247,7 +247,7 @@ def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]
     for job in snapshot.jobs.values():
         entry: dict[str, Json] = {"job": job.name}
         if live := snapshot.live.get(job.name):
-            entry |= {"status": "running", "pid": [run.pid for run in live]}
+            entry |= {"status": "running", "pid": [run.pid for run in live if run.pid]}
         elif not job.options.enabled:
             entry["status"] = "disabled"
         elif job.schedule.reboot:
@@ -535,7 +535,7 @@ def _format_job_status(entry: dict[str, Json]) -> str:
     pids = entry.get("pid")
     wait = entry.get("scheduled_in")
     if isinstance(pids, list):
-        return f"running (pid: {', '.join(map(str, pids))})"
+        return f"running (pid: {', '.join(map(str, pids))})" if pids else "running"
     if entry["status"] == "disabled":
         return "disabled"
     if entry.get("never_fires"):

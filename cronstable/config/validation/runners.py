@@ -1,0 +1,64 @@
+"""Checks and parses the section of a job that has a runner instead of a command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.config.job_options import OptionsBuilder
+from cronstable.config.model import prefix_paths
+from cronstable.config.schema import fill_defaults
+from cronstable.config.validation.secrets import check_secrets
+from cronstable.model.finding import Problem
+from cronstable.model.job import ConcurrencyPolicy, JobOptions, Json
+from cronstable.plugin.descriptors import RunnerBackend
+from cronstable.plugin.errors import InvalidSettings
+
+PROCESS_KEYS: Final = ("shell", "user", "group", "workingDirectory", "priority", "env_file", "monitorResources")
+"""The keys that need a local process. They are ignored if they come from ``defaults``."""
+
+
+class ParsedRunner(Struct, frozen=True):
+    """A job's runner. ``summary`` is shown in place of a command."""
+
+    name: str
+    summary: str
+    settings: object
+
+
+def parse_runner(
+    job: Mapping[str, Json], options: JobOptions, builder: OptionsBuilder
+) -> tuple[ParsedRunner, list[Problem]]:
+    """Parse the runner among a job's own keys, and return it with its problems."""
+    name, *others = [key for key in (*builder.plugins.runners, "command") if key in job]
+    provided, section = builder.plugins.runners[name], job[name]
+    backend = provided.descriptor
+    problems = [Problem((name,), f"the job also has `{other}`", hint="keep only one of them") for other in others]
+    problems += _check_options(backend, job, options)
+    problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
+    try:
+        filled = fill_defaults(backend.schema, section if isinstance(section, dict) else {})
+        settings = filled if backend.parse is None else backend.parse(filled)
+        return ParsedRunner(name, name if backend.describe is None else backend.describe(settings), settings), problems
+    except InvalidSettings as error:
+        problems += prefix_paths((name,), error.problems)
+    except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
+        problems.append(Problem((name,), f"plugin {provided.plugin} failed on this section: {type(error).__name__}"))
+    return ParsedRunner(name, name, None), problems
+
+
+def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+    for key in PROCESS_KEYS:
+        if job.get(key) is not None and job[key] is not False:
+            yield Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=f"remove `{key}`")
+    if backend.cancellable:
+        return
+    for key, ends_runs, instead in (
+        ("executionTimeout", options.execution_timeout is not None, "null"),
+        ("concurrencyPolicy", options.concurrency_policy is ConcurrencyPolicy.REPLACE, "Forbid"),
+        ("onLeaseLost", options.raw.get("onLeaseLost", "continue") != "continue", "continue"),
+    ):
+        if ends_runs:
+            yield Problem((key,), f"`{backend.name}` cannot end a run", hint=f"write `{key}: {instead}` in this job")

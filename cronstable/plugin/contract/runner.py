@@ -1,0 +1,83 @@
+"""The protocol through which a job runs in another system, which is called its engine."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Literal, Protocol, TypeAlias
+
+from cronstable.model.clock import EpochSeconds, Seconds
+
+WriteOutput: TypeAlias = Callable[[Literal["stdout", "stderr"], bytes], Awaitable[None]]
+"""Receives a piece of a run's output. Pieces need not be whole lines."""
+
+
+@dataclass(frozen=True, slots=True)
+class Occurrence:
+    """One attempt at one occurrence of a job. Every node derives the same values.
+
+    ``id`` has 32 hex digits and is equal for all attempts. ``scheduled_at`` is None for manual and @reboot runs.
+    """
+
+    job: str
+    id: str
+    attempt: int = 0
+    scheduled_at: EpochSeconds | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class StartRequest:
+    """A run to start. ``variables`` holds the job's ``environment``, the trace context and ``CRONSTABLE_*``."""
+
+    occurrence: Occurrence
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class RunEnd:
+    """How a run ended. The job's ``failsWhen`` judges ``exit_code``.
+
+    ``failure`` says in plain words what went wrong, and always fails the run. It must contain no secret.
+    """
+
+    exit_code: int = 0
+    failure: str | None = None
+
+
+class StartRefused(Exception):
+    """The run has certainly not started. The text becomes the run's reason, so it must contain no secret."""
+
+
+class RunnerUnavailable(OSError):
+    """The engine gave no usable answer, so the call may have taken effect. The text must contain no secret."""
+
+
+class Runner(Protocol):
+    """Starts and follows runs in an engine. The host does timeouts, retries, reports and history.
+
+    A handle is a short text that names a run to any daemon. It is stored, so it must contain no secret.
+    Every method may raise ``RunnerUnavailable``. Any other ``OSError`` means the same, but its text is not shown.
+    """
+
+    async def start(self, request: StartRequest) -> str:
+        """Hand a run to the engine and return its handle, or raise ``StartRefused``. The host waits 30 s."""
+        ...
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        """Write the run's output from its beginning, and return when it has ended. An unknown handle is a failure.
+
+        After an outage the host calls this again, and drops the output that it already has. Cancelling this call must
+        not end a durable run.
+        """
+        ...
+
+    async def cancel(self, handle: str, grace: Seconds) -> None:
+        """Ask the engine to end the run, by force after ``grace`` seconds. ``follow`` then returns.
+
+        The call may be repeated, also for a run that has ended.
+        """
+        ...
+
+    async def find(self, occurrence: Occurrence) -> str | None:
+        """Return the handle of this attempt, even if it has ended, or None if it is unknown. The host waits 5 s."""
+        ...
