@@ -36,8 +36,8 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:  # type: ignore
         @hookimpl
         def cronstable_election_backends():
             yield ElectionBackend(
-                name="redis",
-                factory="cronstable_redis.backend:make",
+                name="zookeeper",
+                factory="cronstable_zookeeper.backend:make",
                 schema=SCHEMA,
                 capabilities=frozenset({Capability.LEASE}),
             )
