@@ -12,6 +12,7 @@ import click
 
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
 from cronstable.cli.schedule_tools import parse_start
+from cronstable.plugin.descriptors import Capability
 
 if TYPE_CHECKING:
     from cronstable.config import ClusterConfig, Config
@@ -164,13 +165,14 @@ def _build_setup(config: Config, backend: str | None) -> Setup:
 
     chosen = backend or _choose_backend(config.cluster)
     section: Mapping[str, object] = config.cluster.section if config.cluster is not None else {}
+    configured = config.cluster.backend.name if config.cluster is not None else NONE
     catch_up = section.get("catchUp")
     given: Mapping[str, object] = catch_up if isinstance(catch_up, Mapping) else {}
     limit, window = given.get("limit"), given.get("window")
     return Setup(
         jobs=config.jobs,
         backend=chosen,
-        ttl=_get_ttl(section, chosen),
+        ttl=_get_ttl(section, chosen if configured in BACKENDS else configured),
         renew_deadline=_get_setting(section, chosen, "renewDeadlineSeconds") if chosen == "kubernetes" else None,
         retry_period=_get_setting(section, chosen, "retryPeriodSeconds") if chosen == "kubernetes" else None,
         connect_timeout=config.cluster.connect_timeout if config.cluster is not None else 10.0,
@@ -185,6 +187,8 @@ def _choose_backend(cluster: ClusterConfig | None) -> str:
         return NONE
     if cluster.backend.name in BACKENDS:
         return cluster.backend.name
+    if Capability.OCCURRENCE_CLAIMS in cluster.backend.capabilities:
+        return "filesystem"  # the closest model: a lease is stale when it has stopped changing
     raise click.UsageError(
         f"cluster.backend {cluster.backend.name} cannot be simulated: it elects without a lease. "
         f"See what another one would do: --backend {'|'.join(BACKENDS)}"

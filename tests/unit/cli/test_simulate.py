@@ -80,6 +80,13 @@ def test_a_configuration_without_a_cluster_is_simulated_without_an_election(tmp_
     assert "no election: every node starts every job" in done.output
 
 
+def test_another_lease_backend_is_simulated_as_a_directory_with_its_ttl(config: Path) -> None:
+    options = ("--hours", "0.03", "--faults", "kill", "--fault-every", "20", "--seed", "1")
+    expected = simulate(config, *options).stdout.partition("events ")[2].partition(";")[0]
+    config.write_text("cluster: {backend: redis, redis: {url: 'redis://db', ttl: 6}, catchUp: {window: 90}}" + JOBS)
+    assert f"events {expected};" in simulate(config, *options).stdout
+
+
 def test_gossip_is_refused_with_what_to_do_instead(tmp_path: Path) -> None:
     path = tmp_path / "gossip.yaml"
     peers = "[{host: 'b:81'}, {host: 'c:81'}]"
