@@ -50,9 +50,8 @@ async def test_tls_verifies_both_sides(make_server, free_ports, tls, connect):
 
 async def test_a_token_needs_write_access_and_can_be_rotated(make_server, connect, tmp_path):
     options = {"primary_datacenter": "dc1", "acl": {"enabled": True, "default_policy": "deny"}}
-    with make_server(options) as server, anyio.fail_after(60):
-        while not (root := server.call("PUT", "acl/bootstrap")):  # noqa: ASYNC110 - polls a server
-            await anyio.sleep(0.1)
+    with make_server(options) as server:
+        root = server.wait_for(lambda: server.call("PUT", "acl/bootstrap"))
 
         def create_token(access):
             policy = {"Name": access, "Rules": f'key_prefix "acl/" {{ policy = "{access}" }}'}

@@ -31,13 +31,18 @@ class Server:
 
     def start(self):
         self.process = subprocess.Popen(self._command, cwd=self.directory, stdin=subprocess.DEVNULL)
+        self.wait_for(self._is_ready)
+
+    def wait_for(self, condition):
+        """Return the first true result of ``condition``. Fail after a minute, or if the server ends."""
         deadline = time.monotonic() + 60
-        while not self._is_ready():
+        while not (result := condition()):
             with suppress(subprocess.TimeoutExpired):
                 self.process.wait(0.05)
             if self.process.returncode is not None or time.monotonic() > deadline:
                 self.__exit__()
-                pytest.fail("Redis did not start")
+                pytest.fail("Redis did not become ready")
+        return result
 
     def call(self, *command):
         with redis.Redis.from_url(self.url, protocol=2) as client:

@@ -109,12 +109,10 @@ async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_serv
         pytest.skip("the option cluster-port needs Redis 7")
     buses = free_ports(2)
     owner, other = (make_server({"cluster-enabled": "yes", "cluster-port": bus}) for bus in buses)
-    with owner, other, anyio.fail_after(60):
+    with owner, other:
         owner.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         other.call("CLUSTER", "MEET", "127.0.0.1", owner.port, buses[0])
-        for member in (owner, other):
-            while b"cluster_state:ok" not in member.call("CLUSTER", "INFO"):  # noqa: ASYNC110 - polls a server
-                await anyio.sleep(0.1)
+        owner.wait_for(lambda: all(b"cluster_state:ok" in member.call("CLUSTER", "INFO") for member in (owner, other)))
         store = connect(other.url)
         expect_held(await store.acquire(A, 15, nonce="n"))
         assert await store.watch("absent", None, 0.01) is None
