@@ -106,6 +106,22 @@ async def test_rejected_url_is_not_quoted(make, server):
     assert "s3cret" not in str(caught.value)
 
 
+async def test_refused_connection_leaves_working_ones_open(make, server):
+    await make().check()
+    server.query("CREATE USER limited CONNECTION LIMIT 1; GRANT SELECT ON cronstable_layout TO limited")
+    database = make(Database, username="limited")
+    session = await database.read("SELECT pg_backend_pid()")
+    with psycopg.connect(server.url) as blocker:
+        blocker.execute("SELECT pg_advisory_xact_lock(1)")
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(database.read, "SET LOCAL lock_timeout = 0; SELECT pg_advisory_xact_lock(1)")
+            await wait_until(lambda: blocker.execute(WAITING).rowcount)
+            with pytest.raises(StoreUnavailable, match="too many connections"):
+                await database.read("SELECT 1")
+            blocker.rollback()
+    assert await database.read("SELECT pg_backend_pid()") == session
+
+
 async def test_read_only_server_is_refused(make, server):
     with pytest.raises(StoreUnavailable, match="read-only, because default_transaction_read_only"):
         await make(url=f"{server.url}?options=-cdefault_transaction_read_only%3Don").observe()

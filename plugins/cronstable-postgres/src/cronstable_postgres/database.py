@@ -55,8 +55,9 @@ class Database:
                 values["namespace"] = self.settings.namespace
                 return await connection.run(statement.format_map(self._names), values)
             except BaseException as error:
-                # The other connections probably lead to the same dead or demoted server.
-                await self.aclose()
+                if connection is not None:
+                    # The other connections probably lead to the same dead or demoted server.
+                    await self.aclose()
                 if isinstance(error, psycopg.Error | OSError | UnicodeError):
                     raise StoreUnavailable(describe_error(error), ambiguous=writes and connection is not None) from None
                 raise
