@@ -1,0 +1,126 @@
+"""Tests three real daemons while their PostgreSQL server fails in several ways."""
+
+import json
+import os
+import runpy
+import signal
+import subprocess
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+Server = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-postgres/tests/postgres_server.py"))[
+    "Server"
+]
+
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
+
+ROUNDS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "0"))
+OUTAGE = 10 if ROUNDS else 0
+"""Minimum seconds of an outage. It always lasts until the leader has stepped down."""
+
+
+@pytest.fixture
+def primary(free_ports):
+    with closing(Server(*free_ports(1))) as server:
+        server.start()
+        yield server
+
+
+@pytest.fixture
+def wait_for_runs(waiting):
+    def wait(fleet):
+        since = time.time()
+        waiting(lambda: any(started > since + 1 for *_, started in fleet.occurrences()), 60, "a new run")
+
+    return wait
+
+
+@pytest.fixture
+def start_fleet(make_fleet, wait_for_runs):
+    def start(url):
+        section = f"  backend: postgres\n  postgres:\n    url: {url}\n"
+        fleet = make_fleet(backend_of=lambda i: f"{section}    ttl: 4\nstate:\n{section}")
+        fleet.start()
+        wait_for_runs(fleet)
+        return fleet
+
+    return start
+
+
+@pytest.fixture
+def expect_exact(waiting, find_abandoned):
+    def expect(fleet, server):
+        statement = "SELECT value FROM cronstable_keys WHERE starts_with(key, 'log/')"
+        log = SimpleNamespace(records=lambda: [value for (value,) in server.query(statement)])
+        due, _ = fleet.count_starts()
+        waiting(lambda: due <= {*fleet.count_starts()[1], *find_abandoned(log)}, 30, "each occurrence")
+        assert max(fleet.count_starts()[1].values()) == 1
+        assert not fleet.two_leaders_at()
+        assert not any("Traceback" in node.log.read_text() for node in fleet.nodes)
+
+    return expect
+
+
+def test_each_occurrence_starts_once_through_server_faults(
+    primary, free_ports, start_fleet, wait_for_runs, expect_exact, waiting
+):
+    def interrupt(begin, end):
+        begin()
+        until = time.monotonic() + OUTAGE
+        waiting(lambda: time.monotonic() > until and not fleet.leaders(), 30, "the leader to step down")
+        end()
+        wait_for_runs(fleet)
+
+    with closing(Server(*free_ports(1), primary=primary, wal_retrieve_retry_interval=200)) as standby:
+        standby.start()
+        primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        primary.query("SELECT pg_reload_conf()")
+        waiting(lambda: primary.query("SELECT sync_state FROM pg_stat_replication") == [("sync",)], 30, "the standby")
+        fleet = start_fleet(f"postgresql://postgres@127.0.0.1:{primary.port},127.0.0.1:{standby.port}/postgres")
+        assert primary.query(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'cronstable'"
+        )
+        wait_for_runs(fleet)
+        for _ in range(ROUNDS):
+            interrupt(primary.stop, primary.start)
+            interrupt(lambda: primary.send(signal.SIGSTOP), lambda: primary.send(signal.SIGCONT))
+            interrupt(standby.stop, standby.start)
+        interrupt(primary.kill, primary.start)
+        # The old primary stays silent, as after a power loss.
+        interrupt(lambda: primary.send(signal.SIGSTOP), lambda: standby.query("SELECT pg_promote()"))
+        expect_exact(fleet, standby)
+
+        leader = fleet.wait_for_leader(30)
+        good = leader.config.read_text()
+        leader.config.write_text(good.replace(f"127.0.0.1:{primary.port},", "", 1).replace("/postgres\n", "/typo\n", 1))
+        leader.send(signal.SIGHUP)
+        waiting(lambda: "cluster section is not in force" in leader.log.read_text(), 30, "the refusal")
+        assert 'database "typo" does not exist' in leader.log.read_text()
+        wait_for_runs(fleet)
+        fleet.wait_until_whole()
+
+
+@pytest.mark.skipif(not Server.find("pgbouncer"), reason="pgbouncer is not installed: apt-get install pgbouncer")
+def test_failover_and_state_commands_through_pgbouncer(
+    primary, free_ports, start_fleet, wait_for_runs, expect_exact, tmp_path
+):
+    with primary.run_pgbouncer(*free_ports(1)) as url:
+        fleet = start_fleet(url)
+        old = fleet.wait_for_leader(30)
+        old.send(signal.SIGKILL if ROUNDS else signal.SIGTERM)
+        fleet.wait_for_leader(30, other_than=old)
+        wait_for_runs(fleet)
+        expect_exact(fleet, primary)
+        fleet.stop()
+
+        copy, backup = tmp_path / "copy.yaml", tmp_path / "backup.jsonl"
+        copy.write_text(json.dumps({"state": {"backend": "postgres", "postgres": {"url": url, "schema": "copy"}}}))
+        for arguments in (["backup", "-c", old.config, backup], ["restore", "-c", copy, backup], ["check", "-c", copy]):
+            subprocess.run([sys.executable, "-m", "cronstable", "state", *arguments], check=True, timeout=60)
+    runs = "SELECT data FROM {}.cronstable_records WHERE stream = 'runs/tick' ORDER BY number"
+    assert primary.query(runs.format("copy")) == primary.query(runs.format("public")) != []
