@@ -126,4 +126,5 @@ class Server:
         while psycopg.pq.PGconn.ping(url.encode()) != psycopg.pq.Ping.OK:
             if process.poll() is not None or time.monotonic() > deadline:
                 raise OSError(f"the server does not answer: {self.log.read_text()[-1000:]}")
-            time.sleep(0.05)
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(0.05)

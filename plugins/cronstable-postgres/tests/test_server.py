@@ -61,8 +61,8 @@ async def make(server, namespace):
 
 async def wait_until(condition):
     with anyio.fail_after(30):
-        while not condition():  # noqa: ASYNC110 - the condition is in another process
-            await anyio.sleep(0.02)
+        while not await anyio.to_thread.run_sync(condition):
+            pass
 
 
 async def test_keys_and_service_file_replace_the_url(make, server, tmp_path, monkeypatch):
