@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 
 from cronstable.fleet.rules.messages import Cursor, Sender, Update, take_page
 from cronstable.fleet.rules.table import RETIRED_AFTER, RunTable
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Member
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.daily_counts import Day, sum_days
+from cronstable.model.runs import LiveRun, RunRecord, identify_row
 from cronstable.state.rules.records import decode_run
 
 
@@ -32,6 +33,8 @@ class Replica:
         self._clock = clock
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
         self._own_name = ""
+        self._begun = clock.now()
+        self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
 
     def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
         """Add history rows without their output. A row that names no node is this node's."""
@@ -41,7 +44,39 @@ class Replica:
             is_bare = row.node is not None and row.stdout is None and row.stderr is None
             by_node.setdefault(node, []).append(row if is_bare else replace(row, node=node, stdout=None, stderr=None))
         for node, found in by_node.items():
-            self.table.add(job, node, found, self._clock.now().wall, share=share)
+            self._add(job, node, found, share=share)
+
+    def _add(
+        self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add rows to the table, and count the new ones of another node."""
+        now, before = self._clock.now(), self.table.get_rows(job, node)
+        self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+        if node == self.node():
+            return
+        known, days = set(map(identify_row, before)), self._days.setdefault(job, {})
+        for row in self.table.get_rows(job, node):
+            if identify_row(row) not in known:
+                days[node] = (days.get(node) or Day(self._begun)).counting(row, now)
+
+    def get_day(self, job: str, own: Day | None, node: str | None) -> Day | None:
+        """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
+        own = own if node in (None, self.node()) else None
+        others = [day for name, day in self._days.get(job, {}).items() if node in (None, name)]
+        if not others:
+            return own
+        oldest = next((row.finished_at for row in self.table.get(job).history), None)
+        return sum_days(filter(None, (own, *others)), self._begun, oldest)
+
+    def prune(self, jobs: Container[str]) -> None:
+        """Forget removed jobs, old runs of former members, and counts that are more than a day old."""
+        now = self._clock.now().wall
+        self.table.prune(jobs, {self.node(), *self.members}, now)
+        self._days = {
+            job: {node: day for node, day in days.items() if any(day.quarters(now))}
+            for job, days in self._days.items()
+            if job in jobs
+        }
 
     def copy_own_running(self) -> None:
         """Copy this node's active runs into the table."""
@@ -65,7 +100,7 @@ class Replica:
         for change in update.changes:
             decoded = (decode_run(change.job, {**row, "node": change.node}) for row in change.rows)
             rows = [row for row in decoded if row is not None]
-            self.table.add(change.job, change.node, rows, now.wall, share=share, failures=change.failures)
+            self._add(change.job, change.node, rows, share=share, failures=change.failures)
         if sender.name == self.node():
             return
         self.members[sender.name] = Member(

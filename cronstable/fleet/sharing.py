@@ -21,6 +21,7 @@ from cronstable.fleet.shared_call import MAX_WAIT, SharedCall
 from cronstable.fleet.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
+from cronstable.model.daily_counts import Day
 from cronstable.model.decision import DecisionRecord
 from cronstable.model.job import ClusterPolicy, Job, Json
 from cronstable.model.runs import LiveRun, RunRecord
@@ -130,7 +131,7 @@ class RunSharing(RunObserver):
             now = clock.now()
             if jobs is not self._jobs() or now.boot > pruned_at + PRUNE_INTERVAL:
                 pruned_at, jobs = now.boot, self._jobs()
-                self._replica.table.prune(jobs, {self._replica.node(), *self._replica.members}, now.wall)
+                self._replica.prune(jobs)
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.
             await clock.sleep(BUSY_INTERVAL - now.boot % BUSY_INTERVAL)
 
@@ -167,6 +168,9 @@ class RunSharing(RunObserver):
             return table.get(job.name)
         recent = table.list_recent_nodes(job.name, self._host.clock.now().wall)
         return table.get(job.name, {self._replica.node(), *others, *recent})
+
+    def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
+        return self._replica.get_day(job, own, node)
 
     def get_coverage(self) -> Coverage:
         if self._uses_peers:

@@ -17,6 +17,7 @@ class JobRuns:
     ``history``: the latest 20 runs and skips, oldest first. ``running``: (node, run) pairs, oldest first.
     ``streak``: the failures since the last success, up to 1,000. ``failing_since``: the end of the first of them.
     ``nodes``: the runs by node, for a job that runs on every node. If a node fails, ``last`` and the streak are its.
+    ``usual_duration``: the median seconds of the latest successful runs, or None if there are too few.
     """
 
     history: tuple[RunRecord, ...] = ()
@@ -26,6 +27,7 @@ class JobRuns:
     failing_since: float | None = None
     last_success: float | None = None
     nodes: Mapping[str, JobRuns] = field(default_factory=dict)
+    usual_duration: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

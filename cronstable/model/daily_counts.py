@@ -123,6 +123,16 @@ class Day:
 _ZERO_COUNTS: Final[Counts] = (0, 0, 0, 0, 0)
 
 
+def sum_days(days: Iterable[Day], begun: Instant, recalled: float | None) -> Day:
+    """Return the sum of the counts of several nodes. See ``Day`` for ``begun`` and ``recalled``."""
+    by_quarter: dict[int, Counts] = {}
+    for day in days:
+        for at, a, b, c, d, e in _ROW.iter_unpack(day.packed):
+            counts = (a, b, c, d, e)
+            by_quarter[at] = _sum(by_quarter[at], counts) if at in by_quarter else counts
+    return Day(begun, recalled, packed=_pack(by_quarter))
+
+
 def to_quarter(wall: float) -> int:
     """Return the number of the quarter that contains ``wall``, counted from the epoch and clamped to 32 bits."""
     return int(max(_NEVER, min(wall // QUARTER, -_NEVER - 1)))

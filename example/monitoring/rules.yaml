@@ -28,6 +28,13 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} exceeds {{ $labels.check }}"
           description: A limit of the job's `sla` is exceeded.
+      - alert: CronstableJobSlow
+        expr: max by (job_name) (cronstable_job_slow) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job_name }} is slower than usual"
+          description: An active run has taken more than twice the median of the job's latest successful runs.
       - alert: CronstableJobDidNotRun
         expr: |
           time() - max by (job_name) (cronstable_job_next_run_timestamp_seconds) > 300

@@ -50,6 +50,7 @@ class WebService:
                 tasks.start_soon(api.events.watch_cluster)
                 tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
+                tasks.start_soon(api.leadership.run)
                 task_status.started()
                 while True:
                     # Align with the daemon's other timers, so that an idle daemon wakes up less often.

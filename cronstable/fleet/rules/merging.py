@@ -15,6 +15,8 @@ from cronstable.model.last_run import update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
 
 ROWS_KEPT: Final = 20
+MIN_SUCCESSES: Final = 3
+"""The number of successful runs from which a job has a usual duration."""
 MAX_STREAK: Final = 1000
 CLOCK_TOLERANCE: Final[Seconds] = 5.0
 """How far in the future a run may end before its node's clock counts as wrong."""
@@ -35,13 +37,19 @@ class NodeRuns(Struct, frozen=True):
 def add_rows(
     before: NodeRuns, rows: Sequence[RunRecord], failures: Iterable[float], version: int, now: float
 ) -> NodeRuns:
-    """Return ``before`` with ``rows`` and earlier ``failures`` added. The latest row of each outcome is always kept."""
+    """Return ``before`` with ``rows`` and earlier ``failures`` added.
+
+    The latest row of each outcome is always kept. So are enough successes for the usual duration, because the skips
+    during a slow run would push them out.
+    """
     # After a clock was set back, runs from the future would hide all new ones.
     horizon = now + CLOCK_TOLERANCE if any(abs(row.finished_at - now) < CLOCK_TOLERANCE for row in rows) else math.inf
     old = [row for row in before.rows if row.finished_at < horizon]
     merged = merge_rows(len(old) + len(rows), old, rows)
     latest = {row.outcome: row for row in merged}
-    kept = (*(row for row in merged[:-ROWS_KEPT] if latest[row.outcome] is row), *merged[-ROWS_KEPT:])
+    successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
+    pinned = {*map(id, latest.values()), *map(id, successes)}
+    kept = (*(row for row in merged[:-ROWS_KEPT] if id(row) in pinned), *merged[-ROWS_KEPT:])
     success = latest[Outcome.SUCCESS].finished_at if Outcome.SUCCESS in latest else -math.inf
     times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
     arrived = dict(zip(map(id, before.rows), before.versions, strict=True))
@@ -68,7 +76,16 @@ def combine(parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRu
         streak=len(failures),
         failing_since=failures[0] if failures else None,
         last_success=success,
+        usual_duration=_compute_usual_duration(rows),
     )
+
+
+def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:
+    """Return the median duration of the latest successes. Importing ``statistics`` would enlarge every daemon."""
+    found = [row.duration for row in rows if row.outcome is Outcome.SUCCESS and row.duration is not None]
+    durations = sorted(found[-ROWS_KEPT:])
+    count = len(durations)
+    return (durations[(count - 1) // 2] + durations[count // 2]) / 2 if count >= MIN_SUCCESSES else None
 
 
 def select_node(parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], node: str) -> JobRuns:
@@ -84,7 +101,9 @@ def combine_per_node(
     by_node = {node: select_node(parts, running, node) for node in sorted(nodes)}
     failing = [runs for runs in by_node.values() if runs.last is not None and runs.last.failing]
     worst = min(failing, key=lambda runs: runs.failing_since or math.inf, default=whole)
-    return replace(worst, history=whole.history, running=whole.running, nodes=by_node)
+    return replace(
+        worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
+    )
 
 
 def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:

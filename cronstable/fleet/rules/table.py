@@ -38,6 +38,10 @@ class RunTable:
             self._parts.setdefault(job, {})[node] = after
             self._mark_changed(job, node)
 
+    def get_rows(self, job: str, node: str) -> Sequence[RunRecord]:
+        """Return all kept rows of a job on one node."""
+        return self._parts.get(job, {}).get(node, NodeRuns()).rows
+
     def set_running(self, node: str, runs: Mapping[str, Sequence[LiveRun]]) -> None:
         """Replace the active runs of ``node``, given by job."""
         before = self._running.pop(node, {})

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
+from cronstable.model.daily_counts import Day
 from cronstable.model.job import Job
 from cronstable.model.runs import Line
 
@@ -39,6 +40,10 @@ class ClusterRuns(Protocol):
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
         """Return a job's runs on all nodes, or on ``node``."""
+        ...
+
+    def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
+        """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
         ...
 
     def get_coverage(self) -> Coverage:

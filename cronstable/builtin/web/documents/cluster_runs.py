@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
 from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
 from cronstable.builtin.web.documents.as_json import (
@@ -14,6 +15,10 @@ from cronstable.builtin.web.documents.as_json import (
     format_time,
     summarize,
 )
+
+SLOW_FACTOR: Final = 2
+MIN_SLOW_SECONDS: Final = 1.0
+"""A shorter run is never slow, because the time to start a process varies too much."""
 
 
 def get_coverage(snapshot: HostSnapshot) -> Coverage:
@@ -46,11 +51,52 @@ def widen(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
     )
 
 
+def widen_days(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
+    """Return the snapshot with the daily counts of all nodes, or of ``node``, in place of this node's."""
+    if (runs := snapshot.cluster_runs) is None:
+        return snapshot
+    days = {name: runs.get_day(name, snapshot.days.get(name), node) for name in snapshot.jobs}
+    return replace(snapshot, days={name: day for name, day in days.items() if day is not None})
+
+
+def find_slow_jobs(snapshot: HostSnapshot, wall: float) -> set[str]:
+    """Return the jobs with a run on this node that is slower than usual."""
+    slow = set()
+    for name, live in snapshot.live.items():
+        usual = get_job_runs(snapshot, snapshot.jobs[name]).usual_duration if name in snapshot.jobs else None
+        if usual is not None and any(wall - run.started_at >= _compute_slow_after(usual) for run in live):
+            slow.add(name)
+    return slow
+
+
+def _compute_slow_after(usual: float) -> float:
+    return max(MIN_SLOW_SECONDS, SLOW_FACTOR * usual)
+
+
+def _describe_health(job: Job, runs: JobRuns) -> dict[str, Json]:
+    fields: dict[str, Json] = {}
+    if runs.running and (usual := runs.usual_duration) is not None:
+        fields |= {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
+    if job.options.enabled and (run := _find_incident(runs)) is not None:
+        fields["incident"] = {**describe_run(run), "run_id": run.key.run_id, "node": run.node}
+    return fields
+
+
+def _find_incident(runs: JobRuns) -> RunRecord | None:
+    """Return the last run if it was interrupted, or else the failure that makes the job fail."""
+    for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
+        if last.run.interrupted:
+            return last.run
+        if last.failing:
+            return last.judged
+    return None
+
+
 def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, Json]:
     """Return the fields that add the other nodes to a job's entry. A single daemon adds only the optional ones."""
     if coverage.source == "local":
-        return _describe_progress(runs)
-    fields = _describe_state(job, runs)
+        return _describe_progress(runs) | _describe_health(job, runs)
+    fields = _describe_state(job, runs) | _describe_health(job, runs)
     fields["runs_source"] = coverage.source
     if coverage.note is not None and not runs.history:
         fields["runs_note"] = coverage.note

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from msgspec import Struct
@@ -66,10 +66,11 @@ class JobFacts(Struct, frozen=True):
     last: RunRecord | None
     late: tuple[Lateness, ...]
     bounds: tuple[float, ...]
+    slow: bool
 
 
-def collect_job_facts(snapshot: HostSnapshot) -> Iterator[JobFacts]:
-    """Yield the metric inputs of every configured job."""
+def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iterator[JobFacts]:
+    """Yield the metric inputs of every configured job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
         yield JobFacts(
@@ -81,6 +82,7 @@ def collect_job_facts(snapshot: HostSnapshot) -> Iterator[JobFacts]:
             None if last is None else last.run,
             snapshot.late.get(name, ()),
             snapshot.tally.bounds,
+            name in slow,
         )
 
 
@@ -101,6 +103,8 @@ def collect_job(facts: JobFacts) -> Iterator[Sample]:
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
     yield f.ENABLED, name, job.options.enabled
     yield f.RUNNING, name, facts.running
+    if facts.running:
+        yield f.SLOW, name, facts.slow
     yield f.PAUSED, name, facts.paused
     if facts.due is not None:
         yield f.NEXT_RUN, name, facts.due

@@ -105,6 +105,14 @@ def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> dict[str, 
     }
 
 
+def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> dict[str, Json]:
+    """Return the body of GET /schedule/starts: the jobs that are due from ``start`` to before ``end``."""
+    scheduled = (job for job in jobs if job.options.enabled and not job.schedule.reboot)
+    firsts = ((job.schedule.next_after(start - 1), job.name) for job in scheduled)
+    due = sorted((at, name) for at, name in firsts if at is not None and at < end)
+    return {"total": len(due), "jobs": [{"name": name, "at": format_time(at)} for at, name in due[:limit]]}
+
+
 def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count: int) -> dict[str, Json]:
     """Return the body of GET /schedule/suggest: the least busy times for an hourly or daily job."""
     pressure = compute_pressure(jobs, now)

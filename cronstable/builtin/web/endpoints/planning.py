@@ -20,6 +20,7 @@ from cronstable.builtin.web.server.routes import CALENDAR, Query, get
 MAX_TEXT_LENGTH: Final = 500
 """Maximum number of characters in a schedule expression or a time zone name."""
 _MAX_COUNT: Final = 1000
+_MAX_STARTS: Final = 10_000
 _MAX_SUGGESTIONS: Final = 60
 _MAX_DAYS: Final = 366
 
@@ -45,6 +46,11 @@ _SUGGEST = (
     Query("every", "How often the new job runs (default: day)", {"type": "string", "enum": ["hour", "day"]}),
     _ZONE,
     Query("count", "Number of suggestions (default: 5)", _allow_up_to(_MAX_SUGGESTIONS)),
+)
+_STARTS = (
+    Query("from", "A time with an offset (default: now)", {"type": "string"}),
+    Query("until", "The end, which is not included (default: a minute later)", {"type": "string"}),
+    Query("limit", "Maximum number of jobs (default: 100)", _allow_up_to(_MAX_STARTS)),
 )
 _WHY = (replace(_JOB, required=True), Query("at", "A time with an offset", {"type": "string"}, required=True))
 _ICS = (
@@ -72,6 +78,14 @@ class ScheduleEndpoints:
         jobs, now = self._list_jobs(), int(self._context.wall)
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
         return await self._context.respond_from_thread(lambda: planning.describe_pressure(jobs, now, count))
+
+    @get("/schedule/starts", "List the jobs that are due between two times", "Starts", 400, query=_STARTS)
+    async def _get_starts(self, request: web.Request) -> web.Response:
+        jobs, start = self._list_jobs(), _parse_time(request, "from", int(self._context.wall))
+        end, limit = _parse_time(request, "until", start + 60), parse_number(request, "limit", 1, _MAX_STARTS) or 100
+        if end < start:
+            fail(400, "until must not be before from")
+        return await self._context.respond_from_thread(lambda: planning.list_starts(jobs, start, end, limit))
 
     @get("/schedule/duplicates", "List enabled jobs that run the same command", "Duplicates")
     async def _get_duplicates(self, request: web.Request) -> web.Response:

@@ -167,7 +167,8 @@ class QueryEndpoints:
 
     @get("/activity", "List the recent runs of all jobs", "Activity", 304, 400, 404, query=(_LIMIT, NODE))
     async def _get_activity(self, request: web.Request) -> web.Response:
-        snapshot = cluster_runs.widen(*await self._context.read_cluster(request))
+        snapshot, node = await self._context.read_cluster(request)
+        snapshot = cluster_runs.widen_days(cluster_runs.widen(snapshot, node), node)
         limit, now = parse_limit(request), self._host.clock.now()
         body = await self._context.render_in_thread(lambda: self._activity.render(snapshot, limit, now))
         return respond_with_etag(request, body)

@@ -16,6 +16,7 @@ from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.endpoints.actions import ActionEndpoints
 from cronstable.builtin.web.endpoints.dashboard import Dashboard
 from cronstable.builtin.web.endpoints.definitions import DefinitionEndpoints
+from cronstable.builtin.web.endpoints.leadership import LeadershipLog
 from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable.builtin.web.endpoints.planning import ScheduleEndpoints
@@ -54,6 +55,7 @@ class Api:
         self._context = ApiContext(host, settings, guard)
         self.streams = Streams(host.clock, host.log, tls_contexts, compute_max_connections())
         self.events = EventLog(host)
+        self.leadership = LeadershipLog(host)
         self.load = NodeLoad(host, settings.node_history)
         self.routes = tuple(self._list_routes())
         self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
@@ -66,6 +68,7 @@ class Api:
             LogStreamEndpoints(self._context, self.streams, self.events),
             ScheduleEndpoints(self._context),
             ActionEndpoints(self._context, self.events),
+            self.leadership,
             self,
         )
         yield from MetricsEndpoint(

@@ -135,7 +135,8 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
 async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, make_job: Any) -> None:
     job = make_job("back up", "37 20 * * *", ("tar", "c", "my files"), "America/Santiago", capture_stdout=True)
     host.add(job)
-    host.set(history={"back up": (make_record("back up", Outcome.FAILURE, fail_reason="exit code 1"),)})
+    failed = make_record("back up", Outcome.FAILURE, fail_reason="exit code 1")
+    host.set(history={"back up": (failed,)})
     async with serve() as call:
         one = await call("GET", "/jobs/back%20up")
         every = await call("GET", "/jobs?words=true")
@@ -171,6 +172,7 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
             "ranAt": "2027-01-15T07:59:50+00:00",
         },
         "failing": True,
+        "incident": {**one.json["last_run"], "run_id": failed.key.run_id, "node": failed.node},
         "history": [{"outcome": "failure", "duration": 2.0}],
         "paused": None,
     }

@@ -34,6 +34,18 @@ async def test_preview_describes_an_expression_and_lists_occurrences(serve: Any,
     assert hashed.json["resolved"] != "H * * * *"
 
 
+async def test_starts_lists_the_jobs_of_a_span_without_its_end(serve: Any, host: Any, make_job: Any) -> None:
+    for name, schedule in {"b": "0 9 * * *", "a": "59 0 9 * * * *", "next": "1 9 * * *", "boot": "@reboot"}.items():
+        host.add(make_job(name, schedule))
+    async with serve() as call:
+        minute = await call("GET", "/schedule/starts?from=2027-01-15T09:00:00Z")
+        day = await call("GET", "/schedule/starts?until=2027-01-16T00:00:00Z&limit=1")
+        backwards = await call("GET", "/schedule/starts?until=2020-01-01T00:00:00Z")
+    assert [job["name"] for job in minute.json["jobs"]] == ["b", "a"]
+    assert day.json == {"total": 3, "jobs": [{"name": "b", "at": "2027-01-15T09:00:00+00:00"}]}
+    assert backwards.status == 400
+
+
 @pytest.mark.parametrize(
     ("query", "status", "says"),
     [
