@@ -31,6 +31,7 @@ def write_config(directory: Path, url: str) -> Path:
         "defaults": {"environment": [{"key": "PATH", "value": f"{directory}:/usr/bin:/bin"}]},
         "jobs": [{"name": name, "schedule": schedule, "command": command} for name, schedule, command, _ in JOBS],
         "cluster": {"backend": "filesystem", "nodeName": "cron-a", "filesystem": {"path": f"{directory}/shared"}},
+        "state": {"path": f"{directory}/state", "topology": "shared"},
         "web": {"listen": [url]},
     }
     path = directory / "cronstable.yaml"

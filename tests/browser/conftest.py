@@ -35,7 +35,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if here in item.path.parents:
             item.add_marker(pytest.mark.integration)
             if CHROMIUM is None:
-                item.add_marker(pytest.mark.skip(reason="no chromium on this machine"))
+                item.add_marker(pytest.mark.skip(reason="Chromium is not installed: apt-get install chromium"))
 
 
 @dataclass
@@ -69,10 +69,24 @@ class Daemon:
             select.select([], [], [], 0.05)
 
     def get(self, path: str) -> Any:
+        return self.request("GET", path)
+
+    def run(self, job: str) -> None:
+        """Start a job and wait until its run has ended."""
+        run = self.request("POST", f"jobs/{job}/start")["run_id"]
+        self.wait_for(f"jobs/{job}/runs", lambda found: any(row["run_id"] == run for row in found["runs"]))
+
+    def wait_for(self, path: str, holds: Callable[[Any], object]) -> None:
+        deadline = time.monotonic() + DEADLINE
+        while not holds(found := self.get(path)):
+            assert time.monotonic() < deadline, found
+            select.select([], [], [], 0.05)
+
+    def request(self, method: str, path: str) -> Any:
         """Return the API's response, or None if the request fails."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=10.0)
         try:
-            connection.request("GET", f"/{path}", headers=self.headers)
+            connection.request(method, f"/{path}", headers=self.headers)
             return json.loads(connection.getresponse().read())
         except OSError:
             return None

@@ -214,7 +214,8 @@ def test_only_visible_rows_are_drawn_but_search_covers_all_jobs(count: int, node
     expect(row(page, last).locator(".name")).to_be_focused()
     expect(row(page, last)).to_be_in_viewport()
     assert rows(page).count() < 60
-    page.get_by_role("columnheader", name="Job").get_by_role("button").click()
+    for _ in ("ascending", "descending"):
+        page.get_by_role("columnheader", name="Job").get_by_role("button").click()
     expect(row(page, last)).to_be_in_viewport()  # it is first in descending order
     page.locator("#search").fill(str(count - 7))
     expect(rows(page)).to_have_count(1)
@@ -265,7 +266,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
         row(page, name).get_by_role("button", name="Run").click()
         expect(row(page, name)).to_contain_text("ago")
     page.get_by_role("link", name="Incidents").click()
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 jobs fail, all with exit 3, since .*UTC$"))
+    expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 jobs fail \(exit 3\) since .*UTC$"))
     incidents = page.locator("#main .decisions li")
     expect(incidents).to_have_count(2)
     expect(incidents.first).to_contain_text("bad failed exit 3")  # the newest first
@@ -275,7 +276,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     page.get_by_role("button", name="Copy as Markdown").click()
     expect(page.get_by_role("button", name="Copied")).to_be_visible()
     text = page.evaluate("navigator.clipboard.readText()")
-    assert text.startswith("**2 jobs fail, all with exit 3, since ")
+    assert text.startswith("**2 jobs fail (exit 3) since ")
     assert "| one\\|two | exit 3 | " in text
     assert text.count("`tick` | pipe") == 2
     # One job recovers, and the page updates on its own.
@@ -290,18 +291,16 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
 def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     daemons: Any, open_page: Any, page_errors: Any
 ) -> None:
-    page_errors.expected = ("ERR_FAILED",)
+    page_errors.expected = ("404",)
     node = daemons({"name": "bad", "command": "exit 3"}, name="dark")
     node.wait_until_ready()
     page = open_page(node.url)
     row(page, "bad").get_by_role("button", name="Run").click()
     expect(row(page, "bad")).to_contain_text("ago")
-    lost = "**/jobs/bad/runs"
-    page.route(lost, lambda route: route.abort())
+    page.route("**/jobs/bad/logs*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
     page.get_by_role("link", name="Incidents").click()
-    expect(page.locator("#main .big")).to_have_text("1 job fails; details are unavailable: the node cannot be reached")
-    page.unroute(lost)
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^bad fails, with exit 3, since "))
+    expect(page.locator("#main .big")).to_have_text(re.compile(r"^bad fails \(exit 3\) since "))
+    expect(page.locator(".incidents")).to_contain_text("Output is missing: no such run.")
 
 
 def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_page: Any) -> None:
@@ -316,6 +315,13 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     expect(plan.locator(".minute")).to_have_count(25)
     expect(plan.locator(".minute .l4")).to_have_count(24)
     expect(plan.locator(".minute span[title]")).to_have_count(1440)
+    starts = plan.get_by_label("Jobs of the chosen minute").get_by_role("button")
+    plan.locator(".minute .l4").nth(1).click()
+    expect(starts).to_have_text([name, "also", "beat"])
+    page.keyboard.press("ArrowRight")
+    expect(starts).to_have_text(["beat"])
+    plan.get_by_label("What runs at").fill("02:17")
+    expect(plan.get_by_text(re.compile("^3 jobs at .* 02:17:00 UTC"))).to_be_visible()
     expect(plan.locator("tbody tr").first).to_contain_text("beat")
     expect(plan.locator(".day")).to_have_count(7)
     expect(plan.locator(".day").nth(2)).to_contain_text(f"00:17 {name} and 23 more")

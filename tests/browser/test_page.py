@@ -408,6 +408,7 @@ def test_the_timeline_shows_where_the_failures_are(node: Any, open_page: Any) ->
     expect(page.locator('[data-job="ticker"] .strip .o-ok')).not_to_have_count(0)
     # This test started the node, so the earlier hours are shown as unknown.
     expect(page.locator('[data-job="ticker"] .strip .no-data')).not_to_have_count(0)
+    expect(page.locator(".strip .no-data").first).to_have_css("background-image", re.compile("gradient"))
     expect(page.get_by_text("complete since")).to_be_visible()
 
 

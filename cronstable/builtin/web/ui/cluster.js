@@ -1,17 +1,20 @@
-// The Cluster view: this node's role, quorum, lease and peers.
+// The Cluster view: the members, and this node's role, quorum, lease and peers.
 
-import { h, renderIcon } from "./dom.js";
+import { h, renderIcon, updateChildren } from "./dom.js";
 import { formatAge, now, formatSpan, renderTime, formatTime } from "./format.js";
 
 const PEER_STATUSES = {
   self: ["ok", "good", "this node"], agreed: ["ok", "good", "agrees"], syncing: ["waiting", "run", "is synchronizing"], drifted: ["warn", "warn", "has a different job set"],
   conflict: ["warn", "bad", "conflicts"], unreachable: ["failed", "bad", "cannot be reached"], untrusted: ["failed", "bad", "cannot be trusted"], unknown: ["unknown", "dim", "not contacted yet"],
 };
+const MEMBER_STATUSES = { up: ["ok", "good"], silent: ["failed", "bad"], stopped: ["off", "dim"] };
+const MEMBER_COLUMNS = ["Node", "Status", "Role", "Address", "Version", "Last contact"];
 const LEASE_LABELS = { holder: "Holder", fence: "Fence", expiry: "Expires", identity: "This node is", leaseId: "Lease", path: "Path", electionName: "Election" };
 
 /** Return the label, colour tone and icon for this node's role. */
-export function describeRole(cluster) {
+export function describeRole({ cluster, contact }) {
   if (!cluster) return { text: "", tone: "dim", icon: "waiting" };
+  if (!contact.ok && cluster.enabled) return { text: "leader not known", tone: "dim", icon: "unknown" };
   if (cluster.conditions?.some(({ reason }) => reason === "stopping")) return { text: "stopping", tone: "dim", icon: "waiting" };
   if (!cluster.enabled) return { text: "single node", tone: "dim", icon: "ok" };
   if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
@@ -38,13 +41,11 @@ export class ClusterView {
   }
 
   refresh(change) {
-    if (!this.view || !["cluster", "moved", "handover", "caller", "zone"].includes(change)) return;
-    const { cluster, transitions, handover, reasons } = this.#model;
-    if (!cluster) return;
-    const facts = JSON.stringify([cluster, transitions[0], handover[0], reasons === null]);
-    if (facts === this.facts && change !== "zone" && this.view.children.length) return;
-    this.facts = facts;
-    replaceCards(this.view, (cluster.enabled ? this.#renderCards(cluster) : [this.#renderSingleNode()]).filter(Boolean));
+    const changes = ["cluster", "members", "contact", "moved", "handover", "caller", "zone"];
+    const { cluster, members } = this.#model;
+    if (!this.view || !cluster || !changes.includes(change)) return;
+    const cards = cluster.enabled ? this.#renderCards(cluster) : [this.#renderSingleNode()];
+    updateChildren(this.view, [renderMembers(members), ...cards.filter(Boolean)]);
   }
 
   /** Update the countdowns and ages. Called once a second. */
@@ -56,11 +57,13 @@ export class ClusterView {
   }
 
   #renderSingleNode() {
-    return h("div", { class: "card wide" }, h("h2", {}, "This node runs alone"), h("p", {}, "Its configuration has no cluster section, so it runs all its jobs itself."), h("p", { class: "dim" }, "With a cluster section several nodes agree on caller runs each occurrence."));
+    return h("div", { class: "card wide" }, h("h2", {}, "This node runs alone"),
+      h("p", {}, "Its configuration has no cluster section, so it runs all its jobs itself."),
+      h("p", { class: "dim" }, "With a cluster section several nodes agree on who runs each occurrence."));
   }
 
   #renderCards(cluster) {
-    const { text, tone, icon } = describeRole(cluster);
+    const { text, tone, icon } = describeRole(this.#model);
     if (cluster.error) return [h("div", { class: "card wide bad" }, h("h2", {}, renderIcon("failed"), "The cluster backend does not work"), h("p", {}, cluster.error), h("p", { class: "dim" }, "Until it does, Leader jobs do not run on this node; PreferLeader and EveryNode jobs do."))];
     const names = [
       ["This node", cluster.node_name], ["Leader", cluster.distribution === "spread" ? "each job has its owner" : (cluster.leader ?? "none")], ["Backend", cluster.backend],
@@ -133,18 +136,27 @@ export function describeConflict(cluster) {
   return text.join("; ");
 }
 
-/** Replace the cards in `view`. Unchanged cards stay, so that they keep their selection and focus. */
-function replaceCards(view, cards) {
-  cards.forEach((card, index) => {
-    const old = view.children[index];
-    if (!old) view.append(card);
-    else if (!old.isEqualNode(card)) {
-      const hadFocus = old.contains(document.activeElement);
-      old.replaceWith(card);
-      if (hadFocus) card.querySelector("[tabindex]")?.focus({ preventScroll: true });
-    }
-  });
-  while (view.children.length > cards.length) view.lastChild.remove();
+/** Return a link to the current view on another node. */
+export function renderNodeLink({ address }, text) {
+  return h("a", { href: `${address}/${location.hash}` }, text);
+}
+
+function renderMembers(members) {
+  const renderRow = (member) => {
+    const [icon, tone] = MEMBER_STATUSES[member.status] ?? ["unknown", "dim"];
+    const at = Date.parse(member.last_contact);
+    return h("tr", {},
+      h("th", { scope: "row" }, member.node, member.self ? h("span", { class: "dim" }, " (this node)") : null),
+      h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), member.status)),
+      h("td", {}, member.role ?? "–"),
+      h("td", {}, member.address ? renderNodeLink(member, member.address) : "–"),
+      h("td", {}, member.version ?? "–"),
+      h("td", {}, at ? h("span", { data: { at, way: "ago" } }, formatAge(at)) : "never"));
+  };
+  return h("div", { class: "card wide" }, h("h2", {}, "Members"),
+    h("table", { class: "plain stacked", "aria-label": "Members" },
+      h("thead", {}, h("tr", {}, MEMBER_COLUMNS.map((text) => h("th", { scope: "col" }, text)))),
+      h("tbody", {}, members.map(renderRow))));
 }
 
 function renderDetails(rows) {

@@ -2,8 +2,10 @@
 
 import { renderButton, h } from "./dom.js";
 
-/** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed. */
-export function showDialog({ title, body, yes, no = "Cancel", danger = false, answer = () => true }) {
+/** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
+ *
+ * With `cautious`, the focus starts on the `no` button, so that a repeated Enter confirms nothing. */
+export function showDialog({ title, body, yes, no = "Cancel", danger = false, cautious = false, answer = () => true }) {
   return new Promise((resolve) => {
     const previousFocus = document.activeElement;
     const label = h("h2", { id: "dialog-title" }, title);
@@ -14,7 +16,9 @@ export function showDialog({ title, body, yes, no = "Cancel", danger = false, an
       { on: { submit: (event) => { event.preventDefault(); result = answer(); if (result !== null) end(); } } },
       label,
       h("div", { class: "dialog-body" }, body),
-      h("div", { class: "buttons" }, no ? renderButton(null, no, end, { quiet: true }) : null, h("button", { type: "submit", class: danger ? "danger" : "primary" }, yes)),
+      h("div", { class: "buttons" },
+        no ? renderButton(null, no, end, { quiet: true, autofocus: cautious }) : null,
+        h("button", { type: "submit", class: danger ? "danger" : "primary" }, yes)),
     );
     const dialog = h("dialog", { "aria-labelledby": "dialog-title", on: { close: () => { dialog.remove(); previousFocus?.isConnected && previousFocus.focus(); resolve(result); } } }, form);
     document.body.append(dialog);
@@ -58,8 +62,10 @@ export function askToken(node, refused) {
 }
 
 const KEYS = [
-  ["/", "search"], ["1 … 6", "filter by state"], ["j k ↓ ↑", "next and previous job"], ["Enter", "open the job"], ["r", "run it"], ["c", "cancel it"],
-  ["p", "pause or resume it"], ["g then j c f t s i", "go to jobs, cluster, fleet, timeline, schedule, incidents"], ["Esc", "close the drawer or dialog"], ["?", "this list"],
+  ["/", "search"], ["1 … 7", "filter by state"], ["j k ↓ ↑", "next and previous job"], ["Enter", "open the job"],
+  ["r", "run it, after a confirmation"], ["c", "cancel it"], ["p", "pause or resume it"], ["x", "select it"],
+  ["g then j i c f t s", "go to jobs, incidents, cluster, fleet, timeline, schedule"],
+  ["Esc", "close the drawer or dialog"], ["?", "this list"],
 ];
 
 export function showKeys() {

@@ -35,6 +35,21 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Replace the children of `parent`. Unchanged ones stay, so that they keep their selection and focus. */
+export function updateChildren(parent, children) {
+  const listStops = (element) => [...element.querySelectorAll("a, button, [tabindex]")];
+  children.forEach((child, index) => {
+    const old = parent.children[index];
+    if (!old) parent.append(child);
+    else if (!old.isEqualNode(child)) {
+      const focused = listStops(old).indexOf(document.activeElement);
+      old.replaceWith(child);
+      listStops(child)[focused]?.focus({ preventScroll: true });
+    }
+  });
+  while (parent.children.length > children.length) parent.lastChild.remove();
+}
+
 const ICON_PATHS = {
   ok: "M3 8.5l3.2 3.2L13 4.8",
   failed: "M4 4l8 8M12 4l-8 8",

@@ -1,15 +1,20 @@
 // The job drawer: a side panel with a job's log, history, schedule, decisions, resources and settings.
 
 import { jobPath } from "./api.js";
-import { renderButton, h, setChildren } from "./dom.js";
-import { formatBytes, formatExit, getLocalZone, renderTime, formatDuration, formatTime } from "./format.js";
+import { renderButton, h, setChildren, setText } from "./dom.js";
+import {
+  formatBytes, formatDetail, formatExit, getLocalZone, renderTime, formatDuration, formatTime,
+} from "./format.js";
+import { OUTCOMES, describeProgress, getRunState, getState } from "./health.js";
 import { Log } from "./log.js";
-import { OUTCOMES, STATES, getState } from "./model.js";
+import { STATES } from "./model.js";
 import { renderResources } from "./resources.js";
 import { renderChip, describeNextRun } from "./table.js";
 
 const TABS = [["log", "Log"], ["history", "History"], ["schedule", "Schedule"], ["why", "Why"], ["resources", "Resources"], ["details", "Details"]];
+const RUNS_PER_PAGE = 100;
 const VERDICTS = { run: ["ran", "good"], skip: ["skipped", "dim"], defer: ["waits", "run"] };
+const HISTORY_COLUMNS = ["When", "Outcome", "Took", "By", "Reason"];
 const DST_NOTES = {
   moved: "clocks go forward: this time is missing on that day, and moved to the end of the gap",
   "first pass": "clocks go back: this time occurs twice, this is the first",
@@ -29,6 +34,8 @@ export class Drawer {
   #log = null;
   #previousFocus = null;
   #renderedKey = null;
+  #runLimit = RUNS_PER_PAGE;
+  #remoteChanged = false;
 
   /** `actions` holds the callbacks run, cancel, pause, resume, show and close. */
   constructor(element, model, api, actions) {
@@ -59,13 +66,18 @@ export class Drawer {
     this.#element.hidden = false;
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
+    this.#runLimit = RUNS_PER_PAGE;
     this.state = h("span", {});
+    this.summary = h("p", { class: "summary" });
     this.buttons = h("div", { class: "buttons" });
     this.tabs = h("div", { role: "tablist", "aria-label": "About this job", class: "tablist" }, TABS.map(([key, text]) => this.#renderTabButton(key, text)));
     this.panel = this.#createPanel();
     setChildren(
       this.#element,
-      h("header", {}, h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true })), this.buttons),
+      h("header", {},
+        h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state,
+          renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true })),
+        this.summary, this.buttons),
       this.tabs,
       this.panel,
     );
@@ -94,13 +106,24 @@ export class Drawer {
       setChildren(this.state, h("span", { class: "dim" }, this.#model.jobs.size ? "not configured on this node" : ""));
       return;
     }
+    this.tick();
     const key = JSON.stringify([job.state, describeNodes(job), job.running, Boolean(job.paused), job.enabled, this.#model.refused, this.#model.reasons === null]);
     if (this.#renderedKey === key) return;
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
-    setChildren(this.state, renderChip(job.state), job.runs_source ? h("span", { class: "dim" }, ` ${describeNodes(job)}`) : null);
+    setChildren(this.state, renderChip(job.state));
     setChildren(this.buttons, this.#model.refused === null ? this.#renderActions(job) : h("p", { class: "dim" }, `${this.#model.refused[0].toUpperCase()}${this.#model.refused.slice(1)}.`));
     if (!first && this.#tab !== "log") this.#loadTab();
+  }
+
+  /** Update the line below the title, and follow another node's new run. Called once a second. */
+  tick() {
+    const job = this.#model.jobs.get(this.#name);
+    if (!job) return;
+    const failure = job.incident && `${job.running_on ? "last run: " : ""}${formatExit(job.incident)}`;
+    const parts = [describeProgress(job), job.slow && "slower than usual", job.late, failure, describeNodes(job)];
+    setText(this.summary, parts.filter(Boolean).join(" · "));
+    if (this.#remoteChanged) this.#log?.followRun(job.running_on?.at(-1).run_id ?? job.last_run?.run_id);
   }
 
   /** Redraw all times after the time zone has changed. */
@@ -111,9 +134,10 @@ export class Drawer {
   }
 
   /** Update the open tab if an event from the node concerns this job. */
-  handleEvent({ event, job }) {
+  handleEvent({ event, job, run_id: run }) {
     if (job !== this.#name) return;
-    if (event === "started" || event === "remote") this.#log?.handleRunStart();
+    if (event === "started") this.#log?.followRun(run);
+    if (event === "started" || event === "remote") this.#remoteChanged = event === "remote";
     if ((event === "finished" || event === "remote") && (this.#tab === "history" || this.#tab === "resources")) this.#loadTab();
     if ((event === "decided" || event === "skipped") && this.#tab === "why") this.#loadTab();
   }
@@ -121,7 +145,7 @@ export class Drawer {
   #renderActions(job) {
     const { name } = job;
     return [
-      job.enabled ? renderButton("running", "Run now", () => this.#actions.run(name)) : null,
+      job.enabled ? renderButton("running", "Run now", (event) => this.#actions.run(name, event)) : null,
       job.running ? renderButton("stop", "Cancel", () => this.#actions.cancel(name), { class: "danger" }) : null,
       job.paused ? renderButton("ok", "Resume", () => this.#actions.resume(name)) : renderButton("paused", "Pause…", () => this.#actions.pause(name)),
     ];
@@ -152,7 +176,8 @@ export class Drawer {
   }
 
   #createPanel() {
-    return h("div", { role: "tabpanel", id: "panel", class: "panel", "aria-labelledby": `tab-${this.#tab}` });
+    const props = { role: "tabpanel", id: "panel", class: "panel", "aria-labelledby": `tab-${this.#tab}` };
+    return h("div", { ...props, tabindex: this.#tab === "log" ? null : "0" });
   }
 
   #handleTabKey(event) {
@@ -183,27 +208,31 @@ export class Drawer {
   // -- history --------------------------------------------------------------------------------------------------------
 
   async #renderHistory() {
-    const [{ runs, stats }, trends] = await Promise.all([this.#api.get(jobPath(this.#name, "/runs")), this.#api.get(jobPath(this.#name, "/trends"))]);
-    if (!runs.length) return h("p", { class: "empty" }, "No run yet on this node.");
+    const paths = [`/runs?limit=${this.#runLimit}`, "/trends"].map((path) => jobPath(this.#name, path));
+    const [{ runs, stats, truncated }, trends] = await Promise.all(paths.map((path) => this.#api.get(path)));
+    if (!runs.length) return h("p", { class: "empty" }, "No run is known.");
+    const showOlder = () => { this.#runLimit *= 4; this.panel.focus(); this.#loadTab(); };
     const rate = stats.success_rate === null ? "–" : `${(stats.success_rate * 100).toFixed(stats.success_rate === 1 ? 0 : 1)} %`;
     return [
       h("dl", { class: "figures" }, renderStatistic("Success", rate), renderStatistic("Runs", String(stats.total)), renderStatistic("Shortest", formatDuration(stats.min_duration)), renderStatistic("Average", formatDuration(stats.avg_duration)), renderStatistic("Longest", formatDuration(stats.max_duration)), stats.max_rss_bytes === null ? null : renderStatistic("Peak memory", formatBytes(stats.max_rss_bytes))),
-      renderBars(runs),
+      renderBars(runs.slice(0, RUNS_PER_PAGE)),
       renderTrends(trends),
       h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "Runs" },
-        h("table", { class: "plain" },
-          h("thead", {}, h("tr", {}, ["When", "Outcome", "Took", "By", "Reason"].map((text) => h("th", { scope: "col" }, text)))),
+        h("table", { class: "plain stacked" },
+          h("thead", {}, h("tr", {}, HISTORY_COLUMNS.map((text) => h("th", { scope: "col" }, text)))),
           h("tbody", {}, runs.map((run) => this.#renderRun(run))))),
+      truncated && runs.length === this.#runLimit ? renderButton(null, "Show older runs", showOlder) : null,
     ];
   }
 
   #renderRun(run) {
     const at = run.started_at ?? run.finished_at;
-    const reason = run.skip_reason ? this.#explainReason(run.skip_reason) : run.fail_reason && run.fail_reason !== run.outcome ? run.fail_reason : "";
+    const words = [run.outcome === "failure" && formatExit(run), formatDetail(run)].filter(Boolean).join(", ");
+    const reason = run.skip_reason ? this.#explainReason(run.skip_reason) : words;
     const by = run.trigger ? `${run.trigger}${run.attempt ? ` (attempt ${run.attempt})` : ""}` : "";
     return h("tr", {},
       h("td", {}, renderTime(at), run.run_id ? h("div", {}, h("button", { type: "button", class: "name mono", title: "the log of this run", on: { click: () => this.#actions.show(this.#name, "log", run.run_id) } }, run.run_id)) : null),
-      h("td", {}, renderChip(OUTCOMES[run.outcome] ?? "unknown"), h("span", { class: "dim" }, run.outcome === "success" || run.outcome === "skipped" || run.outcome === "cancelled" ? "" : ` ${formatExit(run)}`)),
+      h("td", {}, renderChip(getRunState(run))),
       h("td", { class: "number" }, formatDuration(run.duration)),
       h("td", {}, by, h("div", { class: "dim" }, run.node ?? "")),
       h("td", {}, reason));
@@ -307,10 +336,9 @@ function formatEvidence(name, value) {
   return typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
-
-/** Return where a job runs or last ran, or its state on each node if every node runs it. */
+/** Return where an idle job last ran, or its state on each node if every node runs it. */
 function describeNodes(job) {
   if (job.nodes) return job.nodes.map((part) => `${part.node}: ${STATES[getState({ ...part, enabled: true })].text}`).join(", ");
-  const node = job.running_on?.at(-1).node ?? job.last_run?.node;
+  const node = job.runs_source && !job.running_on && (job.incident ?? job.last_run)?.node;
   return node ? `on ${node}` : "";
 }

@@ -1,8 +1,9 @@
 // The Fleet view: a matrix of jobs and nodes, built from the status that the nodes share.
 
 import { h, renderIcon, setChildren, setText } from "./dom.js";
-import { formatAge, isUtc, formatSpan, formatDuration, formatTime } from "./format.js";
-import { OUTCOMES, STATES } from "./model.js";
+import { formatAge, formatExit, isUtc, formatSpan, formatDuration, formatTime } from "./format.js";
+import { OUTCOMES } from "./health.js";
+import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
 
 const POLL_SECONDS = 5;
@@ -113,7 +114,9 @@ export class FleetView {
       if (cell.dataset.key === key) return;
       cell.dataset.key = key;
       cell.className = state && !node.self && node.status !== "agreed" ? "old" : "";
-      cell.title = jobStatus?.last ? `${formatTime(jobStatus.last.finished_at)}, ${formatDuration(jobStatus.last.duration)}${typeof jobStatus.scheduled_in === "number" ? `\nnext in ${formatSpan(jobStatus.scheduled_in)}` : ""}` : "";
+      const { last, scheduled_in: wait } = jobStatus ?? {};
+      const facts = last && [formatTime(last.finished_at), formatExit(last), formatDuration(last.duration)].join(", ");
+      cell.title = last ? `${facts}${typeof wait === "number" ? `\nnext in ${formatSpan(wait)}` : ""}` : "";
       setChildren(cell, state === null ? h("span", { class: "dim" }, node.jobs === null ? "?" : "–") : [h("span", { class: `chip ${STATES[state].tone}` }, renderIcon(STATES[state].icon), h("span", { class: "visually-hidden" }, STATES[state].text)), h("span", { class: "age" }, jobStatus.last && !jobStatus.running ? formatAge(jobStatus.last.finished_at) : STATES[state].text), owner && owner === node.node_name ? h("span", { class: "tag" }, "owner") : null]);
     });
   }

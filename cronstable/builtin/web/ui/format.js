@@ -96,11 +96,46 @@ export function formatBytes(count) {
   return `${power ? (count / 1024 ** power).toFixed(1) : count} ${sizes[power]}`;
 }
 
-/** Describe how a run ended, such as "ok", "exit 3", "signal 9" or "timeout". */
+/** Format a count as "1 job" or "2 jobs". */
+export function formatCount(count, noun) {
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Return true if the run's node died before the run ended. */
+export function isInterrupted(run) {
+  return run.outcome === "unknown" && Boolean(run.fail_reason?.startsWith("interrupted"));
+}
+
+const FAIL_REASONS = [
+  [/launch failed: /, "could not start"],
+  [/^failsWhen=producesStderr/, "wrote to stderr"],
+  [/^failsWhen=producesStdout/, "wrote to stdout"],
+  [/^failsWhen=always/, "set to always fail"],
+];
+
+/** Describe how a run ended, such as "ok", "exit 3", "wrote to stderr" or "killed after 30 min". */
 export function formatExit(run) {
-  const code = run.exit_code;
-  if (code === null || code === undefined) return run.outcome === "skipped" ? "skipped" : run.outcome;
-  if (code === -100) return "timeout";
-  if (code < 0) return `signal ${-code}`;
-  return code === 0 && run.outcome === "success" ? "ok" : `exit ${code}`;
+  const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
+  if (isInterrupted(run)) return "interrupted";
+  if (run.outcome === "cancelled") return "cancelled";
+  if (code === -100) {
+    const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);
+    return `killed after ${Number.isInteger(limit) ? formatSpan(limit) : formatDuration(limit)}`;
+  }
+  const known = FAIL_REASONS.find(([pattern]) => pattern.test(reason));
+  if (known) return known[1];
+  if (code === null) return run.outcome;
+  if (code < 0) return `killed by signal ${-code}`;
+  if (code === 0) return run.outcome === "success" ? "ok" : "failed";
+  return `exit ${code}`;
+}
+
+/** Return what a run's failure reason adds to `formatExit`, or "". */
+export function formatDetail(run) {
+  const reason = run.fail_reason ?? "";
+  if (isInterrupted(run)) {
+    return `its node went down, and the run ${run.started_at ? "has no known result" : "may have started"}`;
+  }
+  if (run.exit_code === -100 || reason === run.outcome) return "";
+  return reason.startsWith("failsWhen=") ? (reason.match(/\((.*)\)$/s)?.[1] ?? "") : reason;
 }

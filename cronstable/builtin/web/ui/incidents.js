@@ -3,24 +3,29 @@
 import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
 import { showDialog } from "./dialogs.js";
-import { renderButton, h, setChildren, setText } from "./dom.js";
-import { formatAge, formatClock, formatExit, now, renderTime, formatDuration, formatTime } from "./format.js";
-import { renderChip } from "./table.js";
+import { renderButton, h, setChildren, setText, updateChildren } from "./dom.js";
+import { formatAge, formatClock, formatDetail, formatExit, now, renderTime, formatTime } from "./format.js";
+import { describeProgress, getRunState } from "./health.js";
+import { describeNextRun, renderChip } from "./table.js";
 
-const MAX_INCIDENTS = 20; // details are loaded for the jobs that failed most recently
+const PAGE_SIZE = 20;
 const MAX_LINES_PER_JOB = 10;
 const MAX_LINES = 60;
-const HISTORY_LENGTH = 20; // runs per job that a node keeps without a state store
-const LOG_TIMEOUT_MS = 5_000;
+const MAX_ERROR_LENGTH = 500;
+const MAX_STREAK = 1000; // the node stops counting here
+const LOG_TIMEOUT_MS = 10_000;
+const RETRY_MS = 10_000; // missing output may reach the archive later
 
 export class IncidentsView {
   title = "Incidents";
   #model;
   #api;
   #actions;
-  #key = null;
+  #limit = PAGE_SIZE;
   #busy = false;
+  #hovered = false;
   #incidents = [];
+  #output = new Map(); // the results of #fetchOutput by job name
 
   constructor(model, api, actions) {
     this.#model = model;
@@ -29,97 +34,116 @@ export class IncidentsView {
   }
 
   open() {
-    this.#key = null;
-    this.#incidents = [];
+    this.#hovered = false;
     this.verdict = h("p", { class: "big", role: "status" }, "Loading…");
-    this.copy = renderButton(null, "Copy as Markdown", () => this.#copy());
-    this.copy.hidden = true;
-    this.list = h("ol", { class: "decisions" });
-    this.tail = h("div", {});
-    this.refresh("jobs");
-    return h("section", { "aria-label": "Incidents" }, h("div", { class: "bar" }, this.verdict, this.copy), this.list, this.tail);
+    this.copy = renderButton(null, "Copy as Markdown", () => this.#copy(), { hidden: true });
+    const track = ({ type }) => { this.#hovered = type === "pointerenter"; };
+    this.list = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
+    this.more = renderButton(null, "Show more", () => { this.#limit += PAGE_SIZE; this.#draw(); }, { hidden: true });
+    this.tail = h("div", { class: "tail" });
+    queueMicrotask(() => this.refresh("jobs"));
+    const bar = h("div", { class: "bar" }, this.verdict, this.copy);
+    return h("section", { "aria-label": "Incidents" }, bar, this.list, this.more, this.tail);
   }
 
-  /** Reload the incidents when the set of failing jobs changes or a job fails again. */
   refresh(change) {
-    if (!this.verdict || !this.#model.version) return;
-    if (change === "zone") this.#draw();
-    const failing = this.#listFailing();
-    const key = JSON.stringify(failing.map((job) => [job.name, job.last_run?.finished_at]));
-    if (key === this.#key || this.#busy) return;
-    this.#key = key;
-    this.#busy = true;
-    this.#load(failing).then(() => {
-      this.#busy = false;
-      if (this.verdict.isConnected) this.refresh("jobs");
-    }, (error) => {
-      // Still report the failures, and retry at the next change of the model.
-      this.#busy = false;
-      this.#key = null;
-      setText(this.verdict, `${failing.length === 1 ? "1 job fails" : `${failing.length} jobs fail`}; details are unavailable: ${error.message}`);
-    });
+    if (!this.#model.version || !["jobs", "set", "zone", "caller"].includes(change)) return;
+    this.#draw();
+    this.#loadOutput();
   }
 
   tick() {
-    for (const element of this.list?.querySelectorAll("[data-ago]") ?? []) setText(element, formatAge(element.dataset.ago));
+    this.refresh("jobs");
   }
 
-  #listFailing() {
-    const last = (job) => Date.parse(job.last_run?.finished_at ?? 0);
-    return [...this.#model.jobs.values()].filter((job) => job.failing).sort((a, b) => last(b) - last(a) || a.name.localeCompare(b.name, "en", { numeric: true }));
-  }
-
-  async #load(failing) {
-    const incidents = [];
-    for (const { name, nodes, last_run: last } of failing.slice(0, MAX_INCIDENTS)) {
-      const query = nodes ? `?node=${encodeURIComponent(last.node)}` : ""; // another node's success must not end the streak
-      const { runs } = await this.#api.get(jobPath(name, `/runs${query}`)).catch((error) => {
-        if (error.status === 404) return { runs: [] }; // the job was removed in the meantime
-        throw error;
-      });
-      const incident = findIncident(name, runs);
-      if (incident) incidents.push(incident);
+  /** Load the missing output, one stream at a time, because browsers allow only six connections per host. */
+  async #loadOutput() {
+    if (this.#busy || !this.#model.contact.ok) return;
+    this.#busy = true;
+    for (const { name, last, output } of this.#incidents.slice(0, this.#limit)) {
+      if (!this.list.isConnected) break;
+      if (output && now() < output.retryAt) continue;
+      this.#output.set(name, await this.#fetchOutput(name, last.run_id));
+      this.#draw();
     }
-    this.#incidents = incidents;
-    this.more = failing.length - Math.min(failing.length, MAX_INCIDENTS);
-    this.#draw();
-    for (const incident of incidents) {
-      if (incident.last.run_id) incident.tail = await this.#fetchTail(incident.name, incident.last.run_id);
-    }
-    this.#draw();
+    this.#busy = false;
   }
 
-  async #fetchTail(name, run) {
+  /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them. */
+  async #fetchOutput(name, run) {
     const lines = [];
+    const last = {};
+    let problem = "the node does not answer";
     const onMessage = ({ event, data }) => {
-      if (event === "end") return "stop";
+      const payload = JSON.parse(data || "{}");
+      if (event === "end") {
+        problem = payload.detail ?? null;
+        return "stop";
+      }
       if (event !== "line") return null;
-      lines.push({ ...JSON.parse(data), job: name });
+      lines.push({ ...payload, job: name });
       if (lines.length > MAX_LINES_PER_JOB) lines.shift();
+      last[payload.stream] = stripEscapes(String(payload.line)).trim() || last[payload.stream];
       return null;
     };
-    await this.#api.follow(jobPath(name, `/logs?run=${encodeURIComponent(run)}`), { signal: AbortSignal.timeout(LOG_TIMEOUT_MS), onMessage }).catch(() => {});
-    return lines;
+    const path = jobPath(name, `/logs?run=${encodeURIComponent(run)}`);
+    await this.#api.follow(path, { signal: AbortSignal.timeout(LOG_TIMEOUT_MS), onMessage })
+      .catch((error) => { problem = error.message; });
+    return { run, lines, error: last.stderr ?? last.stdout, problem, retryAt: problem ? now() + RETRY_MS : Infinity };
   }
 
+  /** Draw the newest incidents first. They keep their order while the pointer or the focus is in the list. */
   #draw() {
-    setText(this.verdict, summarize(this.#incidents, this.more ?? 0));
+    const inUse = this.#hovered || this.list.contains(document.activeElement);
+    const places = new Map(inUse ? this.#incidents.map(({ name }, index) => [name, index]) : []);
+    const getPlace = ({ name }) => places.get(name) ?? places.size;
+    this.#incidents = this.#model.failing.map((job) => createIncident(job, this.#output.get(job.name)))
+      .sort((a, b) => getPlace(a) - getPlace(b) || Date.parse(b.since) - Date.parse(a.since));
+    setText(this.verdict, summarize(this.#incidents));
     this.copy.hidden = !this.#incidents.length;
-    setChildren(this.list, this.#incidents.map((incident) => this.#renderIncident(incident)));
-    const lines = mergeOutput(this.#incidents);
-    setChildren(this.tail, lines.length ? [h("h2", {}, "Latest output"), h("ol", { class: "lines static", tabindex: "0", "aria-label": "The last lines of the failing jobs" }, lines.map(renderLine))] : null);
+    this.more.hidden = this.#incidents.length <= this.#limit;
+    this.#drawCards(this.#incidents.slice(0, this.#limit));
+    const lines = mergeOutput(this.#incidents).map(renderLine);
+    const props = { class: "lines static", tabindex: "0", "aria-label": "The last lines of the failing jobs" };
+    updateChildren(this.tail, lines.length ? [h("h2", {}, "Latest output"), h("ol", props, lines)] : []);
   }
 
-  #renderIncident({ name, last, since, earlier, count }) {
-    return h("li", { class: "bad" },
-      h("p", {}, h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "history") } }, name), " ", renderChip("failed"), " ", h("b", {}, formatExit(last)), last.duration === null ? null : h("span", { class: "dim" }, ` after ${formatDuration(last.duration)}`)),
-      h("p", {}, count === 1 && !earlier ? "Once, " : `${count}${earlier ? " or more" : ""} times in a row since `, renderTime(since), count === 1 && !earlier ? null : [", the last ", h("span", { data: { ago: last.finished_at } }, formatAge(last.finished_at))], last.node ? ` on ${last.node}` : null),
-      last.fail_reason && last.fail_reason !== last.outcome ? h("p", { class: "dim" }, last.fail_reason) : null,
-      last.run_id ? h("p", {}, h("button", { type: "button", class: "name mono", title: "the log of this run", on: { click: () => this.#actions.show(name, "log", last.run_id) } }, last.run_id)) : null);
+  /** Update the cards line by line, so that a countdown does not replace a button or selected text. */
+  #drawCards(incidents) {
+    const old = new Map([...this.list.children].map((card) => [card.dataset.name, card]));
+    const cards = incidents.map(({ name }) => old.get(name) ?? h("li", { class: "bad", data: { name } }));
+    cards.forEach((card, index) => updateChildren(card, this.#renderIncident(incidents[index])));
+    const same = cards.length === old.size && cards.every((card, index) => card === this.list.children[index]);
+    if (same) return;
+    const focused = document.activeElement;
+    setChildren(this.list, cards);
+    focused.focus({ preventScroll: true });
+  }
+
+  #renderIncident({ name, job, last, since, count, output }) {
+    const { refused } = this.#model;
+    const [state, exit] = [getRunState(last), formatExit(last)];
+    const times = count === "1" ? ["Once, at ", renderTime(since), ", "]
+      : [`${count} times in a row since `, renderTime(since), ", the last "];
+    return [
+      h("p", { class: "subject" },
+        renderButton(null, name, () => this.#actions.open(name, "history"), { class: "name" }),
+        " ", renderChip(state), " ", exit === state ? null : h("b", {}, exit)),
+      h("p", {}, formatDetail(last)),
+      renderErrorLine(output),
+      h("p", {}, times, formatAge(last.finished_at), job.runs_source ? ` on ${last.node}` : null),
+      job.running_on ? h("p", {}, renderChip("running"), ` again ${describeProgress(job)}`)
+        : h("p", { class: "dim" }, job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`),
+      h("div", { class: "buttons", data: { run: last.run_id } },
+        renderButton("running", "Run again", (event) => this.#actions.run(name, event), {
+          "aria-disabled": refused && "true", title: refused,
+        }),
+        renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id))),
+    ];
   }
 
   async #copy() {
-    const text = formatMarkdown(this.#incidents, this.more ?? 0, this.#model.summary);
+    const text = formatMarkdown(this.#incidents, this.#model.summary);
     try {
       await navigator.clipboard.writeText(text);
       setText(this.copy.lastChild, "Copied");
@@ -133,40 +157,55 @@ export class IncidentsView {
   }
 }
 
-/** Return a job's current streak of failures from its runs (newest first), or null if it has none. */
-export function findIncident(name, rows) {
-  const verdicts = rows.filter((row) => row.outcome === "success" || row.outcome === "failure");
-  const end = verdicts.findIndex((row) => row.outcome === "success");
-  const streak = end < 0 ? verdicts : verdicts.slice(0, end);
-  if (!streak.length) return null;
-  const first = streak.at(-1);
-  return { name, last: streak[0], since: first.started_at ?? first.finished_at, earlier: end < 0 && rows.length >= HISTORY_LENGTH, count: streak.length, tail: [] };
+/** Return the incident of a failing job. The node's streak leaves out interrupted runs, so they are added here. */
+function createIncident(job, output) {
+  const { name, incident: last, failure_streak: streak } = job;
+  const outcomes = (job.nodes?.find(({ node }) => node === last.node) ?? job).history.map((run) => run.outcome);
+  const unknown = outcomes.slice(outcomes.lastIndexOf("success") + 1).filter((outcome) => outcome === "unknown");
+  const count = Math.max(1, (streak?.count ?? 0) + unknown.length);
+  return {
+    name, job, last,
+    since: streak?.since ?? last.finished_at,
+    count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
+    output: output?.run === last.run_id ? output : null,
+  };
 }
 
-/** Summarize the incidents in one line. `more` counts the failing jobs whose details were not loaded. */
-export function summarize(incidents, more) {
+function renderErrorLine(output) {
+  if (!output) return h("p", { class: "dim" }, "Loading…");
+  const { error, problem } = output;
+  if (!error) return h("p", { class: "dim" }, problem ? `Output is missing: ${problem}.` : "No output was kept.");
+  const text = error.length > MAX_ERROR_LENGTH ? `${error.slice(0, MAX_ERROR_LENGTH)}…` : error;
+  return h("code", { class: "block error-line" }, text);
+}
+
+/** Summarize the incidents in one line. */
+function summarize(incidents) {
   if (!incidents.length) return "No failing jobs.";
   const since = formatShortTime(Math.min(...incidents.map((incident) => Date.parse(incident.since))));
   const exits = new Set(incidents.map((incident) => formatExit(incident.last)));
-  const subject = incidents.length + more === 1 ? `${incidents[0].name} fails` : `${incidents.length + more} jobs fail`;
-  const cause = exits.size === 1 ? `${incidents.length > 1 ? "all with" : "with"} ${[...exits][0]}` : "for different reasons";
-  return `${subject}, ${more ? `the last ${incidents.length} of them ` : ""}${cause}, since ${since}`;
+  const subject = incidents.length === 1 ? `${incidents[0].name} fails` : `${incidents.length} jobs fail`;
+  return `${subject} (${exits.size === 1 ? [...exits][0] : "different reasons"}) since ${since}`;
 }
 
 /** Return the last output lines of all incidents in time order. */
 export function mergeOutput(incidents) {
-  const lines = incidents.flatMap((incident) => incident.tail);
+  const lines = incidents.flatMap((incident) => incident.output?.lines ?? []);
   return lines.sort((a, b) => Date.parse(a.at ?? 0) - Date.parse(b.at ?? 0)).slice(-MAX_LINES);
 }
 
 /** Format the incidents as Markdown. */
-export function formatMarkdown(incidents, more, summary) {
+export function formatMarkdown(incidents, summary) {
   const cell = (text) => String(text ?? "").replace(/\s+/g, " ").replace(/[\\|`*_<>[\]]/g, "\\$&");
   const lines = mergeOutput(incidents).map(({ at, job, line }) => `${at ? formatTime(at, "UTC").slice(11, 19) : ""} ${job}: ${stripEscapes(String(line))}`);
   const fence = "`".repeat(Math.max(3, ...lines.join("\n").match(/`+/g)?.map((run) => run.length + 1) ?? []));
-  const table = incidents.map(({ name, last, since, earlier, count }) => `| ${[name, formatExit(last), formatTime(since, "UTC"), `${count}${earlier ? " or more" : ""}`, formatTime(last.finished_at, "UTC"), last.run_id, last.node, last.fail_reason].map(cell).join(" | ")} |`);
+  const table = incidents.map(({ name, last, since, count, output }) => {
+    const times = [formatTime(since, "UTC"), count, formatTime(last.finished_at, "UTC")];
+    const cells = [name, formatExit(last), ...times, last.run_id, last.node, output?.error ?? formatDetail(last)];
+    return `| ${cells.map(cell).join(" | ")} |`;
+  });
   return [
-    `**${cell(summarize(incidents, more))}**`, "",
+    `**${cell(summarize(incidents))}**`, "",
     `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`, "",
     "| job | exit | since | failures | last | run | node | reason |", "|---|---|---|---|---|---|---|---|", ...table, "",
     ...(lines.length ? [fence, ...lines, fence, ""] : []),

@@ -20,6 +20,7 @@ export class Log {
   #hit = -1;
   #dropped = 0;
   #run = null;
+  #followed = null; // the run for which the stream was last reopened
   #node = null;
   #statusText = "Connecting…"; // the status line while connected
   #ended = false;
@@ -68,9 +69,12 @@ export class Log {
     }
   }
 
-  /** Switch to a run that has just started, if the previous one has ended. */
-  handleRunStart() {
-    if (this.#fixedRun === null && this.#ended && this.following.checked) this.connect();
+  /** Switch to the job's newest run, if it is another one and the shown run has ended. */
+  followRun(run) {
+    if (this.#fixedRun !== null || !this.#ended || !this.following.checked) return;
+    if (!run || run === this.#run || run === this.#followed) return;
+    this.#followed = run;
+    this.connect();
   }
 
   /** Open the log stream. */

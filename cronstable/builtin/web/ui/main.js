@@ -1,7 +1,8 @@
 // The entry point: routing, the page header, job actions and keyboard shortcuts.
 
-import { Api, ApiError } from "./api.js";
-import { ClusterView, describeConflict, describeRole } from "./cluster.js";
+import { formatAddress, parseAddress, setOptions } from "./address.js";
+import { Api } from "./api.js";
+import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
 import { showDialog, askPause, askToken, showKeys } from "./dialogs.js";
 import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
@@ -21,11 +22,11 @@ const model = new Model(api);
 const actions = { open: (name, tab) => show(name, tab), run, cancel, pause, resume, close: () => navigate(current), show, getOpenJob: () => drawer.name };
 const views = {
   jobs: new JobsView(model, actions),
+  incidents: new IncidentsView(model, api, actions),
   cluster: new ClusterView(model),
   fleet: new FleetView(model, api, actions),
   timeline: new TimelineView(model, api, actions),
   schedule: new PlanningView(model, api, actions),
-  incidents: new IncidentsView(model, api, actions),
 };
 const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
 let current = null;
@@ -35,7 +36,8 @@ let asking = false;
 // -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN --
 
 function navigate(view, job = null, tab = null, run = null) {
-  const hash = `#/${view}${job === null ? "" : `/job/${encodeURIComponent(job)}/${tab ?? "log"}`}${run === null ? "" : `/${encodeURIComponent(run)}`}`;
+  const pieces = job === null ? [view] : [view, "job", job, tab ?? "log", ...(run === null ? [] : [run])];
+  const hash = formatAddress(`#/${pieces.map(encodeURIComponent).join("/")}`);
   if (location.hash !== hash) history.pushState(null, "", hash);
   route();
 }
@@ -45,7 +47,10 @@ function show(name, tab, run = null) {
 }
 
 function route() {
-  const [, name, , job, tab, run] = location.hash.split("/");
+  const { path, options } = parseAddress();
+  const [, name, , job, tab, run] = path.split("/");
+  applyZone(options.get("zone") !== "local");
+  views.jobs.applyOptions(options);
   const view = Object.hasOwn(views, name) ? name : "jobs";
   if (view !== current) {
     current = view;
@@ -58,6 +63,16 @@ function route() {
   updateTitle();
 }
 
+function applyZone(utc) {
+  if (utc === isUtc()) return;
+  useUtc(utc);
+  drawClock();
+  drawBanners();
+  for (const element of document.querySelectorAll("[data-due]")) delete element.dataset.due;
+  drawer.refreshTimes();
+  views[current]?.refresh("zone");
+}
+
 function decode(piece) {
   try {
     return decodeURIComponent(piece);
@@ -68,40 +83,55 @@ function decode(piece) {
 
 // -- job actions --
 
-async function run(name) {
-  await act(name, "start", null, (response) => `Started ${name}${response.run_id ? ` (run ${response.run_id})` : ""}`);
+/** Start a job. Unless `event` is a click with a pointer, ask first. */
+async function run(name, event) {
+  if (isRefused()) return;
+  const body = h("code", { class: "block" }, model.jobs.get(name)?.command);
+  const title = `Run ${name} on ${model.summary?.node_name ?? "this node"}?`;
+  if (event?.detail || (await showDialog({ title, body, yes: "Run", cautious: true }))) {
+    await act([name], "start", null, "Started");
+  }
 }
 
 async function cancel(name) {
-  if (model.refused !== null) return showToast(model.refused, true);
-  if (!model.jobs.get(name)?.running) return showToast(`${name} is not running`);
-  const confirmed = await showDialog({ title: `Cancel ${name}?`, body: h("p", {}, "Its active runs get SIGTERM, then SIGKILL after killTimeout. They are neither reported nor retried."), yes: "Cancel the run", no: "Keep it", danger: true });
-  if (confirmed) await act(name, "cancel", null, (response) => `Cancelled ${name}: ${response.instances} ${response.instances === 1 ? "run" : "runs"}`);
-  return null;
-}
-
-async function pause(name) {
-  if (model.refused !== null) {
-    showToast(model.refused, true);
+  if (isRefused()) return;
+  if (!model.jobs.get(name)?.running) {
+    showToast(`${name} is not running on this node`);
     return;
   }
-  const body = await askPause(name);
-  if (body) await act(name, "pause", body, () => `Paused ${name}`);
+  const text = "Its active runs get SIGTERM, then SIGKILL after killTimeout. They are neither reported nor retried.";
+  const dialog = { title: `Cancel ${name}?`, body: h("p", {}, text), yes: "Cancel the run", no: "Keep it" };
+  if (await showDialog({ ...dialog, danger: true })) await act([name], "cancel", null, "Cancelled");
 }
 
-async function resume(name) {
-  await act(name, "resume", null, () => `Resumed ${name}`);
+async function pause(...names) {
+  if (isRefused()) return;
+  const body = await askPause(describeJobs(names));
+  if (body) await act(names, "pause", body, "Paused");
 }
 
-async function act(name, verb, body, describe) {
-  if (model.refused !== null) return showToast(model.refused, true);
-  try {
-    showToast(describe(await model.act(name, verb, body)));
-  } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    showToast(`${name}: ${error.message}`, true);
-  }
-  return null;
+async function resume(...names) {
+  if (!isRefused()) await act(names, "resume", null, "Resumed");
+}
+
+/** Return true, and say why, if the user may not control jobs. */
+function isRefused() {
+  if (model.refused !== null) showToast(model.refused, true);
+  return model.refused !== null;
+}
+
+function describeJobs(names) {
+  return names.length === 1 ? names[0] : `${names.length} jobs`;
+}
+
+async function act(names, verb, body, pastTense) {
+  const results = await model.act(names, verb, body);
+  const done = results.filter(({ error }) => !error).map(({ name }) => name);
+  const runId = results[0].response?.run_id;
+  if (done.length) showToast(`${pastTense} ${describeJobs(done)}${runId ? ` (run ${runId})` : ""}`);
+  const failed = results.find(({ error }) => error);
+  const more = names.length - done.length - 1;
+  if (failed) showToast(`${failed.name}${more ? ` and ${more} more` : ""}: ${failed.error.message}`, true);
 }
 
 /** Show a temporary message. Errors stay longer. */
@@ -114,7 +144,7 @@ function showToast(text, isError = false) {
 // -- header and banners --
 
 function drawRole() {
-  const { text, tone, icon } = describeRole(model.cluster);
+  const { text, tone, icon } = describeRole(model);
   const { cluster } = model;
   if (getElement("lead").dataset.text === text) return;
   getElement("lead").dataset.text = text;
@@ -123,10 +153,19 @@ function drawRole() {
   getElement("lead").title = cluster?.lease?.fence ? `fence ${cluster.lease.fence}` : "";
 }
 
+function renderLostContact({ summary, contact, members }) {
+  const others = members.filter((member) => !member.self && member.address);
+  return [
+    `No contact with ${summary?.node_name ?? "the node"} since `, renderTime(contact.since, formatClock(contact.since)),
+    `: ${contact.reason}. Retrying. The grey data is from that time.`,
+    others.length ? h("p", { class: "facts" }, "Other nodes:", others.map((to) => renderNodeLink(to, to.node))) : null,
+  ];
+}
+
 function drawBanners() {
   const { summary, cluster, contact } = model;
   const all = [];
-  if (!contact.ok) all.push(["contact", "bad", "failed", ["No contact with ", summary?.node_name ?? "the node", " since ", renderTime(contact.since, formatClock(contact.since)), `: ${contact.reason}. Retrying. The data shown is from that time.`]]);
+  if (!contact.ok) all.push(["contact", "bad", "failed", renderLostContact(model)]);
   if (summary?.reload && !summary.reload.ok) {
     const { reload } = summary;
     all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be reloaded"), " (", renderTime(reload.at, formatAge(reload.at)), "). The job set of ", renderTime(reload.last_success), " stays active.", h("pre", {}, reload.error ?? "")]]);
@@ -143,7 +182,7 @@ function drawBanners() {
     const content = h("div", { class: "content" }, body);
     const banner = [...getElement("banners").children].find((element) => element.dataset.key === key);
     if (!banner) getElement("banners").append(h("div", { class: `banner ${tone}`, role: "alert", data: { key } }, renderIcon(icon), content));
-    else if (banner.lastChild.textContent !== content.textContent) banner.lastChild.replaceWith(content);
+    else if (!banner.lastChild.isEqualNode(content)) banner.lastChild.replaceWith(content);
   }
   document.body.classList.toggle("lost", !contact.ok);
 }
@@ -157,7 +196,9 @@ function drawConnection() {
 }
 
 function updateTitle() {
-  const failing = [...model.jobs.values()].filter((job) => job.failing).length;
+  const failing = model.failing.length;
+  setText(getElement("incident-count"), model.version ? String(failing) : "");
+  getElement("incident-count").classList.toggle("bad", failing > 0);
   const node = model.summary?.node_name;
   document.title = `${failing ? `(${failing} failing) ` : ""}${drawer.name ? `${drawer.name} · ` : ""}${node ? `${node} · ` : ""}cronstable`;
   const colour = !model.contact.ok ? "%23888" : failing ? "%23c4320a" : "%230b7a5b";
@@ -238,7 +279,8 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
 
 document.addEventListener("keydown", (event) => {
   const typing = event.target.closest("input, select, textarea, dialog");
-  if (event.key === "Escape" && !typing && drawer.name !== null) navigate(current);
+  const ownsEscape = typing && event.target.type !== "checkbox";
+  if (event.key === "Escape" && !ownsEscape && drawer.name !== null) navigate(current);
   if (event.ctrlKey || event.metaKey || event.altKey || (typing && event.target.type !== "checkbox")) return;
   if (afterGKey) {
     afterGKey = false;
@@ -260,18 +302,19 @@ window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => (document.hidden ? model.sleep() : model.wake()));
 
 setChildren(getElement("views"), Object.entries(views).map(([name, view]) => h("a", { href: `#/${name}`, data: { view: name }, on: { click: (event) => { event.preventDefault(); navigate(name); } } }, view.title)));
+document.querySelector("[data-view=incidents]").append(" ", h("b", { id: "incident-count", class: "tag" }));
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault(); // the fragment would replace the route
+  getElement("main").focus();
+});
 setChildren(getElement("help"), renderIcon("help"));
 getElement("help").setAttribute("aria-label", "Keys");
 getElement("help").title = "Keys (?)";
 getElement("help").addEventListener("click", showKeys);
 getElement("zone").title = "switch between UTC and local time";
 getElement("zone").addEventListener("click", () => {
-  useUtc(!isUtc());
-  drawClock();
-  drawBanners();
-  for (const element of document.querySelectorAll("[data-due]")) delete element.dataset.due;
-  drawer.refreshTimes();
-  views[current]?.refresh("zone");
+  setOptions({ zone: isUtc() ? "local" : null });
+  route();
 });
 getElement("theme").addEventListener("click", () => applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]));
 getElement("access").addEventListener("click", () => promptForToken(false));
@@ -281,6 +324,8 @@ drawClock();
 drawConnection();
 setInterval(() => {
   drawClock();
+  model.tick();
+  drawer.tick();
   views[current]?.tick?.();
 }, 1000);
 route();

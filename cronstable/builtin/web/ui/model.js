@@ -2,6 +2,7 @@
 
 import { ApiError, jobPath } from "./api.js";
 import { syncClock, now } from "./format.js";
+import { assess } from "./health.js";
 
 const SLOW_POLL_MS = 30_000;
 const MAX_JOBS_FOR_FAST_POLL = 500; // with more jobs, the list is polled slowly
@@ -20,6 +21,7 @@ export const STATES = {
   interrupted: { text: "interrupted", icon: "unknown", tone: "bad" },
   retrying: { text: "retrying", icon: "waiting", tone: "bad" },
   ok: { text: "ok", icon: "ok", tone: "good" },
+  late: { text: "late", icon: "warn", tone: "warn" },
   cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
   unknown: { text: "unknown", icon: "unknown", tone: "warn" },
   skipped: { text: "skipped", icon: "skipped", tone: "dim" },
@@ -30,22 +32,9 @@ export const STATES = {
   off: { text: "disabled", icon: "off", tone: "dim" },
 };
 
-export const OUTCOMES = { success: "ok", failure: "failed", cancelled: "cancelled", unknown: "unknown", skipped: "skipped" };
-
-/** Return the key in STATES for a job entry. */
-export function getState(entry) {
-  if (entry.running || entry.running_on) return "running";
-  if (!entry.enabled) return "off";
-  if (entry.paused) return "paused";
-  if (entry.retry) return "retrying";
-  if (entry.queued || entry.rebootPending) return "waiting";
-  if (!entry.last_run) return entry.runs_note ? "unseen" : "pending";
-  const { outcome, fail_reason: reason } = entry.last_run;
-  return outcome === "unknown" && reason?.startsWith("interrupted") ? "interrupted" : (OUTCOMES[outcome] ?? "unknown");
-}
-
 export class Model extends EventTarget {
-  jobs = new Map(); // entries by name, with `state` and `due` (ms on the node's clock, or null) added
+  jobs = new Map(); // entries by name, with `due` (ms on the node's clock, or null) and the fields of `assess` added
+  members = []; // from GET /members
   summary = null;
   cluster = null;
   caller = null; // the response of GET /whoami; null until loaded
@@ -82,6 +71,7 @@ export class Model extends EventTarget {
     this.#poll(() => CLUSTER_POLL_MS, () => this.#fetchCluster(), signal);
     this.#poll(() => (this.jobs.size > MAX_JOBS_FOR_FAST_POLL ? SLOW_POLL_MS : FAST_POLL_MS), () => this.fetchJobs(), signal);
     this.#poll(() => 1_000, () => this.#fetchStaleJobs(), signal);
+    this.#poll(() => FAST_POLL_MS, () => this.#fetchMembers(), signal);
     if (!document.hidden) this.#listen();
   }
 
@@ -119,11 +109,34 @@ export class Model extends EventTarget {
     this.#stale.add(name);
   }
 
-  /** Send a command for a job and refresh its entry. Throws an ApiError. */
-  async act(name, verb, body = null) {
-    const response = await this.#api.post(jobPath(name, `/${verb}`), body);
-    await this.#fetchJob(name);
-    return response;
+  /** The jobs whose last run failed or was interrupted. */
+  get failing() {
+    return [...this.jobs.values()].filter((job) => job.incident);
+  }
+
+  /** Mark the jobs that have become slow or late. Called once a second. */
+  tick() {
+    if (!this.contact.ok) return;
+    const before = this.version;
+    for (const job of this.jobs.values()) {
+      const health = assess(job);
+      if (health.slow === job.slow && health.late === job.late) continue;
+      this.jobs.set(job.name, { ...job, ...health });
+      this.version += 1;
+    }
+    if (this.version !== before) this.#notify("jobs");
+  }
+
+  /** Send a command for each job and refresh the entries. Returns {name, response} or {name, error} for each. */
+  async act(names, verb, body = null) {
+    const results = [];
+    for (const name of names) {
+      const request = this.#api.post(jobPath(name, `/${verb}`), body);
+      results.push(await request.then((response) => ({ name, response }), (error) => ({ name, error })));
+      if (results.at(-1).error?.status === 0) break; // the node is gone
+    }
+    await this.#attempt(() => (names.length === 1 ? this.#fetchJob(names[0]) : this.fetchJobs()));
+    return results;
   }
 
   /** Fetch the whole job list. */
@@ -141,7 +154,7 @@ export class Model extends EventTarget {
 
   #addDerivedFields(entry, requestedAt) {
     const due = typeof entry.scheduled_in === "number" ? Math.round(requestedAt / 1000 + entry.scheduled_in) * 1000 : null;
-    return { ...entry, due, state: getState(entry), late: entry.sla?.state === "late" };
+    return { ...entry, due, ...assess(entry) };
   }
 
   async #fetchJob(name) {
@@ -160,9 +173,9 @@ export class Model extends EventTarget {
 
   async #fetchStaleJobs() {
     const names = [...this.#stale].filter((name) => this.jobs.has(name));
-    this.#stale.clear();
     const many = names.length > MAX_SINGLE_FETCHES;
     if (!names.length || (many && this.#busy)) return false; // no request was sent
+    this.#stale.clear();
     if (many) {
       this.#busy = true; // a long list is expensive for the node, so wait between fetches
       setTimeout(() => { this.#busy = false; }, Math.max(FAST_POLL_MS, this.jobs.size * 3));
@@ -192,6 +205,11 @@ export class Model extends EventTarget {
     this.#notify("summary");
   }
 
+  async #fetchMembers() {
+    this.members = (await this.#api.get("members")).members;
+    this.#notify("members");
+  }
+
   async #fetchCluster() {
     const current = await this.#api.get("cluster");
     const before = this.cluster;
@@ -210,6 +228,7 @@ export class Model extends EventTarget {
     this.transitions.unshift(...notes.map((text) => ({ at, text })));
     this.transitions.length = Math.min(this.transitions.length, 50);
     this.#notify("moved", notes.join(", "));
+    this.#attempt(() => this.#fetchMembers());
   }
 
   /** Listen for events. An event only triggers a fetch, so missed events need no replay. */

@@ -2,6 +2,7 @@
 
 import { renderButton, h, setChildren, setText } from "./dom.js";
 import { formatClock, isUtc, getLocalZone, now, formatSpan, renderTime, formatTime } from "./format.js";
+import { MinuteMap, fetchStarts } from "./minutes.js";
 
 const MAX_NEXT_RUNS = 12;
 const POLL_SECONDS = 60;
@@ -10,7 +11,6 @@ const DAYS = 7;
 const MAX_EVENTS_PER_JOB = 200; // a job that reaches this limit is left out of the week
 const MAX_EVENTS = 5_000; // the API's limit
 const MAX_JOBS_PER_DAY = 10;
-const HOUR_MS = 3_600_000;
 
 export class PlanningView {
   title = "Schedule";
@@ -31,7 +31,7 @@ export class PlanningView {
     this.#ticks = 0;
     this.#plan = null;
     this.next = h("tbody", {});
-    this.grid = h("div", { class: "minutes" });
+    this.map = new MinuteMap(this.#api, (name) => this.#renderJobLink(name));
     this.note = h("p", { class: "dim", role: "status" }, "Loading…");
     this.room = h("div", {});
     this.week = h("div", { class: "week" });
@@ -40,8 +40,12 @@ export class PlanningView {
     this.#load();
     return h("section", { "aria-label": "Schedule" },
       h("div", { class: "cards" },
-        h("div", { class: "card wide" }, h("h2", {}, "Next"), h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "The next runs" }, h("table", { class: "plain" }, h("thead", {}, h("tr", {}, ["Job", "In", "At"].map((text) => h("th", { scope: "col" }, text)))), this.next))),
-        h("div", { class: "card wide" }, h("h2", {}, "Starts in each minute of the next day"), this.grid, this.note),
+        h("div", { class: "card wide" },
+          h("h2", {}, "Starts in each minute of the next day"), this.map.element, this.note),
+        h("div", { class: "card wide" }, h("h2", {}, "Next"),
+          h("table", { class: "plain stacked", "aria-label": "The next runs" },
+            h("thead", {}, h("tr", {}, ["Job", "In", "At"].map((text) => h("th", { scope: "col" }, text)))),
+            this.next)),
         h("div", { class: "card wide" }, h("h2", {}, "Least busy times"), this.room),
         h("div", { class: "card wide" }, h("h2", {}, "The next seven days"), this.week, this.often, h("p", {}, renderButton("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true })))));
   }
@@ -79,12 +83,25 @@ export class PlanningView {
         this.#api.get("schedule/pressure"), this.#api.get(`schedule/suggest?every=hour&count=3&timezone=${zone}`), this.#api.get(`schedule/suggest?every=day&count=3&timezone=${zone}`),
         this.#api.text(`calendar.ics?days=${DAYS}&limit=${MAX_EVENTS_PER_JOB}`),
       ]);
-      this.#plan = { pressure, hourly, daily, events: parseCalendar(calendar) };
+      this.#plan = { pressure, hourly, daily, ...(await this.#planWeek(parseCalendar(calendar))) };
     } catch (error) {
       setChildren(this.note, error.message);
       return;
     }
-    if (this.grid.isConnected) this.#draw();
+    if (this.note.isConnected) this.#draw();
+  }
+
+  /** Group the calendar by day. A full calendar lacks the later days, so then each day's first jobs are fetched. */
+  async #planWeek(events) {
+    const week = groupByDay(events, MAX_EVENTS_PER_JOB);
+    if (events.length < MAX_EVENTS) return week;
+    const days = [];
+    for (const [day] of week.days) {
+      const [from, until] = ["00:00", "24:00"].map((time) => Date.parse(`${day}T${time}${isUtc() ? "Z" : ""}`));
+      const { jobs, total } = await fetchStarts(this.#api, Math.max(from, now()), until, MAX_JOBS_PER_DAY);
+      days.push([day, jobs.map(({ name, at }) => [name, [at]]), total]);
+    }
+    return { days, often: [] };
   }
 
   /** Download the calendar with fetch, because a plain link would not send the token. */
@@ -99,40 +116,25 @@ export class PlanningView {
   }
 
   #draw() {
-    const { pressure, hourly, daily, events } = this.#plan;
-    setChildren(this.grid, renderHeatMap(pressure));
+    const { pressure, hourly, daily, days, often } = this.#plan;
+    this.map.draw(pressure);
     const [peak] = pressure.busiest;
     setChildren(this.note, peak ? ["The busiest minute is ", renderTime(peak.at), ` with ${peak.count} ${peak.count === 1 ? "job" : "jobs"}: ${peak.jobs.slice(0, 3).join(", ")}${peak.count > Math.min(peak.jobs.length, 3) ? " and others" : ""}.`, pressure.whole ? "" : " There are too many schedules to count them all."] : "Nothing starts in the next day.");
     setChildren(this.room, [["Once an hour", hourly], ["Once a day", daily]].map(([text, { suggestions, timezone }]) => h("p", {}, `${text}: `, suggestions.map(({ schedule, load }, index) => [index ? ", " : "", h("code", {}, schedule), h("span", { class: "dim" }, ` (${load ? `${load} ${load === 1 ? "start" : "starts"}` : "free"})`)]), h("span", { class: "dim" }, ` in ${timezone}`))));
-    const { days, often } = groupByDay(events, MAX_EVENTS_PER_JOB);
-    setChildren(this.week, days.map(([day, jobs]) => this.#renderDay(day, jobs)));
-    setChildren(this.often, often.length ? `Too frequent to show: ${often.slice(0, MAX_JOBS_PER_DAY).join(", ")}${often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : ""}.` : null, events.length >= MAX_EVENTS ? ` The calendar is full at ${MAX_EVENTS} runs. Later ones are left out, except each job's next run.` : null);
+    setChildren(this.week, days.map((day) => this.#renderDay(...day)));
+    const more = often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : "";
+    const names = often.slice(0, MAX_JOBS_PER_DAY).join(", ");
+    setText(this.often, often.length ? `Too frequent to show: ${names}${more}.` : "");
   }
 
-  #renderDay(day, jobs) {
-    const rest = jobs.length - MAX_JOBS_PER_DAY;
+  #renderDay(day, jobs, total = jobs.length) {
+    const rest = total - MAX_JOBS_PER_DAY;
     return h("div", { class: "day" }, h("h3", {}, day), jobs.length ? h("ul", {}, jobs.slice(0, MAX_JOBS_PER_DAY).map(([name, times]) => h("li", {}, h("span", { class: "dim mono" }, formatClock(times[0]).slice(0, 5)), " ", this.#renderJobLink(name), times.length > 1 ? h("span", { class: "dim" }, ` and ${times.length - 1} more`) : null)), rest > 0 ? h("li", { class: "dim" }, `${rest} more jobs`) : null) : h("p", { class: "dim" }, "nothing"));
   }
 }
 
 function formatCountdown(due) {
   return due <= now() ? "now" : `in ${formatSpan((due - now()) / 1000)}`;
-}
-
-/** Return a heat map of job starts, with a row per hour and a cell per minute. */
-function renderHeatMap({ from, minutes }) {
-  const start = Date.parse(from);
-  const peak = Math.max(...minutes, 1);
-  const first = start - (start % HOUR_MS);
-  const rows = [];
-  for (let hour = first; hour < start + DAY_MS; hour += HOUR_MS) {
-    const cells = Array.from({ length: 60 }, (_, minute) => minutes[(hour + minute * 60_000 - start) / 60_000] ?? null);
-    const total = cells.reduce((sum, count) => sum + (count ?? 0), 0);
-    const top = Math.max(...cells.map((count) => count ?? 0));
-    const label = `${formatTime(hour).slice(0, 16)}: ${total} starts${total ? `, at most ${top} in the minute ${formatTime(hour + cells.indexOf(top) * 60_000).slice(11, 16)}` : ""}`;
-    rows.push(h("span", { class: "dim mono", "aria-hidden": "true" }, formatClock(hour).slice(0, 5)), h("div", { class: "minute", role: "img", "aria-label": label }, cells.map((count, minute) => h("span", { class: count === null ? "none" : `l${count ? Math.max(1, Math.ceil((4 * count) / peak)) : 0}`, title: count === null ? null : `${formatTime(hour + minute * 60_000).slice(0, 16)}: ${count} ${count === 1 ? "job" : "jobs"}` }))));
-  }
-  return rows;
 }
 
 /** Parse cronstable's own iCalendar output into [job name, time in ms] pairs. */

@@ -1,7 +1,7 @@
 // Sparklines of recent runs. Shape repeats the colour: a failure is underlined, and a skip is a dot.
 
 import { h, svg } from "./dom.js";
-import { OUTCOMES } from "./model.js";
+import { OUTCOMES } from "./health.js";
 import { formatDuration } from "./format.js";
 
 const BAR_WIDTH = 5;

@@ -1,24 +1,28 @@
 // The Jobs view: filters, search and the job table.
 
+import { setOptions } from "./address.js";
 import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
 import { formatAge, formatExit, now, formatSpan, renderTime, formatDuration, formatTime } from "./format.js";
+import { describeEstimate, getElapsed, rank } from "./health.js";
 import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
+import { Selection } from "./selection.js";
 import { renderSparkline } from "./spark.js";
 
 const FILTERS = [
   ["all", "all", () => true],
-  ["failing", "failing", (job) => job.failing || job.late],
+  ["failing", "failing", (job) => Boolean(job.incident)],
   ["running", "running", (job) => job.state === "running"],
   ["ok", "ok", (job) => job.state === "ok"],
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
+  ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
 ];
-const URGENCY = ["failed", "interrupted", "retrying", "running", "waiting", "unknown", "cancelled", "paused", "skipped", "unseen", "pending", "ok", "off"];
+const COLLATOR = new Intl.Collator("en", { numeric: true });
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
-  ["state", "State", (a, b) => URGENCY.indexOf(a.state) - URGENCY.indexOf(b.state)],
-  ["name", "Job", (a, b) => a.name.localeCompare(b.name, "en", { numeric: true })],
+  ["state", "State", (a, b) => rank(a) - rank(b)],
+  ["name", "Job", (a, b) => COLLATOR.compare(a.name, b.name)],
   ["schedule", "Schedule", (a, b) => a.schedule_words.localeCompare(b.schedule_words)],
   ["last", "Last run", (a, b) => getLastRunTime(b) - getLastRunTime(a)],
   ["next", "Next", (a, b) => (a.due ?? Infinity) - (b.due ?? Infinity) || 0],
@@ -33,7 +37,8 @@ export class JobsView {
   #actions;
   #filter = "all";
   #query = "";
-  #sort = { by: "name", down: false };
+  #sort = { by: "state", down: false };
+  #selection;
   #rows = null;
   #order = [];
   #hovered = false;
@@ -42,6 +47,26 @@ export class JobsView {
   constructor(model, actions) {
     this.#model = model;
     this.#actions = actions;
+    this.#selection = new Selection(actions, () => this.#rows.draw());
+  }
+
+  /** Take the filter, search and order from the address. Unknown values give the defaults. */
+  applyOptions(options) {
+    const before = JSON.stringify(this.#getOptions());
+    const sort = options.get("sort") ?? "";
+    const column = COLUMNS.find(([by, , compare]) => compare && by === sort.replace(/^-/, ""));
+    this.#sort = column ? { by: column[0], down: sort.startsWith("-") } : { by: "state", down: false };
+    this.#filter = FILTERS.find(([name]) => name === options.get("filter"))?.[0] ?? "all";
+    this.#query = options.get("search") ?? "";
+    if (!this.body?.isConnected || before === JSON.stringify(this.#getOptions())) return;
+    this.search.value = this.#query;
+    this.#drawHeader();
+    this.#arrange();
+  }
+
+  #getOptions() {
+    const [filter, sort] = [this.#filter, `${this.#sort.down ? "-" : ""}${this.#sort.by}`];
+    return { filter: filter === "all" ? null : filter, search: this.#query, sort: sort === "state" ? null : sort };
   }
 
   /** Create and return the view's element. */
@@ -64,12 +89,14 @@ export class JobsView {
     this.body.addEventListener("pointerenter", () => { this.#hovered = true; });
     this.body.addEventListener("pointerleave", () => { this.#hovered = false; this.refresh("jobs"); });
     this.#rows = new VirtualList(this.body, {
-      height: () => (WIDE_SCREEN.matches ? 52 : 118),
+      height: () => (WIDE_SCREEN.matches ? 52 : 136),
       make: (item) => this.#createRow(item.key),
       update: (element, item, index) => this.#update(element, item.key, index),
     });
     this.#drawHeader();
     const view = h("section", { "aria-label": "Jobs" }, h("div", { class: "bar" }, this.pills, h("label", { class: "search" }, renderIcon("search"), this.search)), this.count, this.table, this.empty);
+    this.table.before(this.#selection.bar);
+    this.#hovered = false;
     requestAnimationFrame(() => this.#arrange());
     return view;
   }
@@ -103,7 +130,8 @@ export class JobsView {
     } else if (name !== null && event.key === "r") this.#actions.run(name);
     else if (name !== null && event.key === "c") this.#actions.cancel(name);
     else if (name !== null && event.key === "p") this.#togglePause(name);
-    else if (/^[1-6]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
+    else if (name !== null && event.key === "x") this.#selection.toggle(name);
+    else if (/^[1-7]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return false;
     return true;
   }
@@ -115,7 +143,7 @@ export class JobsView {
   #handleSearchKey(event) {
     if (event.key === "Escape" && this.search.value) {
       this.search.value = this.#query = "";
-      this.#arrange();
+      this.#resetView();
     } else if (event.key === "ArrowDown" || event.key === "Enter") {
       this.#rows.focus(0, ".name");
     } else return;
@@ -130,6 +158,7 @@ export class JobsView {
 
   /** Scroll to the top and apply a new filter or order. */
   #resetView() {
+    setOptions(this.#getOptions());
     window.scrollTo({ top: 0 });
     this.#arrange();
   }
@@ -158,13 +187,14 @@ export class JobsView {
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const compare = COLUMNS.find(([by]) => by === this.#sort.by)[2];
     const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && terms.every((word) => getSearchText(job).includes(word)));
-    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || a.name.localeCompare(b.name, "en", { numeric: true }));
+    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || COLLATOR.compare(a.name, b.name));
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
     this.#drawCounts();
-    this.#rows.items = this.#order;
     this.empty.hidden = matching.length > 0;
     this.table.hidden = !matching.length;
+    this.#rows.items = this.#order;
+    this.#selection.limitTo(matching.map((job) => job.name));
     if (!matching.length) setChildren(this.empty, this.#renderEmptyState());
   }
 
@@ -182,7 +212,7 @@ export class JobsView {
     }
     shown.forEach(([name, , count], index) => {
       const pill = this.pills.children[index];
-      setText(pill.lastChild, String(count));
+      setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
@@ -193,13 +223,14 @@ export class JobsView {
 
   #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
+    const change = () => this.#selection.toggle(name);
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
-      cell("state"),
+      cell("state", h("input", { type: "checkbox", "aria-label": `Select ${name}`, on: { change } }), h("div")),
       cell("name", h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "log") } }, name), h("code", { class: "command" }), h("span", { class: "tags" })),
       cell("schedule", h("span", { class: "words" }), h("code", { class: "dim" })),
-      cell("last", h("span", { class: "age" }), h("span", { class: "outcome" })),
+      cell("last", h("span", { class: "outcome" }), h("span", { class: "age dim" })),
       cell("next", h("span", { class: "count" }), h("span", { class: "dim at" })),
       cell("recent"),
       cell("actions"),
@@ -210,6 +241,7 @@ export class JobsView {
     const job = this.#model.jobs.get(name);
     element.setAttribute("aria-rowindex", index + 2);
     element.classList.toggle("open", name === this.#actions.getOpenJob());
+    element.querySelector("input").checked = this.#selection.has(name);
     if (!job) return;
     if (element.renderedJob !== job || element.refused !== this.#model.refused || element.reasons !== this.#model.reasons) this.#fill(element, job);
     this.#drawTimes(element, job);
@@ -219,16 +251,16 @@ export class JobsView {
     element.renderedJob = job;
     element.refused = this.#model.refused;
     element.reasons = this.#model.reasons;
-    const [state, name, schedule, lastRun, , recent, actions] = element.children;
+    const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${STATES[job.state].tone}${job.state === "off" ? " dimmed" : ""}${job.name === this.#actions.getOpenJob() ? " open" : ""}`;
-    setChildren(state, renderChip(job.state), job.state === "skipped" ? h("span", { class: "why", title: this.#model.reasons?.[job.last_run.skip_reason] ?? null }, job.last_run.skip_reason) : null);
+    setChildren(state.lastChild, renderChip(job.state));
+    name.children[0].title = job.name;
     setText(name.children[1], job.command);
     name.children[1].title = job.command;
     setChildren(name.children[2], renderTags(job));
     setText(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
     setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
     schedule.title = job.schedule_findings.map((finding) => finding.message).join("\n");
-    setChildren(lastRun.children[1], job.last_run ? [h("span", { class: `exit o-${job.last_run.outcome}` }, formatExit(job.last_run)), job.last_run.duration === null ? null : h("span", { class: "dim" }, ` in ${formatDuration(job.last_run.duration)}`), job.last_run.node ? h("span", { class: "dim" }, ` on ${job.last_run.node}`) : null] : null);
     setChildren(recent, renderSparkline(job.history));
     setChildren(actions, this.#renderButtons(job));
   }
@@ -238,7 +270,8 @@ export class JobsView {
     const createButton = (act, icon, text, onClick, disabledReason) => renderButton(icon, text, onClick, { iconOnly: true, "data-act": act, "aria-disabled": disabledReason ? "true" : null, ...(disabledReason ? { title: disabledReason } : {}) });
     const { refused } = this.#model;
     const buttons = [
-      createButton("run", "running", `Run ${job.name}`, () => this.#actions.run(job.name), refused ?? (job.enabled ? null : "the job is disabled")),
+      createButton("run", "running", `Run ${job.name}`, (event) => this.#actions.run(job.name, event),
+        refused ?? (job.enabled ? null : "the job is disabled")),
       createButton("cancel", "stop", `Cancel ${job.name}`, () => this.#actions.cancel(job.name), refused ?? (job.running ? null : job.running_on ? `cancel it on ${job.running_on[0].node}` : "the job is not running")),
       createButton("pause", job.paused ? "ok" : "paused", `${job.paused ? "Resume" : "Pause"} ${job.name}`, () => this.#togglePause(job.name), refused),
       createButton("log", "log", `Log of ${job.name}`, () => this.#actions.open(job.name, "log"), null),
@@ -253,10 +286,28 @@ export class JobsView {
     else this.#actions.pause(name);
   }
 
+  /** Return the two lines about a job's active or last run. */
+  #describeRun(job) {
+    const on = (node) => (job.runs_source && node ? ` on ${node}` : "");
+    if (job.running_on) {
+      return [[h("b", {}, `for ${formatSpan(getElapsed(job))}`), on(job.running_on[0].node)], describeEstimate(job)];
+    }
+    const run = job.incident ?? job.last_run;
+    if (!run) return [job.runs_note ? "not known" : "never", null];
+    const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
+    if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
+    if (job.state === "late") return [h("span", { class: "exit o-late" }, job.late), age];
+    const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
+    return [[h("span", { class: `exit o-${run.outcome}` }, formatExit(run)), h("span", { class: "dim" }, took)], age];
+  }
+
   #drawTimes(element, job) {
-    const [age] = element.children[3].children;
-    const text = job.last_run ? formatAge(job.last_run.finished_at) : job.runs_note ? "not known" : "never";
-    if (age.textContent !== text) setChildren(age, job.last_run ? renderTime(job.last_run.finished_at, text) : text);
+    this.#describeRun(job).forEach((content, index) => {
+      const line = element.children[3].children[index];
+      const fresh = h("span", { class: line.className }, content);
+      fresh.title = fresh.textContent;
+      if (!fresh.isEqualNode(line)) line.replaceWith(fresh);
+    });
     const [count, at] = element.children[4].children;
     const [countdown, dueAt] = describeNextRun(job);
     setText(count, countdown);
@@ -286,8 +337,11 @@ export function renderChip(state) {
 
 function renderTags(job) {
   const all = [];
-  if (job.late) all.push(h("span", { class: "tag bad", title: job.sla.breaches.map((breach) => breach.check).join(", ") }, "late"));
-  if (job.failing && !["failed", "retrying"].includes(job.state)) all.push(h("span", { class: "tag bad" }, "last run failed"));
+  if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
+  if (job.late && job.state !== "late") all.push(h("span", { class: "tag warn", title: job.late }, "late"));
+  if (job.incident && STATES[job.state].tone !== "bad") {
+    all.push(h("span", { class: "tag bad", title: `last run: ${formatExit(job.incident)}` }, "failing"));
+  }
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
   if (job.clusterOwner) all.push(h("span", { class: "tag", title: "the node that owns it" }, job.clusterOwner));

@@ -1,13 +1,14 @@
 // The Timeline view: the last 24 hours of each job, with the worst outcome of each quarter hour.
 
 import { h, setChildren } from "./dom.js";
-import { formatClock, now, formatTime } from "./format.js";
+import { formatClock, formatCount, now, formatTime, renderTime } from "./format.js";
 import { VirtualList } from "./rows.js";
 
 const POLL_SECONDS = 15;
 const HOURS = 24;
 const QUARTERS = 96;
 const QUARTER_MS = (HOURS * 3_600_000) / QUARTERS;
+const MAX_LISTED_CHANGES = 6;
 const COUNT_ORDER = ["ok", "failed", "cancelled", "unknown", "skipped"]; // the order in GET /activity
 const SEVERITY_ORDER = ["failed", "unknown", "cancelled", "ok", "skipped"];
 
@@ -17,6 +18,7 @@ export class TimelineView {
   #model;
   #actions;
   #activity = null;
+  #leaders = [];
   #strips = new Map();
   #ticks = 0;
 
@@ -31,18 +33,21 @@ export class TimelineView {
     this.#ticks = 0;
     this.all = h("div", { class: "strip all", role: "img", "aria-label": "all jobs: not known yet" });
     this.scale = h("div", { class: "scale", "aria-hidden": "true" });
+    this.leadership = h("div", { class: "row lane head leadership", hidden: true });
     this.note = h("p", { class: "dim", role: "status" }, "Loading…");
     this.body = h("div", { role: "rowgroup", class: "rows" });
     this.rows = new VirtualList(this.body, { height: () => 34, make: (item) => this.#createRow(item), update: (element, item) => this.#update(element, item) });
     this.#load();
     return h("section", { "aria-label": "Timeline of the last 24 hours" },
       h("div", { class: "row lane head" }, h("b", { class: "c-name" }, "All jobs"), h("div", {}, this.all, this.scale)),
+      this.leadership,
       this.note,
       h("div", { role: "table", class: "table lanes", "aria-label": "Runs of the last 24 hours, by job" }, this.body));
   }
 
   refresh(change) {
     if (change === "zone" && this.#activity) this.#draw();
+    if (change === "moved") this.#load();
   }
 
   tick() {
@@ -54,6 +59,7 @@ export class TimelineView {
     let activity;
     try {
       activity = await this.#api.get("activity?limit=1");
+      this.#leaders = (await this.#api.get("leadership")).changes;
     } catch (error) {
       if (this.note) setChildren(this.note, error.message);
       return;
@@ -82,10 +88,16 @@ export class TimelineView {
       if (quarters.some(hasOutcomes)) this.#strips.set(name, { quarters, since, failed: sum(quarters, "failed") });
     }
     const { size } = this.#strips;
-    drawStrip(this.all, size ? total : { ...total, since: first }, first, "all jobs");
+    if (!size) total.since = now(); // without counts, the start of the records is not known
+    drawStrip(this.all, total, first, "all jobs");
+    this.leadership.hidden = !this.#leaders.length;
+    setChildren(this.leadership, this.#leaders.length ? renderLeadership(this.#leaders, first) : null);
     setChildren(this.scale, Array.from({ length: 7 }, (_, index) => h("span", {}, index === 6 ? "now" : formatClock(first + (index * HOURS * 3_600_000) / 6).slice(0, 5))));
     const from = total.since > first ? ` Hatched cells have no data. The data is complete since ${formatTime(total.since).slice(0, 16)}.` : "";
-    setChildren(this.note, size ? `${size} ${size === 1 ? "job" : "jobs"} ran or were skipped on this node. Each cell shows the worst outcome in 15 minutes.${from}` : "Nothing is known to have run on this node in the last 24 hours.");
+    const where = ["store", "peers"].includes(this.#model.summary?.runs?.source) ? "in the cluster" : "on this node";
+    const legend = `Each cell shows the worst outcome in 15 minutes.${from}`;
+    setChildren(this.note, size ? `${formatCount(size, "job")} with runs or skips ${where}. ${legend}`
+      : `Nothing is known to have run ${where} in the last 24 hours.`);
     this.first = first;
     const items = [...this.#strips].sort(([a, left], [b, right]) => right.failed - left.failed || a.localeCompare(b, "en", { numeric: true }));
     this.rows.items = items.map(([name, found]) => ({ key: name, found }));
@@ -102,6 +114,25 @@ export class TimelineView {
     element.found = item.found;
     drawStrip(element.querySelector(".strip"), item.found, this.first, item.key);
   }
+}
+
+/** Return a strip that marks the changes of leader (oldest first), and a list of the latest ones. */
+function renderLeadership(changes, first) {
+  const describe = ({ leader }) => (leader === null ? "no leader" : `${leader} leads`);
+  const getQuarter = ({ at }) => Math.floor((Date.parse(at) - first) / QUARTER_MS);
+  const cells = Array.from({ length: QUARTERS }, (_, index) => {
+    const found = changes.filter((change) => getQuarter(change) === index);
+    const title = found.map((change) => `${formatTime(change.at)}: ${describe(change)}`).join("\n");
+    if (found.length) return h("span", { class: "o-moved", title });
+    return h("span", { class: index < getQuarter(changes[0]) && "no-data" });
+  });
+  const items = changes.slice(-MAX_LISTED_CHANGES).reverse()
+    .map((change) => h("li", {}, renderTime(change.at), ` ${describe(change)}`));
+  return [
+    h("b", { class: "c-name" }, "Leadership"),
+    h("div", { class: "strip", "aria-hidden": "true" }, cells),
+    h("ol", { class: "transitions facts", "aria-label": "Leadership changes" }, items),
+  ];
 }
 
 function createCounts() {

@@ -1,0 +1,22 @@
+// The page's address: #/VIEW/job/NAME/TAB/RUN, followed by options such as ?filter=failing.
+
+/** Return the path and the options of the address. */
+export function parseAddress() {
+  const [path, ...query] = location.hash.split("?");
+  return { path: path || "#/jobs", options: new URLSearchParams(query.join("?")) };
+}
+
+/** Return the address of `path`, by default with the current options. */
+export function formatAddress(path, options = parseAddress().options) {
+  return String(options) ? `${path}?${options}` : path;
+}
+
+/** Change options without adding a history entry. An empty value removes its option. */
+export function setOptions(changes) {
+  const { path, options } = parseAddress();
+  for (const [name, value] of Object.entries(changes)) {
+    if (value) options.set(name, value);
+    else options.delete(name);
+  }
+  history.replaceState(null, "", formatAddress(path, options));
+}

@@ -1,0 +1,75 @@
+// Judges a job: its state, whether it is slow or late, and how urgent it is.
+
+import { formatDuration, formatSpan, isInterrupted, now } from "./format.js";
+
+export const OUTCOMES = {
+  success: "ok", failure: "failed", cancelled: "cancelled", unknown: "unknown", skipped: "skipped",
+};
+const LIMITS = {
+  maxRuntime: "over its limit of", maxTimeSinceSuccess: "no success within", lateAfter: "not started within",
+};
+
+/** Return the key in STATES for a finished run. */
+export function getRunState(run) {
+  return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
+}
+
+/** Return the key in STATES for a job entry. */
+export function getState(entry) {
+  if (entry.running || entry.running_on) return "running";
+  if (!entry.enabled) return "off";
+  if (entry.paused) return "paused";
+  if (entry.retry) return "retrying";
+  if (entry.queued || entry.rebootPending) return "waiting";
+  const run = entry.incident ?? entry.last_run;
+  if (!run) return entry.runs_note ? "unseen" : "pending";
+  return getRunState(run);
+}
+
+/** Return a job's `state`, whether it is `slow`, and why it is `late` (or null). They change as time passes. */
+export function assess(job) {
+  const state = getState(job);
+  const late = describeLateness(job);
+  const slow = getElapsed(job) >= (job.slow_after ?? Infinity);
+  return { state: late && ["ok", "pending", "unseen", "skipped"].includes(state) ? "late" : state, late, slow };
+}
+
+/** Return a job's place in the default order: failing, running, late, and then the rest. */
+export function rank(job) {
+  if (job.incident) return 0;
+  if (job.state === "running") return job.slow || job.late ? 1 : 2;
+  return job.late ? 3 : 4;
+}
+
+/** Return the seconds for which the job's oldest active run has been running, or 0. */
+export function getElapsed(job) {
+  return job.running_on ? (now() - Date.parse(job.running_on[0].started_at)) / 1000 : 0;
+}
+
+/** Estimate the rest of an active run. After the usual duration, name that instead. */
+export function describeEstimate(job) {
+  if (job.usual_duration === undefined) return "no estimate yet";
+  const left = job.usual_duration - getElapsed(job);
+  return left > 0 ? `about ${formatSpan(Math.ceil(left))} left` : `usually ${formatDuration(job.usual_duration)}`;
+}
+
+/** Describe an active run, such as "for 3 min on node-a, about 1 min left". */
+export function describeProgress(job) {
+  if (!job?.running_on) return "";
+  const node = job.runs_source ? ` on ${job.running_on[0].node}` : "";
+  return `for ${formatSpan(getElapsed(job))}${node}, ${describeEstimate(job)}`;
+}
+
+/** Only the node that runs a job checks its SLA, once a minute. The page therefore also compares the runs itself. */
+function describeLateness(job) {
+  if (!job.sla || !job.enabled) return null;
+  const { breaches, thresholds } = job.sla;
+  const success = job.last_run?.outcome === "success" ? job.last_run : null;
+  const observed = {
+    maxRuntime: job.running_on ? getElapsed(job) : (success?.duration ?? 0),
+    maxTimeSinceSuccess: success && !job.paused ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
+  };
+  const getLimit = (check) => thresholds[`${check}Seconds`] ?? Infinity;
+  const check = breaches[0]?.check ?? Object.keys(observed).find((name) => observed[name] > getLimit(name));
+  return check ? `${LIMITS[check] ?? check} ${formatSpan(getLimit(check))}` : null;
+}

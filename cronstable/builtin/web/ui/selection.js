@@ -1,0 +1,43 @@
+// The selected jobs, and the bar that pauses or resumes them together.
+
+import { renderButton, h, setText } from "./dom.js";
+import { formatCount } from "./format.js";
+
+export class Selection {
+  #names = new Set();
+  #shown = [];
+  #onChange;
+  #count = h("b", { role: "status" });
+
+  constructor(actions, onChange) {
+    this.#onChange = onChange;
+    this.bar = h("div", { class: "selection", role: "group", "aria-label": "Selected jobs", hidden: true },
+      this.#count,
+      renderButton("paused", "Pause…", () => actions.pause(...this.#names)),
+      renderButton("ok", "Resume", () => actions.resume(...this.#names)),
+      renderButton(null, "Select all", () => this.#set(this.#shown), { quiet: true }),
+      renderButton(null, "Clear", () => this.#set([]), { quiet: true }));
+  }
+
+  has(name) {
+    return this.#names.has(name);
+  }
+
+  toggle(name) {
+    if (!this.#names.delete(name)) this.#names.add(name);
+    this.#set(this.#names);
+  }
+
+  /** Deselect the jobs that are not in `shown`, so that an action never affects a hidden job. */
+  limitTo(shown) {
+    this.#shown = shown;
+    if (this.#names.size) this.#set(shown.filter((name) => this.has(name)));
+  }
+
+  #set(names) {
+    this.#names = new Set(names);
+    this.bar.hidden = !this.#names.size;
+    setText(this.#count, `${formatCount(this.#names.size, "job")} selected`);
+    this.#onChange();
+  }
+}

@@ -1,0 +1,184 @@
+"""The dashboard during an incident: failures, slow runs, safe actions and a failover."""
+
+import re
+import signal
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
+SERIOUS = """async () => (await axe.run({ resultTypes: ["violations"] })).violations
+    .filter(({ impact }) => impact === "serious" || impact === "critical")
+    .map(({ id, nodes }) => `${id}: ${nodes[0].html}`)"""
+OVERFLOWING = """() => [...document.querySelectorAll("html, .lead, .tabs, .tablist, .panel, .card, .row > *")]
+    .filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.className || box.tagName)"""
+VIEWS = ("jobs", "incidents", "cluster", "timeline", "schedule", "jobs/job/x-exit/history", "jobs/job/x-exit/log")
+LONG_NAME = "z_" + "inventory_snapshot_" * 5
+WHILE_DAEMON_LIVES = "while kill -0 $PPID; do sleep 1; done"
+
+
+def row(page, name):
+    return page.locator(f'[role=row][data-job="{name}"]')
+
+
+def list_problems(page, url, check):
+    problems = {}
+    for view in VIEWS:
+        page.goto(f"{url}#/{view}")
+        expect(page.locator("#incident-count")).to_have_text("4")
+        expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
+        expect(page.locator("text=Loading… >> visible=true")).to_have_count(0)
+        if found := page.evaluate(check):
+            problems[view] = found
+    return problems
+
+
+@pytest.fixture(scope="module")
+def troubled(daemons, tmp_path_factory):
+    """A daemon with four failures, a slow run and a late job."""
+    hang = tmp_path_factory.mktemp("slow") / "hang"
+    jobs = (
+        {"name": "a-fine"},
+        {"name": "b-late", "sla": {"maxTimeSinceSuccessSeconds": 1}},
+        {"name": "c-slow", "command": f"test ! -e {hang} || sleep 300", "concurrencyPolicy": "Forbid"},
+        {"name": "w-missing", "command": ["/no/such/program"]},
+        {"name": "x-exit", "command": "echo disk full >&2; echo >&2; echo bye; exit 3", "captureStdout": True},
+        {"name": "y-timeout", "command": "sleep 300", "executionTimeout": 0.1},
+        {"name": LONG_NAME, "command": f"echo {LONG_NAME} >&2"},
+    )
+    node = daemons(*jobs, name="troubled")
+    node.wait_until_ready()
+    for name in (*(job["name"] for job in jobs), "c-slow", "c-slow", "x-exit"):
+        node.run(name)
+    hang.touch()
+    for _ in range(25):  # One run, and enough skips to fill the history.
+        node.request("POST", "jobs/c-slow/start")
+    yield node
+    node.request("POST", "jobs/c-slow/cancel")
+
+
+def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page):
+    page = open_page(troubled.url)
+    words = ["could not start", "exit 3", "killed after 100 ms", "wrote to stderr", "usually", "no success within 1 s"]
+    expect(page.locator(".rows .c-last")).to_contain_text([*words, "ok in"])
+    expect(row(page, "c-slow").locator(".tag")).to_have_text("slow")
+    expect(row(page, "b-late").locator(".chip")).to_have_text("late")
+    assert 'cronstable_job_slow{job_name="c-slow"} 1.0' in page.request.get(f"{troubled.url}metrics").text()
+    page.locator("#views a").nth(1).click()
+    incident = page.locator('[data-name="x-exit"]')
+    expect(incident.locator(".error-line")).to_have_text("disk full")
+    expect(incident).to_contain_text("2 times in a row since")
+
+
+@pytest.mark.parametrize(("target", "key"), [(".name", "r"), ("[data-act=run]", "Enter"), ("[data-act=run]", "Space")])
+def test_no_key_starts_a_job_without_confirmation(troubled, open_page, target, key):
+    before = len(troubled.get("jobs/a-fine")["history"])
+    page = open_page(troubled.url)
+    for answer in (["Enter"], ["Tab", "Enter"]):
+        expect(page.locator("dialog")).to_have_count(0)
+        row(page, "a-fine").locator(target).press(key)
+        expect(page.get_by_role("dialog")).to_contain_text("Run a-fine on")
+        assert len(troubled.get("jobs/a-fine")["history"]) == before
+        for press in answer:
+            page.keyboard.press(press)
+    troubled.wait_for("jobs/a-fine", lambda job: len(job["history"]) == before + 1)
+
+
+def test_selected_jobs_are_paused_and_resumed_together(troubled, open_page):
+    page = open_page(troubled.url)
+    page.get_by_label("Select a-fine").check()
+    row(page, "x-exit").locator(".name").press("x")
+    page.get_by_label("Selected jobs").get_by_role("button", name="Pause").click()
+    page.get_by_role("dialog").get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Paused 2 jobs")).to_be_visible()
+    assert [job["name"] for job in troubled.get("jobs") if job["paused"]] == ["a-fine", "x-exit"]
+    page.get_by_label("Selected jobs").get_by_role("button", name="Resume").click()
+    troubled.wait_for("summary", lambda summary: summary["jobs"]["paused"] == 0)
+
+
+def test_the_address_keeps_zone_filter_search_and_order(troubled, open_page):
+    page = open_page(f"{troubled.url}#/jobs?sort=nonsense&filter=%")
+    page.locator("[data-filter=failing]").click()
+    page.locator("#search").fill(">&2")
+    for _ in ("ascending", "descending"):
+        page.locator("[data-by=name]").click()
+    page.locator("#zone").click()
+    for view in ("Cluster", "Jobs"):
+        page.get_by_role("link", name=view).click()
+    page.reload()
+    expect(page.locator(".rows .name")).to_have_text([LONG_NAME, "x-exit"])
+    expect(page.locator("[data-filter=failing]")).to_have_attribute("aria-pressed", "true")
+    expect(page.locator("#zone")).to_contain_text("Europe/Berlin")
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_long_names_and_errors_do_not_overflow(troubled, open_page, width):
+    page = open_page(troubled.url, size=(width, 844), reduced_motion="reduce")
+    assert list_problems(page, troubled.url, OVERFLOWING) == {}
+
+
+@pytest.mark.skipif(not AXE.exists(), reason="axe is not installed: npm install --no-save --prefix . axe-core@4")
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 390)])
+def test_axe_finds_nothing_serious(troubled, open_page, scheme, width):
+    page = open_page(troubled.url, size=(width, 844), color_scheme=scheme, reduced_motion="reduce")
+    page.evaluate(AXE.read_text("utf-8"))
+    assert list_problems(page, troubled.url, SERIOUS) == {}
+
+
+def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, page_errors, tmp_path):
+    page_errors.expected = ("net::ERR_",)
+    fixed = tmp_path / "fixed"
+    command = f"test -e {fixed} || {{ echo ORA-01653 >&2; exit 3; }}; {WHILE_DAEMON_LIVES}"
+    jobs = {"name": "ledger", "command": command, "archiveOutput": True}, {"name": "cut", "command": WHILE_DAEMON_LIVES}
+    nodes = []
+    for name in ("node-a", "node-b", "node-c"):
+        cluster = {"backend": "filesystem", "nodeName": name, "filesystem": {"path": f"{tmp_path}/lease", "ttl": 60}}
+        nodes.append(
+            daemons(*jobs, name=name, cluster=cluster, state={"path": f"{tmp_path}/state", "topology": "shared"})
+        )
+        nodes[-1].wait_until_ready()
+        nodes[-1].wait_for("leadership", lambda found: found["changes"])
+    dead, *survivors = nodes
+    dead.request("POST", "jobs/cut/start")
+    dead.run("ledger")
+    dead.wait_for("state/records", lambda found: "logs/ledger" in found["streams"])
+    stale = open_page(f"{dead.url}#/cluster")
+    expect(stale.get_by_label("Members").locator("tbody tr")).to_contain_text(["leader", "follower", "follower"])
+    dead.signal(signal.SIGKILL)
+    dead.process.wait(30)
+    expect(stale.locator("#lead")).to_have_text("leader not known")
+    expect(stale.locator("#main")).to_have_css("filter", "grayscale(1)")
+    assert (
+        stale.locator(".banner").get_by_role("link", name="node-b").get_attribute("href") == f"{nodes[1].url}#/cluster"
+    )
+    stale.close()
+    fixed.touch()
+
+    for node in survivors:
+        page_errors.hosts.clear()
+        node.wait_for("cluster", lambda view: view["leader"] in ("node-b", "node-c"))
+        view = node.get("cluster")
+        page = open_page(node.url)
+        page.get_by_role("link", name="Incidents").click()  # click 1
+        incident = page.locator('[data-name="ledger"]')
+        expect(incident).to_contain_text(re.compile("ledger failed exit 3ORA-01653Once, at .* on node-a"))
+        expect(page.locator("#lead")).to_have_text(
+            "this node leads" if view["is_leader"] else f"{view['leader']} leads"
+        )
+        if node is survivors[0]:
+            expect(incident).to_contain_text("Not running")
+            incident.get_by_role("button", name="Run again").click()  # click 2
+        expect(incident).to_contain_text(re.compile("running again for .* on node-b"))
+        expect(page.locator('[data-name="cut"]')).to_contain_text("interrupted")
+        expect(page.locator("#incident-count")).to_have_text("2")
+        incident.get_by_role("button", name="Output").click()  # click 3
+        expect(page.locator("#drawer .content")).to_have_text(["ORA-01653"])
+        page.get_by_role("link", name="Timeline").click()  # click 4
+        expect(page.get_by_label("Leadership changes")).to_contain_text(re.compile("node-[bc] leads.*node-a leads"))
+        expect(row(page, "ledger").locator(".strip")).to_have_attribute("aria-label", re.compile(": 1 .*, 1 failed"))
+        expect(row(page, "cut").locator(".o-unknown")).to_have_attribute("title", re.compile(": 1 unknown$"))
+        page.close()
+    survivors[0].request("POST", "jobs/ledger/cancel")
+    for node in survivors:
+        node.stop()
