@@ -38,6 +38,7 @@ DROPPED_WRITE_KINDS: Final = (
     "pause",
     "slot",
     "log",
+    "fleet",
 )
 _CLAIM_ANSWERS: Final = ("won", "taken", "fenced", "full", "unknown")
 _STATE_OPERATIONS: Final = ("append", "read", "list", "trim", "get", "put", "delete", "put_aside")
