@@ -117,6 +117,9 @@ class HttpxClient:
                 # The caller decides how long to wait for lines.
                 limits = httpx.Timeout(timeout, read=None)
                 request = client.build_request(method, url, headers=dict(headers), content=content, timeout=limits)
+                # httpx remembers cookies, and one job's session must not reach another job's request.
+                if "cookie" not in map(str.lower, headers):
+                    request.headers.pop("cookie", None)
                 response = await client.send(request, stream=True)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise _to_os_error(error) from error

@@ -23,6 +23,7 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body) + missing))
         self.send_header("Location", "/elsewhere")
+        self.send_header("Set-Cookie", "session=1; Path=/")
         self.end_headers()
         self.wfile.write(body)
 
@@ -108,6 +109,7 @@ def test_each_http_failure_has_a_clear_reason_and_is_retried(make_fleet, server,
     assert [json.loads(body) for _, body in server.seen["500"]] == [[key, 0, 'hunter2"'], [key, 1, 'hunter2"']]
     assert server.seen["200"][0][0]["Authorization"] == "Bearer hunter2"
     assert len(server.seen["dies"]) == 2
+    assert "Cookie" not in server.seen["500"][1][0]
     assert "elsewhere" not in server.seen
     assert "[500 stderr] about [redacted]" in node.log.read_text()
     assert "hunter2" not in node.log.read_text()
