@@ -141,7 +141,8 @@ def find_duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
     commands: dict[str | tuple[str, ...], list[Job]] = {}
     for job in jobs:
         if job.options.enabled:
-            commands.setdefault(job.command, []).append(job)
+            work = job.command if job.runner is None else (job.runner, repr(job.options.raw[job.runner]))
+            commands.setdefault(work, []).append(job)
     groups: list[Json] = []
     for group in commands.values():
         if len(group) > 1:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -126,6 +127,14 @@ async def test_duplicates_group_by_command_and_flag_equal_schedules(serve: Any, 
         {"command": "backup", "jobs": ["a", "b"], "same_schedule": True},
         {"command": "x y", "jobs": ["c", "d"], "same_schedule": False},
     ]
+
+
+async def test_duplicates_compare_the_whole_section_of_a_runner(serve, host, make_job):
+    urls = {"a": "http://app/one", "b": "http://app/two", "c": "http://app/one"}
+    host.add(*(replace(make_job(name, raw={"http": {"url": url}}), runner="http") for name, url in urls.items()))
+    async with serve() as call:
+        found = (await call("GET", "/schedule/duplicates")).json
+    assert [group["jobs"] for group in found["groups"]] == [["a", "c"]]
 
 
 async def test_why_reports_mismatched_fields_and_nearest_occurrences(serve: Any, host: Any, make_job: Any) -> None:
