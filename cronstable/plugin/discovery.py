@@ -7,6 +7,7 @@ distribution, and hides identical entries of two distributions.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from email.parser import HeaderParser
 from importlib.metadata import Distribution, EntryPoint, entry_points
 
 from msgspec import Struct
@@ -77,9 +78,10 @@ def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None)
 
 def _read_metadata(distribution: Distribution | None, *keys: str) -> list[str]:
     """Return metadata fields, with "unknown" for a missing one."""
-    # Each access to this property parses the whole file.
-    metadata = distribution.metadata if distribution is not None else None
-    return [metadata[key] if metadata is not None and key in metadata else "unknown" for key in keys]
+    # Distribution.metadata would also parse the README, which follows the first blank line.
+    text = distribution.read_text("METADATA") or distribution.read_text("PKG-INFO") if distribution else None
+    headers = HeaderParser().parsestr((text or "").partition("\n\n")[0])
+    return [headers.get(key, "unknown") for key in keys]
 
 
 class _Entry(EntryPoint):
