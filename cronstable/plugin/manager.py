@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import distributions
-from types import MappingProxyType
+from types import MappingProxyType, ModuleType
 from typing import Generic, TextIO, TypeVar
 
 import msgspec
@@ -173,7 +173,7 @@ def load_plugins(
     includes import times if there is a ``timer``, which returns seconds.
     """
     disabled = frozenset(filter(None, map(str.strip, environ.get(DISABLED_VARIABLE, "").split(","))))
-    catalogue = pluggy.PluginManager(hookspecs.PROJECT)
+    catalogue = _PluginManager(hookspecs.PROJECT)
     catalogue.add_hookspecs(hookspecs)
     found = [_import_builtin(module, disabled, timer) for module in builtins]
     loaded = [_load(catalogue, entry) for entry in found]
@@ -200,6 +200,14 @@ def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
     if not callable(found):
         raise PluginError(f"plugin {provided.plugin} cannot be used: {target} is not callable")
     return found
+
+
+class _PluginManager(pluggy.PluginManager):
+    def parse_hookimpl_opts(self, plugin: object, name: str) -> pluggy.HookimplOpts | None:
+        """Skip a module's classes and constants. They cannot be hooks, and pluggy is slow to inspect them."""
+        if isinstance(plugin, ModuleType) and name in vars(plugin) and not inspect.isroutine(vars(plugin)[name]):
+            return None
+        return super().parse_hookimpl_opts(plugin, name)
 
 
 class _LoadedPlugin(Struct):

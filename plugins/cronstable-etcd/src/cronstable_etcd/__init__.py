@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from importlib import resources
+from pathlib import Path
 from typing import cast
 
 from cronstable.api import Capability, ElectionBackend, Json, JsonSchema, Problem, Section, StateStoreBackend, hookimpl
@@ -54,7 +54,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 
 
 def _load_schema(name: str) -> JsonSchema:
-    text = resources.files("cronstable_etcd").joinpath(name).read_text(encoding="utf-8")
+    text = Path(__file__).with_name(name).read_text(encoding="utf-8")
     return cast("JsonSchema", json.loads(text))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from importlib import resources
+from pathlib import Path
 
 from cronstable.api import ConfigFragment, ElectionBackend, StateStoreBackend, hookimpl
 from cronstable_fs.settings import CAPABILITIES, parse
@@ -17,7 +17,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
     yield ElectionBackend(
         name="filesystem",
         factory="cronstable_fs.backend:make",
-        schema=json.loads(resources.files("cronstable_fs").joinpath("schema.json").read_bytes()),
+        schema=json.loads(Path(__file__).with_name("schema.json").read_bytes()),
         capabilities=CAPABILITIES,
         parse=parse,
     )

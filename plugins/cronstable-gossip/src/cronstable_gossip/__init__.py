@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from importlib import resources
+from pathlib import Path
 from typing import cast
 
 from cronstable.api import (
@@ -70,5 +70,5 @@ def cronstable_cli_commands() -> Iterable[CliCommand]:
 
 
 def _load_schemas() -> dict[str, JsonSchema]:
-    text = resources.files("cronstable_gossip").joinpath("schema.json").read_text(encoding="utf-8")
+    text = Path(__file__).with_name("schema.json").read_text(encoding="utf-8")
     return cast("dict[str, JsonSchema]", json.loads(text))

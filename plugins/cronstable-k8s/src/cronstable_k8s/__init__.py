@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from importlib import resources
+from pathlib import Path
 
 from cronstable.api import Capability, ElectionBackend, Json, Problem, Section, hookimpl
 
@@ -17,7 +17,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
     yield ElectionBackend(
         name="kubernetes",
         factory="cronstable_k8s.backend:make",
-        schema=json.loads(resources.files("cronstable_k8s").joinpath("schema.json").read_bytes()),
+        schema=json.loads(Path(__file__).with_name("schema.json").read_bytes()),
         capabilities=CAPABILITIES,
         parse=_parse,
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from importlib import resources
+from pathlib import Path
 
 from cronstable.api import NotifierBackend, Section, hookimpl
 
@@ -12,7 +12,7 @@ from cronstable.api import NotifierBackend, Section, hookimpl
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Register the ``webhook`` reporter."""
-    schema = json.loads(resources.files(__name__).joinpath("schema.json").read_bytes())
+    schema = json.loads(Path(__file__).with_name("schema.json").read_bytes())
     yield NotifierBackend(
         name="webhook", factory="cronstable_notify_webhook.notifier:make", schema=schema, parse=_parse
     )
