@@ -1,4 +1,4 @@
-"""Looks up named time zones and the host's time zone. A configuration in UTC does not import zoneinfo."""
+"""Looks up named time zones and the host's time zone."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import os.path
 from collections.abc import Mapping
 from datetime import UTC, tzinfo
 from typing import Final
+from zoneinfo import ZoneInfo
 
 _LOCALTIME: Final = "/etc/localtime"
 
 
 def find_zone(name: str) -> tzinfo | None:
     """Return the IANA time zone ``name``, or None if it is unknown."""
-    from zoneinfo import ZoneInfo
-
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
@@ -23,8 +22,6 @@ def find_zone(name: str) -> tzinfo | None:
 
 def find_local_zone(environ: Mapping[str, str], localtime: str = _LOCALTIME) -> tzinfo:
     """Return the host's time zone from ``TZ`` or else /etc/localtime. Fall back to UTC."""
-    from zoneinfo import ZoneInfo
-
     name = environ.get("TZ", "").removeprefix(":")
     zone = find_zone(name) if name else None
     if zone is not None:
