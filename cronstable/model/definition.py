@@ -17,8 +17,8 @@ from types import MappingProxyType
 from typing import Final
 
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, RETRY_DEFAULTS, drop_defaults, dump_canonical
-from cronstable.model.job import FailsWhen, Job, JobOptions, Json
-from cronstable.model.redaction import SOURCES, contains_secret, is_secret_path, looks_secret
+from cronstable.model.job import SECRET_SOURCES, FailsWhen, Job, JobOptions, Json
+from cronstable.model.redaction import contains_secret, is_secret_path, looks_secret
 
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(
     {
@@ -163,7 +163,7 @@ def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *,
     """
     in_secret = in_secret or _FREE_TEXT.search(path[-1]) is not None
     if isinstance(value, Mapping):
-        if value and value.keys() <= SOURCES:
+        if value and value.keys() <= SECRET_SOURCES:
             return {k: _mask_leaf((*path, k), v, masked, hide=k == "value") for k, v in value.items()}
         names = [name for key in _NAME_KEYS if isinstance(name := value.get(key), str)]
         in_secret = in_secret or any(map(looks_secret, names))

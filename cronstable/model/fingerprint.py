@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import TypeAlias
 
-from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.redaction import SOURCES
+from cronstable.model.job import SECRET_SOURCES, Job, JobOptions, Json
 
 SCHEME = "v1"
 REDACTED = "<redacted>"
@@ -178,7 +177,7 @@ def drop_defaults(block: Mapping[str, Json], defaults: Mapping[str, Json]) -> di
 def _redact_sources(value: Json) -> Json:
     """Redact literal secrets. The names of the files and variables that hold secrets are kept."""
     if isinstance(value, Mapping):
-        if value and SOURCES.issuperset(value):
+        if value and SECRET_SOURCES.issuperset(value):
             return {key: REDACTED if key == "value" else item for key, item in value.items() if item is not None}
         return {key: _redact_sources(item) for key, item in value.items()}
     if isinstance(value, list):

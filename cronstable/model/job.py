@@ -13,6 +13,9 @@ from cronstable.cron.expression import Schedule
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
 
+SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
+"""The keys of a mapping that configures a secret."""
+
 
 class ClusterPolicy(StrEnum):
     """Selects the nodes that run a job when an election is configured."""

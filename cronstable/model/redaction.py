@@ -7,13 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
-from cronstable.model.job import Json
+from cronstable.model.job import SECRET_SOURCES, Json
 
 MASK: Final = "[redacted]"
 MIN_SECRET_LENGTH: Final = 4
 """The length of the shortest secret that is redacted. Masking shorter ones would only garble the text."""
 
-SOURCES: Final = frozenset({"value", "fromFile", "fromEnvVar"})
 _WORD_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])|[^A-Za-z0-9]+")
 _SECRET_NAME: Final = re.compile(
     # Match anywhere, since many names have no word separators; "curl" is not a URL. Listed in docs/http-api.md.
@@ -82,7 +81,7 @@ def find_secret_sources(value: object) -> Iterator[Mapping[str, Json]]:
     No schema is used, so this also finds the secrets in the section of an uninstalled plugin.
     """
     if isinstance(value, Mapping):
-        if value and value.keys() <= SOURCES:
+        if value and value.keys() <= SECRET_SOURCES:
             yield value
             return
         for child in value.values():

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from cronstable.model.finding import KeyPath, Problem
-from cronstable.model.redaction import contains_secret, is_secret_path
 
 if TYPE_CHECKING:
     from jsonschema.exceptions import ValidationError
@@ -122,6 +121,8 @@ def quote(value: object) -> str:
 
 def _describe_value(error: _Failure) -> str:
     """Return a suffix such as ", not `x`" that shows the invalid value, or "" if the value may be secret."""
+    from cronstable.model.redaction import contains_secret, is_secret_path
+
     if isinstance(error.instance, dict):
         return ", not a mapping"
     if isinstance(error.instance, list):
