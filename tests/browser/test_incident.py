@@ -126,6 +126,20 @@ def test_axe_finds_nothing_serious(troubled, open_page, scheme, width):
     assert list_problems(page, troubled.url, SERIOUS) == {}
 
 
+def check_log_follows_another_node(page, runner, fixed):
+    """The log opens one stream per run, although each run causes several events."""
+    streams = []
+    page.on("request", lambda request: request.url.endswith("/logs") and streams.append(request))
+    row(page, "ledger").locator(".name").click()
+    expect(page.locator(".log-status")).to_contain_text("on node-b: live")
+    runner.request("POST", "jobs/ledger/cancel")
+    expect(page.locator("#drawer .chip")).to_have_text("failed")
+    fixed.unlink()
+    runner.run("ledger")
+    expect(page.locator("#drawer .content").last).to_have_text("ORA-01653")
+    assert len(streams) == 2
+
+
 def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, page_errors, tmp_path):
     page_errors.expected = ("net::ERR_",)
     fixed = tmp_path / "fixed"
@@ -179,6 +193,6 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         expect(row(page, "ledger").locator(".strip")).to_have_attribute("aria-label", re.compile(": 1 .*, 1 failed"))
         expect(row(page, "cut").locator(".o-unknown")).to_have_attribute("title", re.compile(": 1 unknown$"))
         page.close()
-    survivors[0].request("POST", "jobs/ledger/cancel")
+    check_log_follows_another_node(open_page(survivors[1].url), survivors[0], fixed)
     for node in survivors:
         node.stop()

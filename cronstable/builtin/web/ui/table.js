@@ -260,7 +260,7 @@ export class JobsView {
     setChildren(name.children[2], renderTags(job));
     setText(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
     setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
-    schedule.title = job.schedule_findings.map((finding) => finding.message).join("\n");
+    schedule.title = [job.schedule_words, ...job.schedule_findings.map((finding) => finding.message)].join("\n");
     setChildren(recent, renderSparkline(job.history));
     setChildren(actions, this.#renderButtons(job));
   }
