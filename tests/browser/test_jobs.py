@@ -363,7 +363,7 @@ def test_a_week_has_seven_days_also_when_clocks_change(
 
 def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     node = daemons(
-        {"name": "busy", "command": "sleep 1", "monitorResources": {"interval": 0.1}},
+        {"name": "busy", "command": "sleep 300", "monitorResources": {"interval": 0.1}},
         {"name": "other"},
         name="measured",
     )
@@ -373,5 +373,7 @@ def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     page.goto(f"{node.url}#/jobs/job/busy/resources")
     expect(page.locator("#panel")).to_contain_text("No run was measured yet.")
     page.get_by_role("button", name="Run now").click()
+    node.wait_for("jobs/busy/resources", lambda found: any(len(run["series"]) >= 2 for run in found["live"]))
+    node.request("POST", "jobs/busy/cancel")
     expect(page.locator("#panel .curve polyline")).to_have_count(2)
     expect(page.get_by_role("region", name="Measured runs").locator("tbody tr")).to_have_count(1)

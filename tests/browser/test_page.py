@@ -271,6 +271,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
         expect(page_of_first.locator("#zone")).not_to_have_text(page_of_first.locator("#zone").inner_text())
     assert page_of_first.evaluate("window.gone") == 0
     first.start()
+    first.wait_until_ready()
     expect(page_of_first.locator(".banner")).to_have_text([re.compile("^Incomplete view: .*nothing connects")])
     expect(page_of_first.locator("#lead")).to_have_text("second leads")
     expect(page_of_first.locator("#link")).to_have_text("live")
