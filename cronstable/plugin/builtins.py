@@ -13,4 +13,7 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable.builtin.heartbeat",
     "cronstable.builtin.web",
 )
-"""Module names in loading order. A built-in plugin wins any name conflict with a third-party plugin."""
+"""Module names in loading order. A built-in plugin wins a name conflict, except for ``OVERRIDABLE_KEYS``."""
+
+OVERRIDABLE_KEYS = frozenset({"heartbeat", "jobs[].http", "jobs[].alert"})
+"""Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""

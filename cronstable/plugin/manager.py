@@ -10,7 +10,7 @@ import importlib
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib.metadata import distributions
 from types import MappingProxyType, ModuleType
 from typing import Generic, TextIO, TypeVar
@@ -23,7 +23,7 @@ from cronstable import __version__
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
-from cronstable.plugin.builtins import BUILTIN_MODULES
+from cronstable.plugin.builtins import BUILTIN_MODULES, OVERRIDABLE_KEYS
 from cronstable.plugin.descriptors import (
     CliCommand,
     ConfigFragment,
@@ -180,6 +180,7 @@ def load_plugins(
     # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
     third_parties = discover(disabled, timer)
     loaded += [_load(catalogue, entry) for entry in third_parties]
+    _withdraw_overridden(loaded)
     _refuse_duplicates(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
@@ -329,6 +330,24 @@ def _iterate(result: object) -> Iterable[object]:
 def _identify(descriptor: Descriptor) -> tuple[str, str]:
     name = descriptor.id if isinstance(descriptor, ConfigFragment) else descriptor.name
     return next(kind for kind, cls in _YIELDS.values() if isinstance(descriptor, cls)), name
+
+
+def _withdraw_overridden(loaded: list[_LoadedPlugin]) -> None:
+    """Remove each overridable built-in feature whose key or name a third-party plugin provides."""
+    others = [item for entry in loaded if entry.usable and not entry.plugin.builtin for item in entry.descriptors]
+    names = set(map(_identify, others))
+    taken = OVERRIDABLE_KEYS.intersection(path for item in others for path in list_key_paths(item))
+    for entry in filter(lambda entry: entry.plugin.builtin, loaded):
+        kept: list[Descriptor] = []
+        for item in entry.descriptors:
+            keys = OVERRIDABLE_KEYS.intersection(list_key_paths(item))
+            if isinstance(item, ConfigFragment):
+                kept.append(
+                    replace(item, schemas={key: part for key, part in item.schemas.items() if key not in taken})
+                )
+            elif not keys or not (keys & taken or _identify(item) in names):
+                kept.append(item)
+        entry.descriptors = kept
 
 
 def _refuse_duplicates(loaded: list[_LoadedPlugin]) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable import __version__
+from cronstable import __version__, config
 from cronstable.api import PluginError, Problem
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
@@ -45,7 +45,7 @@ HEADER = "from cronstable.api import *\nSCHEMA = {'$id': 'urn:x', 'type': 'objec
 )
 
 
-def backend(name: str, module: str = "acme_redis") -> str:
+def backend(name: str, module: str = "acme_riak") -> str:
     return BACKEND.format(name=name, module=module)
 
 
@@ -66,22 +66,22 @@ def error(plugins: Plugins, name: str) -> str:
 
 
 def test_a_third_party_backend_is_in_the_catalogue_with_its_plugin(install: Install) -> None:
-    install("acme-redis", backend("redis"), version="1.4")
+    install("acme-riak", backend("riak"), version="1.4")
     plugins = load()
-    provided = plugins.election_backends["redis"]
-    assert provided.descriptor.factory == "acme_redis:make"
-    assert str(provided.plugin) == "acme-redis (acme-redis 1.4)"
-    assert health(plugins, "acme-redis") == PluginHealth(
+    provided = plugins.election_backends["riak"]
+    assert provided.descriptor.factory == "acme_riak:make"
+    assert str(provided.plugin) == "acme-riak (acme-riak 1.4)"
+    assert health(plugins, "acme-riak") == PluginHealth(
         plugin=provided.plugin,
         ok=True,
         hooks=("cronstable_election_backends",),
-        provides=("election backend:redis",),
+        provides=("election backend:riak",),
     )
 
 
 def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> None:
-    install("acme-redis", backend("redis", module="acme_never_imported"))
-    assert load().election_backends["redis"].descriptor.factory == "acme_never_imported:make"
+    install("acme-riak", backend("riak", module="acme_never_imported"))
+    assert load().election_backends["riak"].descriptor.factory == "acme_never_imported:make"
 
 
 @pytest.mark.parametrize(
@@ -132,28 +132,28 @@ def test_a_broken_plugin_is_listed_with_the_cause_and_breaks_nothing_else(
     install: Install, code: str, cause: str
 ) -> None:
     install("acme-bad", HEADER + code, name="bad", version="0.9")
-    install("acme-redis", backend("redis"))
+    install("acme-riak", backend("riak"))
     plugins = load()
     assert cause in error(plugins, "bad")
-    assert "redis" in plugins.election_backends
+    assert "riak" in plugins.election_backends
     (warning,) = [line for line in plugins.list_warnings() if "bad" in line]
     assert warning.startswith("plugin bad (acme-bad 0.9) cannot be used: ")
 
 
 def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install: Install, tmp_path: Path) -> None:
-    code = backend("redis") + "\n    @hookimpl\n    def cronstable_check_config(cfg):\n        raise RuntimeError\n"
-    install("acme-redis", code)
+    code = backend("riak") + "\n    @hookimpl\n    def cronstable_check_config(cfg):\n        raise RuntimeError\n"
+    install("acme-riak", code)
     plugins = load()
-    assert "cronstable_check_config" in error(plugins, "acme-redis")
+    assert "cronstable_check_config" in error(plugins, "acme-riak")
     assert not plugins.election_backends
     assert list(plugins.check_config({})) == []
 
 
 def test_a_hook_that_fails_midway_provides_nothing(install: Install) -> None:
-    install("acme-redis", backend("redis") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
+    install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     plugins = load()
-    assert error(plugins, "acme-redis") == "ZeroDivisionError: division by zero"
-    assert health(plugins, "acme-redis").provides == ("election backend:redis",)
+    assert error(plugins, "acme-riak") == "ZeroDivisionError: division by zero"
+    assert health(plugins, "acme-riak").provides == ("election backend:riak",)
     assert not plugins.election_backends
 
 
@@ -181,11 +181,11 @@ def test_a_hook_may_return_a_list_or_nothing(install: Install) -> None:
 
 
 def test_two_entry_points_to_one_module_are_refused_by_name(install: Install) -> None:
-    install("acme-redis", backend("redis"), name="first")
-    install("acme-again", "VALUE = 1", name="second", target="acme_redis")
+    install("acme-riak", backend("riak"), name="first")
+    install("acme-again", "VALUE = 1", name="second", target="acme_riak")
     plugins = load()
     assert health(plugins, "first").ok
-    assert "already loaded as acme-redis:first" in error(plugins, "second")
+    assert "already loaded as acme-riak:first" in error(plugins, "second")
 
 
 @pytest.mark.parametrize("hook", ["cronstable_services(settings)", "cronstable_elections()"], ids=["pluggy", "ours"])
@@ -198,13 +198,13 @@ def test_a_plugin_that_failed_validation_does_not_stay_registered(install: Insta
 
 @pytest.mark.parametrize("between", [(), ("acme-middle",)], ids=["adjacent", "apart"])
 def test_two_third_parties_of_one_backend_are_both_refused(install: Install, between: tuple[str, ...]) -> None:
-    install("acme-a", backend("redis"), version="1.0")
+    install("acme-a", backend("riak"), version="1.0")
     for name in between:
         install(name, backend("other"))
-    install("acme-z", backend("redis"), version="2.0")
+    install("acme-z", backend("riak"), version="2.0")
     plugins = load()
     for name in ("acme-a", "acme-z"):
-        assert "election backend 'redis' is provided by acme-a (acme-a 1.0) and acme-z (acme-z 2.0)" in error(
+        assert "election backend 'riak' is provided by acme-a (acme-a 1.0) and acme-z (acme-z 2.0)" in error(
             plugins, name
         )
     assert list(plugins.election_backends) == ["other" for _ in between]
@@ -212,7 +212,7 @@ def test_two_third_parties_of_one_backend_are_both_refused(install: Install, bet
 
 def test_all_of_three_providers_are_named(install: Install) -> None:
     for name in ("acme-a", "acme-b", "acme-c"):
-        install(name, backend("redis"))
+        install(name, backend("riak"))
     assert "acme-a (acme-a 1.0), acme-b (acme-b 1.0) and acme-c (acme-c 1.0)" in error(load(), "acme-b")
 
 
@@ -232,15 +232,15 @@ def test_two_owners_of_one_key_are_both_refused(install: Install) -> None:
 
 
 def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in_place(install: Install) -> None:
-    own = install("acme-own", backend("redis"), name="unlisted")
-    install("acme-thief", backend("redis"), name="thief")
+    own = install("acme-own", backend("riak"), name="unlisted")
+    install("acme-thief", backend("riak"), name="thief")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
-    assert plugins.election_backends["redis"].plugin == PluginInfo(own, "cronstable", __version__, own, builtin=True)
+    assert plugins.election_backends["riak"].plugin == PluginInfo(own, "cronstable", __version__, own, builtin=True)
     assert f"is provided by {own} (cronstable {__version__}) and thief (acme-thief 1.0)" in error(plugins, "thief")
 
 
 def test_builtins_are_read_before_any_third_party_is_imported(install: Install) -> None:
-    own = install("acme-own", backend("redis"), name="unlisted")
+    own = install("acme-own", backend("riak"), name="unlisted")
     install("acme-late", "import sys\nassert 'acme_own' in sys.modules", name="late")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
     assert error(plugins, "late").startswith("it implements no hook")
@@ -253,15 +253,15 @@ def test_a_builtin_whose_dependency_is_missing_is_reported_like_any_other(instal
 
 
 def test_disabled_plugins_are_listed_and_provide_nothing(install: Install) -> None:
-    install("acme-redis", "raise RuntimeError('imported')")
-    plugins = load({"CRONSTABLE_DISABLED_PLUGINS": " acme-redis , ,ghost"})
-    one = health(plugins, "acme-redis")
+    install("acme-riak", "raise RuntimeError('imported')")
+    plugins = load({"CRONSTABLE_DISABLED_PLUGINS": " acme-riak , ,ghost"})
+    one = health(plugins, "acme-riak")
     assert (one.ok, one.disabled, one.error) == (False, True, None)
     assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which no installed plugin is called" in plugins.list_warnings()
 
 
 def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> None:
-    install("acme-redis", backend("redis"))
+    install("acme-riak", backend("riak"))
     install("acme-bad", "import acme_absent", name="bad")
     install("acme-off", "VALUE = 1", name="off")
     out, readings = io.StringIO(), iter(range(1000))
@@ -271,8 +271,8 @@ def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> 
         trace_to=out,
     )
     lines = out.getvalue().splitlines()
-    assert "cronstable plugins: acme-redis (acme-redis 1.0): imported acme_redis in 1.0 ms" in lines
-    assert "cronstable plugins:   cronstable_election_backends: election backend:redis" in lines
+    assert "cronstable plugins: acme-riak (acme-riak 1.0): imported acme_riak in 1.0 ms" in lines
+    assert "cronstable plugins:   cronstable_election_backends: election backend:riak" in lines
     assert "cronstable plugins: bad (acme-bad 1.0): not imported" in lines
     assert "cronstable plugins:   cannot be used: ModuleNotFoundError: No module named 'acme_absent'" in lines
     assert "cronstable plugins: off (acme-off 1.0): disabled by CRONSTABLE_DISABLED_PLUGINS" in lines
@@ -319,17 +319,17 @@ def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install: Install,
 
 
 def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install: Install) -> None:
-    install("acme-redis", backend("redis") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
-    assert load().explain_missing("election backend", "redis") == (
-        "plugin acme-redis (acme-redis 1.0) provides it but cannot be used: ZeroDivisionError: division by zero"
+    install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
+    assert load().explain_missing("election backend", "riak") == (
+        "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: ZeroDivisionError: division by zero"
     )
 
 
 def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install: Install) -> None:
-    install("acme-redis", "import acme_absent")
-    assert load().explain_missing("election backend", "redis") == (
+    install("acme-riak", "import acme_absent")
+    assert load().explain_missing("election backend", "riak") == (
         "it may come from a plugin that cannot be used: "
-        "acme-redis (acme-redis 1.0): ModuleNotFoundError: No module named 'acme_absent'"
+        "acme-riak (acme-riak 1.0): ModuleNotFoundError: No module named 'acme_absent'"
     )
 
 
@@ -351,7 +351,7 @@ def test_a_known_backend_is_explained_by_its_broken_distribution(install: Instal
 
 @pytest.mark.usefixtures("known_kv")
 def test_a_known_backend_that_is_not_installed_is_explained_by_an_install_line(install: Install) -> None:
-    install("acme-redis", "import acme_absent")
+    install("acme-riak", "import acme_absent")
     assert INSTALL_KV.fullmatch(load().explain_missing("election backend", "kv"))
 
 
@@ -370,42 +370,57 @@ def test_a_known_backend_that_is_disabled_is_explained_by_the_variable(install: 
 
 
 def test_an_unknown_backend_may_come_from_a_disabled_plugin(install: Install) -> None:
-    install("acme-redis", "VALUE = 1")
+    install("acme-riak", "VALUE = 1")
     install("acme-b", "VALUE = 1")
-    assert load({"CRONSTABLE_DISABLED_PLUGINS": "acme-redis,acme-b"}).explain_missing("election backend", "redis") == (
+    assert load({"CRONSTABLE_DISABLED_PLUGINS": "acme-riak,acme-b"}).explain_missing("election backend", "riak") == (
         "it may come from a plugin that CRONSTABLE_DISABLED_PLUGINS disables: "
-        "acme-b (acme-b 1.0) and acme-redis (acme-redis 1.0)"
+        "acme-b (acme-b 1.0) and acme-riak (acme-riak 1.0)"
     )
 
 
 def test_an_unknown_backend_has_no_explanation() -> None:
     nobody = Plugins({}, {}, {}, {}, {}, (), ())
-    assert nobody.explain_missing("election backend", "redis") is None
+    assert nobody.explain_missing("election backend", "riak") is None
 
 
 def provided_by(module: str) -> Provided[str]:
-    return Provided("redis", PluginInfo("redis", "acme-redis", "1.0", module, builtin=False))
+    return Provided("riak", PluginInfo("riak", "acme-riak", "1.0", module, builtin=False))
 
 
 def test_a_factory_is_loaded_by_its_name(install: Install) -> None:
-    module = install("acme-redis", "class A:\n    @staticmethod\n    def make(context, host):\n        return 'made'")
+    module = install("acme-riak", "class A:\n    @staticmethod\n    def make(context, host):\n        return 'made'")
     assert load_factory(f"{module}:A.make", provided_by(module))(None, None) == "made"
 
 
 @pytest.mark.parametrize(
     ("code", "target", "cause"),
     [
-        ("import acme_absent", "acme_redis:make", "acme_redis:make did not load: ModuleNotFoundError"),
-        ("raise SystemExit(1)", "acme_redis:make", "acme_redis:make did not load: SystemExit: 1"),
-        ("VALUE = 1", "acme_redis:make", "acme_redis:make did not load: AttributeError"),
-        ("make = 1", "acme_redis:make", "acme_redis:make is not callable"),
+        ("import acme_absent", "acme_riak:make", "acme_riak:make did not load: ModuleNotFoundError"),
+        ("raise SystemExit(1)", "acme_riak:make", "acme_riak:make did not load: SystemExit: 1"),
+        ("VALUE = 1", "acme_riak:make", "acme_riak:make did not load: AttributeError"),
+        ("make = 1", "acme_riak:make", "acme_riak:make is not callable"),
     ],
 )
 def test_a_factory_that_does_not_load_names_distribution_version_and_cause(
     install: Install, code: str, target: str, cause: str
 ) -> None:
-    module = install("acme-redis", code)
+    module = install("acme-riak", code)
     with pytest.raises(PluginError) as raised:
         load_factory(target, provided_by(module))
-    assert str(raised.value).startswith("plugin redis (acme-redis 1.0) cannot be used: ")
+    assert str(raised.value).startswith("plugin riak (acme-riak 1.0) cannot be used: ")
     assert cause in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [("heartbeat", "heartbeat: mine"), ("jobs[].http", "  http: mine"), ("jobs[].alert", "  alert: mine")],
+)
+def test_a_plugin_keeps_a_key_that_became_built_in(install, tmp_path, key, text):
+    fragment = f"ConfigFragment(id='urn:acme', schemas={{{key!r}: {{'type': 'string', 'examples': ['a']}}}})"
+    source = "from cronstable.api import *\n@hookimpl\ndef cronstable_config_fragments():\n    yield "
+    install("acme-keys", source + fragment)
+    plugins = load_plugins({})
+    assert health(plugins, "acme-keys").error is None
+    path = tmp_path / "jobs.yaml"
+    path.write_text(f"jobs:\n- name: a\n  command: 'true'\n  schedule: '@daily'\n{text}\n")
+    assert list(config.load(str(path), plugins=plugins, environ={}, hostname="h").findings) == []
