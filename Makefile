@@ -11,7 +11,7 @@ SOURCES := $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
-WORKERS ?= 3
+WORKERS ?= 5
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
