@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import http.client
 import json
 import os
@@ -11,6 +12,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -198,7 +200,11 @@ class Fleet:
         """Send a signal to a node's daemon, but not to its jobs."""
         if node.process is None:
             return
-        node.process.send_signal(number)  # does nothing once the process was waited for
+        with ExitStack() as held:
+            # A leader that freezes inside the filesystem lease's mutex blocks the takeover, so avoid that moment.
+            for mutex in self.directory.glob("**/leases/*.lock") if number is signal.SIGSTOP else ():
+                fcntl.flock(held.enter_context(mutex.open()), fcntl.LOCK_EX)
+            node.process.send_signal(number)  # does nothing once the process was waited for
         if number is signal.SIGKILL:
             node.process.wait()
         elif number in (signal.SIGSTOP, signal.SIGCONT):

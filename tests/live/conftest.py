@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import fcntl
 import http.client
 import json
 import os
@@ -15,12 +16,14 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Protocol
 
 import pytest
+import yaml
 
 TTL = 5
 PER_SECOND = "* * * * * * *"
@@ -76,6 +79,15 @@ class Node:
     def send(self, number: int) -> None:
         assert self.process is not None
         os.kill(self.process.pid, number)
+
+    def freeze(self) -> None:
+        """Send SIGSTOP while the daemon is outside the filesystem lease's mutex, which would block any takeover."""
+        path = yaml.safe_load(self.config.read_text())["cluster"].get("filesystem", {}).get("path")
+        with ExitStack() as held:
+            for mutex in Path(path).glob("**/leases/*.lock") if path else ():
+                fcntl.flock(held.enter_context(mutex.open()), fcntl.LOCK_EX)
+            self.send(signal.SIGSTOP)
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def wait(self, timeout: float) -> int:
         assert self.process is not None
@@ -462,6 +474,17 @@ def rounds() -> int:
 
 
 @pytest.fixture(name="find_abandoned")
-def find_abandoned_fixture() -> Callable[[Store], set[str]]:
-    """Provide ``find_abandoned`` to test modules."""
-    return find_abandoned
+def find_abandoned_fixture(waiting):
+    """Provide ``find_abandoned``. Given a fleet, it first waits until the log explains each missing start."""
+
+    def find(store, fleet=None):
+        def is_explained():
+            due, starts = fleet.count_starts()
+            return due - set(starts) <= find_abandoned(store)
+
+        if fleet is not None:
+            # A new leader gives up a claim only after one ttl without a sign of life from its owner.
+            waiting(is_explained, 30, "each missing start to be logged as abandoned")
+        return find_abandoned(store)
+
+    return find

@@ -148,7 +148,7 @@ def test_half_open_connections_do_not_affect_runs_or_existing_clients(
         assert old.getresponse().read() == b'{"status":"ok"}', "on the connection that was there before"
         old.close()
         waiting(is_serving, 40, "a new connection after the request head timeout")
-        assert log.read_text().count("refused a connection, 128 are open") == 1
+        assert log.read_text().count("refused a connection, the limit of 128 is reached") == 1
         seconds = [datetime.fromisoformat(text).timestamp() for text in read_runs()]
         assert seconds == [seconds[0] + n for n in range(len(seconds))], "every second, once"
         daemon.terminate()

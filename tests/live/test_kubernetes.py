@@ -201,7 +201,7 @@ def test_each_occurrence_starts_once_across_failovers_and_an_apiserver_outage(
 
     due, starts = fleet.count_starts()
     assert [at for at, count in starts.items() if count > 1] == []
-    assert due - set(starts) <= find_abandoned(store)
+    assert due - set(starts) <= find_abandoned(store, fleet)
     rows = [
         (int(stamp.split("/")[1]), stamp.split("/")[2]) for stamp, _, at in fleet.occurrences() if at >= fleet.since
     ]

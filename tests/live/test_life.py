@@ -85,7 +85,7 @@ def test_a_frozen_leader_keeps_the_lease_and_a_killed_follower_changes_nothing(
     leader = fleet.wait_for_leader(TAKEOVER_TIMEOUT)
     waiting(expect_run_on(fleet, leader), 30, "an occurrence of the leader")
     before = fetch_fence(leader)
-    leader.send(signal.SIGSTOP)
+    leader.freeze()
     follower, other = (node for node in fleet.nodes if node is not leader)
     count = len(follower.answers)
     waiting(lambda: len(follower.answers) >= count + 100, 60, "a hundred answers of a follower")

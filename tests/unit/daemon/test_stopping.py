@@ -27,6 +27,7 @@ async def test_deferred_ends_are_reported_before_the_shutdown_begins() -> None:
     daemon: Any = SimpleNamespace(
         _log=logging.getLogger("test"),
         _stop=anyio.Event(),
+        _announce=lambda *status: None,
         _clock=SimpleNamespace(now=lambda: SimpleNamespace(boot=7.0)),
         parts=SimpleNamespace(
             launcher=launcher, retries=do_nothing, in_flight=do_nothing, guard=do_nothing, scheduler=do_nothing

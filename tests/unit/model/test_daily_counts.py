@@ -44,7 +44,7 @@ class Model:
 
     def end(self, outcome: Outcome = Outcome.SUCCESS, ago: float = 0.0) -> None:
         current = to_quarter(self.now.wall)
-        self.ends = [(min(at, current), one) for at, one in self.ends]
+        self.ends = [end if end[0] <= current else (current, end[1]) for end in self.ends]
         self.ends.append((min(to_quarter(self.now.wall - ago), current), outcome))
         self.day = self.day.counting(row(self.now.wall - ago, outcome), self.now)
 
