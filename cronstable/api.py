@@ -4,16 +4,12 @@ The names are listed in ``api.pyi`` and versioned by ``API_VERSION``. Each is im
 command loads the hooks of all plugins, and a hook needs only a descriptor or two.
 """
 
-import ast
+import re
 from importlib import import_module
 from pathlib import Path
 
-_MODULE_BY_NAME = {
-    alias.name: statement.module
-    for statement in ast.parse(Path(__file__).with_suffix(".pyi").read_bytes()).body
-    if isinstance(statement, ast.ImportFrom) and statement.module
-    for alias in statement.names
-}
+_STUB = Path(__file__).with_suffix(".pyi").read_text("utf-8")
+_MODULE_BY_NAME = {name: module for module, name in re.findall(r"\nfrom (\S+) import (\w+) as", _STUB)}
 
 __all__ = sorted(_MODULE_BY_NAME)  # noqa: PLE0605  # sorted returns a list
 

@@ -83,7 +83,6 @@ from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger
 from cronstable.model.runs import merge_rows as merge_rows
-from cronstable.plugin.connection import TlsFiles as TlsFiles
 from cronstable.plugin.connection import build_secret_schema as build_secret_schema
 from cronstable.plugin.connection import build_tls_schema as build_tls_schema
 from cronstable.plugin.connection import redact_url as redact_url
@@ -184,4 +183,5 @@ from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.secret import SecretSource as SecretSource
 from cronstable.plugin.text_files import read_text_file as read_text_file
 from cronstable.plugin.tls import TlsLoader as TlsLoader
+from cronstable.plugin.tls_files import TlsFiles as TlsFiles
 from cronstable.plugin.variables import template_variables as template_variables

@@ -42,12 +42,6 @@ _SYSTEM_HINT: Final = (
 _MAX_DELAY: Final = 24 * 60
 
 
-def is_crontab(path: str) -> bool:
-    """Return True if the file's name marks it as a crontab."""
-    name = basename(path)
-    return name == "crontab" or name.endswith((".crontab", ".cron"))
-
-
 def looks_like_crontab(text: str) -> bool:
     """Return True if the first line that is not blank or a comment looks like a crontab line."""
     for line in split_lines(text):

@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.crontab import is_crontab, looks_like_crontab
 from cronstable.config.document import Document, Map, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
@@ -64,7 +63,7 @@ class Reader(Struct):
         except OSError as error:
             self._report_unreadable(path, error)
             return None
-        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(text)):
+        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and _looks_like_crontab(text)):
             self._sources[key] = Source(path, Document(path), text)
             return self._sources[key]
         source = self._sources[key] = Source(path, parse(path, text))
@@ -90,3 +89,15 @@ def list_includes(root: Map) -> Iterator[tuple[int, str]]:
     for i, path in enumerate(listed if isinstance(listed, list) else ()):
         if isinstance(path, str):
             yield i, path
+
+
+def is_crontab(path: str) -> bool:
+    """Return True if the file's name marks it as a crontab."""
+    name = os.path.basename(path)
+    return name == "crontab" or name.endswith((".crontab", ".cron"))
+
+
+def _looks_like_crontab(text: str) -> bool:
+    from cronstable.config.crontab import looks_like_crontab  # YAML files do not need the crontab parser
+
+    return looks_like_crontab(text)

@@ -10,7 +10,7 @@ import importlib
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from importlib.metadata import distributions
 from types import MappingProxyType, ModuleType
 from typing import Generic, TextIO, TypeVar
@@ -65,8 +65,7 @@ KEY = "configuration key"
 """The ``kind`` that identifies a configuration key in messages and lookups."""
 
 
-@dataclass(frozen=True, slots=True)
-class Provided(Generic[T]):
+class Provided(Struct, Generic[T], frozen=True):
     """A descriptor and the plugin that yielded it."""
 
     descriptor: T
@@ -90,8 +89,7 @@ class PluginHealth(Struct, frozen=True):
 _CheckConfig = Callable[..., object]
 
 
-@dataclass(frozen=True, slots=True)
-class Plugins:
+class Plugins(Struct, frozen=True):
     """The features of all usable plugins: built-in plugins first, then third-party plugins by name.
 
     ``unknown_disabled`` lists the names in CRONSTABLE_DISABLED_PLUGINS that match no plugin.
@@ -105,8 +103,8 @@ class Plugins:
     fragments: tuple[Provided[ConfigFragment], ...]
     health: tuple[PluginHealth, ...]
     unknown_disabled: tuple[str, ...] = ()
-    _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = field(default=(), repr=False)
-    runners: Mapping[str, Provided[RunnerBackend]] = field(default_factory=dict)
+    _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = ()
+    runners: Mapping[str, Provided[RunnerBackend]] = msgspec.field(default_factory=dict)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
         """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.

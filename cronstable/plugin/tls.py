@@ -7,9 +7,9 @@ import ssl
 from typing import Final, TypeAlias
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.connection import TlsFiles
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import PluginError
+from cronstable.plugin.tls_files import TlsFiles
 
 LANE: Final = "tls"
 FILE_POLL_INTERVAL: Seconds = 30.0

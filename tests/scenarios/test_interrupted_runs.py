@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import anyio
 import pytest
+from msgspec import structs
 
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.config import load
@@ -345,8 +346,11 @@ def test_a_dead_follower_is_reported_with_redacted_output_and_polling_ends(fleet
 
 def add_engine(fleet, **declared):
     engine = MemoryEngine()
-    provided = replace(PLUGINS.runners["http"], descriptor=replace(engine.backend, **declared))
-    fleet.plugins, fleet.work = replace(PLUGINS, runners={"memory": provided}), {"memory": {}, "captureStdout": True}
+    provided = structs.replace(PLUGINS.runners["http"], descriptor=replace(engine.backend, **declared))
+    fleet.plugins, fleet.work = (
+        structs.replace(PLUGINS, runners={"memory": provided}),
+        {"memory": {}, "captureStdout": True},
+    )
     return engine
 
 

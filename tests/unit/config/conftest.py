@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 
 import pytest
+from msgspec import structs
 
 from cronstable.config import LoadResult, load
 from cronstable.model.finding import Finding, Problem, Severity, format_key_path
@@ -77,7 +78,7 @@ def builtins() -> Plugins:
     found = load_plugins({})
     others = {health.plugin.name for health in found.health if not health.plugin.builtin}
     alone = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(sorted(others))})
-    return replace(alone, health=tuple(health for health in alone.health if health.plugin.builtin))
+    return structs.replace(alone, health=tuple(health for health in alone.health if health.plugin.builtin))
 
 
 @pytest.fixture(scope="session")
@@ -86,7 +87,7 @@ def plugins(builtins: Plugins) -> Plugins:
     shelf = Provided(LEASE, PluginInfo("shelf", "acme-shelf", "1.0", "acme_shelf", builtin=False))
     disk = PluginInfo("disk", "acme-disk", "1.0", "acme_disk", builtin=False)
     vault = Provided(VAULT, PluginInfo("vault", "acme-vault", "1.0", "acme_vault", builtin=False))
-    return replace(
+    return structs.replace(
         builtins,
         election_backends=MappingProxyType({**builtins.election_backends, "shelf": shelf}),
         state_stores=MappingProxyType({**builtins.state_stores, "filesystem": Provided(DISK, disk), "vault": vault}),

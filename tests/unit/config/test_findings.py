@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -191,7 +190,7 @@ def test_a_missing_file_is_a_finding(load_files: Any) -> None:
 
 def test_a_key_of_a_plugin_is_reported_under_its_name(tmp_path: Path, builtins: Plugins) -> None:
     team = _fragment("acme-team", {"jobs[].team": {"type": "string", "pattern": "^[a-z]+$", "examples": ["x"]}})
-    plugins = replace(builtins, fragments=(*builtins.fragments, team))
+    plugins = structs.replace(builtins, fragments=(*builtins.fragments, team))
     (tmp_path / "c.yaml").write_text("jobs:\n" + JOB.format("a") + "    team: Blue\n")
     result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h")
     assert [(f.line, f.owner) for f in result.findings] == [(5, "acme-team")]
@@ -199,7 +198,7 @@ def test_a_key_of_a_plugin_is_reported_under_its_name(tmp_path: Path, builtins: 
 
 def test_an_unknown_key_may_come_from_a_plugin_that_is_broken(tmp_path: Path, builtins: Plugins) -> None:
     broken = PluginHealth(PluginInfo("team", "acme-team", "1.0", "acme_team", builtin=False), ok=False, error="it fell")
-    plugins = replace(builtins, health=(broken,))
+    plugins = structs.replace(builtins, health=(broken,))
     (tmp_path / "c.yaml").write_text("jobs:\n" + JOB.format("a") + "    teamwork: Blue\n")
     result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h")
     text = format_findings(result.findings)
@@ -217,7 +216,7 @@ def test_two_owners_of_a_key_are_both_named(builtins: Plugins) -> None:
     one = _fragment("acme-one", {"jobs[].team": {"type": "string"}})
     two = _fragment("acme-two", {"jobs[].team": {"type": "integer"}})
     inside = _fragment("acme-in", {"cluster.catchUp.mode": {"type": "string"}})
-    plugins = replace(builtins, fragments=(*builtins.fragments, one, two, inside))
+    plugins = structs.replace(builtins, fragments=(*builtins.fragments, one, two, inside))
     conflicts = " ".join(compose(plugins).conflicts)
     assert "`jobs[].team` is owned by acme-one and by acme-two" in conflicts
     assert "`cluster.catchUp.mode` is owned by cronstable and by acme-in" in conflicts

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
 
 import pytest
+from msgspec import structs
 
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.model.finding import Finding, Problem, Severity, format_key_path
@@ -44,7 +44,7 @@ PAGER = NotifierBackend(
 @pytest.fixture
 def with_pager(builtins: Plugins) -> Plugins:
     pager = Provided(PAGER, PluginInfo("pager", "acme-pager", "1.0", "acme_pager", builtin=False))
-    return replace(builtins, notifiers=MappingProxyType({**builtins.notifiers, "pager": pager}))
+    return structs.replace(builtins, notifiers=MappingProxyType({**builtins.notifiers, "pager": pager}))
 
 
 @pytest.fixture
@@ -136,7 +136,7 @@ def test_valid_reports_give_no_findings(read: Load) -> None:
 
 @pytest.mark.parametrize("place", ["    onFailure:\n      report:\n", "notify:\n  report:\n"])
 def test_a_webhook_without_its_plugin_explains_what_to_install(builtins: Plugins, tmp_path: Path, place: str) -> None:
-    without = replace(builtins, health=tuple(h for h in builtins.health if h.plugin.builtin))
+    without = structs.replace(builtins, health=tuple(h for h in builtins.health if h.plugin.builtin))
     path = tmp_path / "cronstable.yaml"
     path.write_text(f"{JOB}{place}        webhook:\n          url: {{value: https://sesame}}\n")
     findings: tuple[Finding, ...] = load(str(path), plugins=without, environ={}, hostname="h").findings

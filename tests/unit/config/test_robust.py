@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +11,7 @@ import pytest
 import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import structs
 
 from cronstable.config import format_findings, load
 from cronstable.model.finding import Problem, Severity, format_key_path
@@ -83,7 +83,7 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
         "  - {name: a, command: echo, schedule: '@daily'}\n"
         "  - {name: b, command: echo, schedule: '@daily', killTimeout: 6}\n"
     )
-    checked = replace(plugins, _checks=((info, every_job_has_a_limit),))
+    checked = structs.replace(plugins, _checks=((info, every_job_has_a_limit),))
     result = load(str(path), plugins=checked, environ={}, hostname="h")
     assert [(f.line, format_key_path(f.path), f.owner) for f in result.findings] == [(4, "jobs[1].name", "acme-rules")]
     assert [(job["name"], job["killTimeout"]) for job in seen] == [("a", 5), ("b", 6)]
@@ -96,7 +96,7 @@ def test_a_crashing_plugin_check_is_a_finding(tmp_path: Path, plugins: Plugins) 
     path = tmp_path / "c.yaml"
     path.write_text("jobs: []\n")
     info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
-    result = load(str(path), plugins=replace(plugins, _checks=((info, falls),)), environ={}, hostname="h")
+    result = load(str(path), plugins=structs.replace(plugins, _checks=((info, falls),)), environ={}, hostname="h")
     assert result.config is None
     assert "acme" in format_findings(result.findings)
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 from jsonschema import Draft202012Validator
+from msgspec import structs
 
 from cronstable.config import compose_schema
 
@@ -45,9 +46,9 @@ def test_process_settings_in_defaults_are_accepted(load_files):
 
 def test_a_runner_that_cannot_cancel_refuses_settings_that_end_runs(load_files, plugins):
     http = plugins.runners["http"]
-    runners = {"http": replace(http, descriptor=replace(http.descriptor, cancellable=False))}
+    runners = {"http": structs.replace(http, descriptor=replace(http.descriptor, cancellable=False))}
     keys = {"executionTimeout": 5, "concurrencyPolicy": "Replace", "onLeaseLost": "kill"}
-    result = replace(load_files, plugins=replace(plugins, runners=runners))(write(keys, http=HTTP))
+    result = replace(load_files, plugins=structs.replace(plugins, runners=runners))(write(keys, http=HTTP))
     assert {f.path[-1] for f in result.findings if "cannot end a run" in f.message} == set(keys)
 
 
