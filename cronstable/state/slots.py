@@ -111,6 +111,8 @@ class Slots:
 
     def view(self) -> Mapping[str, SlotView]:
         """Return the known slots by job. Another node's slot is shown for one ttl after it was seen."""
+        if not self._seen and not self._slots:
+            return {}
         since = self._clock.now().boot - self._ttl
         seen = {name: SlotView(False, holder, 0) for name, (holder, at) in self._seen.items() if at > since}
         return MappingProxyType(seen | {name: self._view(slot) for name, slot in self._slots.items()})

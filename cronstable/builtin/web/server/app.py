@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
 from typing import Final, cast
 
@@ -115,21 +114,22 @@ class Api:
         except Exception as error:  # noqa: BLE001 - every exception becomes an error response
             response = self._respond_to_error(request, error)
         if not response.prepared:
+            connection.begin_response(WRITE_TIMEOUT, lambda: self._drop_slow_reader(request))
             await self._send(request, response)
         connection.end_request()
         return response
 
     async def _send(self, request: web.Request, response: web.StreamResponse) -> None:
         try:
-            async with asyncio.timeout(WRITE_TIMEOUT):
-                await response.prepare(request)
-                await response.write_eof()
-        except TimeoutError:
-            self._host.log.warning("web: %s does not read its response and is dropped", request.remote or "a client")
-            if request.transport is not None:
-                request.transport.abort()
+            await response.prepare(request)
+            await response.write_eof()
         except ConnectionError:
             self._host.log.debug("web: %s disconnected before its response", request.remote or "a client")
+
+    def _drop_slow_reader(self, request: web.Request) -> None:
+        if request.transport is not None:
+            self._host.log.warning("web: %s does not read its response and is dropped", request.remote or "a client")
+            request.transport.abort()
 
     def _respond_to_error(self, request: web.Request, error: Exception) -> web.Response:
         """Return the response for an exception. Unexpected exceptions are logged and hidden from the client."""

@@ -1,4 +1,4 @@
-"""Adds a deadline for request heads to aiohttp's connection handler, which has none."""
+"""Adds deadlines for request heads and responses to aiohttp's connection handler, which has none."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ class Connection(web.RequestHandler):
         self._service_log = log
         self._is_stopped = is_stopped
         self._between_requests = False
-        self._head_timer: asyncio.TimerHandle | None = None
+        self._deadline = _Deadline()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the deadline for the first request, or close the connection if the service has stopped."""
         super().connection_made(transport)
-        self._start_head_timer()
+        self._await_head()
         if self._is_stopped():
             # aiohttp's shutdown misses connections in a TLS handshake. They would keep accepting the old tokens.
             self.force_close()
@@ -49,23 +49,28 @@ class Connection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Cancel the deadline when the connection closes."""
-        self._cancel_head_timer()
+        self._deadline.close()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         """Pass ``data`` to aiohttp, and start the deadline if it begins a new request."""
         if data and self._between_requests:
-            self._start_head_timer()
+            self._await_head()
         super().data_received(data)
 
     def begin_request(self) -> None:
         """Cancel the deadline, because a complete request head has arrived."""
         self._between_requests = False
-        self._cancel_head_timer()
+        self._deadline.clear()
+
+    def begin_response(self, timeout: float, on_timeout: Callable[[], None]) -> None:
+        """Call ``on_timeout`` unless the request ends within ``timeout`` seconds."""
+        self._deadline.start(timeout, on_timeout)
 
     def end_request(self) -> None:
         """Record that the response was sent, so that the next byte starts a new deadline."""
         self._between_requests = True
+        self._deadline.clear()
 
     def log_exception(self, *args: Any, **options: Any) -> None:
         """Log malformed requests at DEBUG and without a traceback, so that a port scanner cannot fill the disk."""
@@ -75,15 +80,45 @@ class Connection(web.RequestHandler):
         else:
             super().log_exception(*args, **options)
 
-    def _start_head_timer(self) -> None:
+    def _await_head(self) -> None:
         self._between_requests = False
-        self._head_timer = asyncio.get_running_loop().call_later(HEAD_TIMEOUT, self._abort_for_late_head)
-
-    def _cancel_head_timer(self) -> None:
-        if self._head_timer is not None:
-            self._head_timer.cancel()
+        self._deadline.start(HEAD_TIMEOUT, self._abort_for_late_head)
 
     def _abort_for_late_head(self) -> None:
         if self.transport is not None:
             self._service_log.debug("web: closing a connection that sent no request within %g s", HEAD_TIMEOUT)
             self.transport.abort()
+
+
+class _Deadline:
+    """A deadline that reuses its timer, because two new timers per request slow down cached responses."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._at = 0.0
+        self._on_expiry: Callable[[], None] | None = None
+
+    def start(self, seconds: float, on_expiry: Callable[[], None]) -> None:
+        at = self._loop.time() + seconds
+        if self._timer is None or at < self._timer.when():
+            self.close()
+            self._timer = self._loop.call_at(at, self._check, at)
+        self._at, self._on_expiry = at, on_expiry
+
+    def clear(self) -> None:
+        self._on_expiry = None
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._on_expiry = None
+
+    def _check(self, now: float) -> None:
+        self._timer = None
+        if self._on_expiry is None:
+            return
+        if now < self._at:
+            self._timer = self._loop.call_at(self._at, self._check, self._at)
+        else:
+            self._on_expiry()
