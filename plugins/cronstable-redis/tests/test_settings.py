@@ -56,4 +56,4 @@ def test_credentials_come_from_the_url_unless_keys_override_them():
 
 def test_parsing_does_not_import_the_driver():
     code = "import sys, cronstable_redis.settings; sys.exit('redis' in sys.modules)"
-    subprocess.run([sys.executable, "-c", code], check=True)
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
