@@ -205,6 +205,20 @@ def test_concurrent_directory_creation_succeeds(bench: Bench, number: int) -> No
     assert bench.read() == ["1"]
 
 
+def test_a_stream_is_created_again_after_a_mkdir_that_failed_with_eexist(bench: Bench) -> None:
+    bench.open()
+    real, errors = bench.node.disk.real.makedirs, [FileExistsError(errno.EEXIST, "File exists")]
+
+    def fail_once(path: str, mode: int = 0o700) -> None:
+        if errors:
+            raise errors.pop()
+        real(path, mode)
+
+    bench.node.disk.real.makedirs = fail_once
+    bench.append("1")
+    assert (errors, bench.read()) == ([], ["1"])
+
+
 def test_a_file_that_another_host_made_at_the_same_moment_is_opened(bench: Bench) -> None:
     bench.open()
     real: Callable[[str, int, int], int] = bench.node.disk.real.open

@@ -262,7 +262,10 @@ class FilesystemStateStore:
             return self._host.fs.mtime(scratch)
 
     async def _run_with_recovery(self, operation: str, call: Callable[[Attempt], R]) -> R:
-        """Run ``call`` in a thread, recreating missing directories and retrying stale file handles."""
+        """Run ``call`` in a thread, recreating missing directories and retrying stale file handles.
+
+        EEXIST is retried too. GlusterFS reports it, and undoes the mkdir, if another host looks up a new directory.
+        """
 
         def retry(attempt: Attempt) -> R:
             for _ in range(disk.STALE_RETRIES):
@@ -270,7 +273,7 @@ class FilesystemStateStore:
                     return call(attempt)
                 except OSError as error:
                     # Never repeat a write that may have succeeded.
-                    if attempt.written or error.errno not in (errno.ENOENT, errno.ESTALE):
+                    if attempt.written or error.errno not in (errno.ENOENT, errno.ESTALE, errno.EEXIST):
                         raise
                     if error.errno == errno.ENOENT:
                         self._access.restore_directories()
