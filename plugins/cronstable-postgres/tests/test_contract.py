@@ -60,7 +60,7 @@ def make_store(host, port, namespace):
 
 
 @pytest.fixture
-def door(server, namespace):
+def harness(server, namespace):
     class Harness(CasServerHarness):
         def step_clock(self, seconds):
             step_server_clock(server, seconds)
@@ -128,7 +128,7 @@ class TestState(StateStoreContract):
         return server.port if request.param == "direct" else request.getfixturevalue("pgbouncer")
 
     @pytest.fixture
-    async def door(self, server, port, namespace):
+    async def harness(self, server, port, namespace):
         with TcpProxy(port) as proxy:
             harness = StateHarness(server, proxy, namespace)
             yield harness

@@ -100,6 +100,33 @@ async def test_tls_verifies_both_sides(make, server, tmp_path):
             await make(**keys).check()
 
 
+@pytest.mark.parametrize(
+    ("query", "environ", "warnings"),
+    [
+        ("host=db.example", {}, 1),
+        ("host=192.0.2.1", {}, 1),
+        ("", {"PGHOST": "db.example"}, 1),
+        ("service=plain", {}, 1),
+        ("service=chosen", {}, 0),
+        ("host=db.example&sslmode=prefer", {}, 0),
+        ("host=db.example", {"PGSSLMODE": "prefer"}, 0),
+        ("host=localhost", {}, 0),
+        ("host=::1", {}, 0),
+    ],
+)
+async def test_unverified_default_is_reported_once(make, server, tmp_path, monkeypatch, query, environ, warnings):
+    (tmp_path / "services").write_text("[plain]\nhost=db.example\n[chosen]\nhost=db.example\nsslmode=require\n")
+    monkeypatch.delenv("PGSSLMODE", raising=False)
+    for name, value in {**environ, "PGSERVICEFILE": str(tmp_path / "services")}.items():
+        monkeypatch.setenv(name, value)
+    # With hostaddr, the host is only a name. It is neither resolved nor contacted.
+    store = make(url=f"postgresql://postgres@/postgres?hostaddr=127.0.0.1&port={server.port}&{query}")
+    for _ in range(2):
+        await store.check()
+        await store.aclose()
+    assert sum("is not verified" in text for _, text in store.host.log_lines) == warnings
+
+
 async def test_rejected_url_is_not_quoted(make, server):
     with pytest.raises(StoreUnavailable, match="rejects the url") as caught:
         await make(url=f"{server.url}?password=a&s3cret").check()

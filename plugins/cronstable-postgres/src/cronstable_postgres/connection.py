@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import select
 import ssl
 from collections.abc import Mapping
+from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
 import psycopg
@@ -82,6 +84,18 @@ def describe_error(error: Exception) -> str:
     text = " ".join((primary or str(error)).split())
     needs_setup = isinstance(error, psycopg.errors.InsufficientPrivilege | psycopg.errors.UndefinedTable)
     return f"{text}; {_SETUP_HINT}" if needs_setup else text
+
+
+def is_unverified_by_default(connection: Connection, settings: Settings) -> bool:
+    """Return True if a connection to another machine uses libpq's default ``sslmode``, which verifies nothing."""
+    info = connection.driver.info
+    mode = next(option.val for option in connection.driver.pgconn.info if option.keyword == b"sslmode")
+    if mode != b"prefer" or "sslmode" in conninfo_to_dict(settings.url) or "PGSSLMODE" in os.environ:
+        return False
+    try:
+        return not ip_address(info.host).is_loopback
+    except ValueError:
+        return info.host != "localhost" and not info.host.startswith(("/", "@"))
 
 
 async def _build_conninfo(settings: Settings, host: Host) -> str:

@@ -12,7 +12,7 @@ import psycopg
 from psycopg.rows import TupleRow
 
 from cronstable.api import Host, StoreUnavailable
-from cronstable_postgres.connection import Connection, connect, describe_error
+from cronstable_postgres.connection import Connection, connect, describe_error, is_unverified_by_default
 from cronstable_postgres.layout import qualify_names
 from cronstable_postgres.settings import Settings
 
@@ -32,6 +32,7 @@ class Database:
         self._slots = anyio.Semaphore(MAX_CONNECTIONS)
         self._idle: list[Connection] = []
         self._generation = 0
+        self._warned = False
 
     async def read(self, statement: str, **values: object) -> list[TupleRow]:
         """Run a query and return its rows."""
@@ -73,4 +74,12 @@ class Database:
             if not connection.is_stale():
                 return connection
             await connection.driver.close()
-        return await connect(self.settings, self._host)
+        connection = await connect(self.settings, self._host)
+        if not self._warned and is_unverified_by_default(connection, self.settings):
+            self._warned = True
+            self._host.log.warning(
+                "postgres: the server %s is not verified, so the password and data can be intercepted: "
+                "add `tls: {ca: FILE}`, or accept this with sslmode=prefer in url or PGSSLMODE=prefer",
+                connection.driver.info.host,
+            )
+        return connection

@@ -58,7 +58,7 @@ CLUSTER_SCHEMA: Final = _build_section(
         "type": "number",
         "minimum": 3,
         "default": DEFAULT_TTL,
-        "description": "Seconds that a lease lives without being renewed, at least 3; renewed every ttl / 3.",
+        "description": "Seconds until a lease expires unless it is renewed, at least 3; renewed every ttl / 3.",
     },
 )
 STATE_SCHEMA: Final = _build_section(
