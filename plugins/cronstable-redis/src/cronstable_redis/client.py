@@ -10,7 +10,7 @@ import anyio
 from redis.asyncio import Connection, ConnectionPool, Redis
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
-from redis.exceptions import MovedError
+from redis.exceptions import MovedError, ResponseError
 
 from cronstable.api import Host, Seconds, TlsFiles, TlsLoader
 from cronstable_redis.settings import Settings
@@ -40,7 +40,13 @@ class Client:
             with anyio.fail_after(timeout):
                 try:
                     return await self._redis.execute_command(*command)
-                except MovedError as moved:  # The server has not run the command.
+                except ResponseError as error:
+                    # Older versions of redis-py raise MovedError only in their cluster client.
+                    code, _, target = str(error).partition(" ")
+                    moved = MovedError(target) if code == "MOVED" else error
+                    if not isinstance(moved, MovedError):
+                        raise
+                    # The server has not run the command.
                     await self._switch_to((moved.host or self._home[0], moved.port))
                     return await self._redis.execute_command(*command)
         except BaseException:
@@ -79,7 +85,11 @@ class _Endpoint:
 
 
 class _Connection(Connection):
-    """A connection that asks its endpoint whenever it connects. redis-py has no option for a ready TLS context."""
+    """A connection that asks its endpoint whenever it connects.
+
+    It needs three private members. redis-py has no public way to change the address at every connect (``_connect``),
+    to pass a ready TLS context (``_connection_arguments``) or to abort a socket (``_writer``).
+    """
 
     def __init__(self, *, endpoint: _Endpoint, **options: Any) -> None:
         super().__init__(**options)
