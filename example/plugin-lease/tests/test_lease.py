@@ -22,7 +22,7 @@ def make_store(tmp_path):
 
 
 @pytest.fixture
-def door(make_store, tmp_path):
+def harness(make_store, tmp_path):
     class Harness(CasHarness):
         @asynccontextmanager
         async def outage(self):

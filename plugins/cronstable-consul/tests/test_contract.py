@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def door(server, make_store):
+def harness(server, make_store):
     with TcpProxy(server.port) as proxy:
         yield CasServerHarness(lambda host: make_store(host, url=f"http://127.0.0.1:{proxy.port}"), proxy)
 

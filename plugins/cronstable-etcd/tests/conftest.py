@@ -85,12 +85,14 @@ class Model:
         self.full = False
         self.guards_leases = False
         self.version = "3.5"
+        self.skipped = 0.0
+        self.wall_step = 0.0  # moves only the Date header, because leases expire by a monotonic clock
         self._changed = asyncio.Event()
         self._issued = 7_587_000_000_000_000_000
 
     @property
     def now(self) -> float:
-        return asyncio.get_running_loop().time()
+        return asyncio.get_running_loop().time() + self.skipped
 
     def next_end(self) -> float:
         return min((end for _, end in self.leases.values()), default=self.now + 3600)
@@ -246,11 +248,11 @@ class Model:
         yield json.dumps({"result": {"header": {"revision": str(self.revision)}, "created": True}}).encode()
         while True:
             self.expire()
-            news = [revision for revision, gone in self.deleted if gone == key and revision > seen]
-            if news:
-                event = {"type": "DELETE", "kv": {"key": b64(key), "mod_revision": str(news[-1])}}
+            deletions = [revision for revision, gone in self.deleted if gone == key and revision > seen]
+            if deletions:
+                event = {"type": "DELETE", "kv": {"key": b64(key), "mod_revision": str(deletions[-1])}}
                 yield json.dumps({"result": {"header": {}, "events": [event]}}).encode()
-                seen = news[-1]
+                seen = deletions[-1]
             await self.changed()
 
 
@@ -312,7 +314,7 @@ class Connection:
             return HttpResponse(error.status, {}, json.dumps(document).encode())
         if path == "/v3/lease/keepalive":
             result = {"result": result}
-        date = formatdate(EPOCH + self.model.now, usegmt=True)
+        date = formatdate(EPOCH + self.model.now + self.model.wall_step, usegmt=True)
         return HttpResponse(200, {"date": date}, json.dumps(result).encode() + b"\n")
 
     @asynccontextmanager

@@ -136,8 +136,8 @@ def test_stop_takes_at_most_five_seconds_while_etcd_is_down(model: Any, election
     async def scenario() -> None:
         async with elections(model(), "a", ttl=ttl) as (a,):
             a.line.cut = cut
-            begun = a.clock.now().boot
-        assert a.clock.now().boot - begun <= 5
+            started_at = a.clock.now().boot
+        assert a.clock.now().boot - started_at <= 5
         assert a.host.logged("was not released and runs out by itself")
 
     run_in_virtual_time(scenario)
@@ -148,9 +148,9 @@ def test_fast_stop_does_not_wait_for_etcd(model: Any, elections: Any, cut: str) 
     async def scenario() -> None:
         async with elections(model(), "a", ttl=60) as (a,):
             a.line.cut = cut
-            begun = a.clock.now().boot
+            started_at = a.clock.now().boot
             a.election.hurry()
-        assert a.clock.now().boot - begun <= 1
+        assert a.clock.now().boot - started_at <= 1
         assert a.host.logged("was not released and runs out by itself")
 
     run_in_virtual_time(scenario)

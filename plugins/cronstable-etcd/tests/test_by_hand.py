@@ -15,7 +15,7 @@ LEADER = b"cronstable/leader"
 TTL = 15.0
 
 Answering = Callable[..., HttpResponse]
-Story = Callable[[], Awaitable[None]]
+Scenario = Callable[[], Awaitable[None]]
 
 
 def test_renewal_fails_after_another_node_won_the_vanished_key(model: Any, node: Any) -> None:
@@ -117,7 +117,7 @@ def test_a_value_put_by_hand_ends_the_term_and_is_removed_after_one_ttl(model: A
             assert isinstance(await b.store.observe(), Seen)
             assert isinstance(await b.store.acquire(b.me, TTL, nonce="n"), Seen)
             await b.host.clock.sleep(1)
-        assert b.host.logged("written without a lease, by hand? It is removed in 15 s")
+        assert b.host.logged("written without a lease (by hand?); removing it in 15 s")
         await b.host.clock.sleep(2)
         assert isinstance(await b.store.observe(), Vacant)
         assert (await b.win()).fence > grant.fence

@@ -18,21 +18,21 @@ RECORD = b'{"n":"mine"}'
 OTHER = b'{"n":"theirs"}'
 
 Answering = Callable[..., HttpResponse]
-Story = Callable[[Any, Any], Awaitable[None]]
+Scenario = Callable[[Any, Any], Awaitable[None]]
 
 
 @pytest.fixture
-def run_scenario(model: Any, node: Any) -> Callable[[Story], None]:
+def run_scenario(model: Any, node: Any) -> Callable[[Scenario], None]:
     """Run a scenario with a model and one node ``a``, in virtual time."""
 
-    def tell(scenario: Story) -> None:
+    def play(scenario: Scenario) -> None:
         async def run() -> None:
             etcd = model()
             await scenario(etcd, node(etcd, "a"))
 
         run_virtual(run)
 
-    return tell
+    return play
 
 
 def numbers(etcd: Any) -> list[bytes]:

@@ -98,10 +98,10 @@ def test_faulted_call_never_reports_a_false_result(
                 assert isinstance(answer, StoreUnavailable)
                 assert answer.ambiguous
         elif call is mark:
-            stands_there = "job" in await other.reboot_marks("set")
+            is_marked = "job" in await other.reboot_marks("set")
             assert answer is not False
-            assert stands_there or answer is not True
-            if stands_there and answer is not True:
+            assert is_marked or answer is not True
+            if is_marked and answer is not True:
                 assert isinstance(answer, StoreUnavailable)
                 assert answer.ambiguous
         elif isinstance(found, Vacant):

@@ -291,7 +291,7 @@ def test_token_refresh_is_not_retried_forever(model: Any, node: Any, answering: 
         a = node(secured(model), "a", password="secret")
         refusal = {"error": "etcdserver: invalid auth token", "code": 16}
         a.line.before = lambda url, path, body: answering(refusal, 401) if path.endswith("txn") else None
-        with pytest.raises(StoreUnavailable, match="a token that it has just given"):
+        with pytest.raises(StoreUnavailable, match="a token that it has just issued"):
             await read(a)
         assert paths(a) == ["authenticate", "txn", "authenticate", "txn"]
 

@@ -17,7 +17,7 @@ LEADER = b"cronstable/leader"
 TTL = 15.0
 
 Answering = Callable[..., HttpResponse]
-Story = Callable[[], Awaitable[None]]
+Scenario = Callable[[], Awaitable[None]]
 
 
 # -- stored keys
@@ -231,7 +231,7 @@ def test_a_renewal_that_is_sent_twice_counts_once(model: Any, node: Any) -> None
         a.line.after = lose
         again = await a.store.renew(grant, nonce="n2")
         assert isinstance(again, Held)
-        assert (again.grant.nonce, etcd.keys[LEADER].mod) == ("n2", again.grant.data.mod)  # type: ignore[attr-defined]
+        assert (again.grant.nonce, etcd.keys[LEADER].mod) == ("n2", again.grant.data.mod)
         await a.renewed(again.grant)
 
     run_virtual(scenario)
@@ -273,9 +273,9 @@ def test_full_etcd_has_no_leader_but_allows_a_release(model: Any, node: Any) -> 
         etcd.full = True
         with pytest.raises(StoreUnavailable, match="database space exceeded"):
             await a.store.renew(grant, nonce="n")
-        begun = etcd.now
+        started_at = etcd.now
         await a.store.release(grant, ())
-        assert etcd.now == begun
+        assert etcd.now == started_at
         assert isinstance(await a.store.observe(), Vacant)
         with pytest.raises(StoreUnavailable):
             await a.store.acquire(a.me, TTL, nonce="n")

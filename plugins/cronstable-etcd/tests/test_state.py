@@ -14,21 +14,21 @@ from cronstable.testing.clock import run_virtual
 
 BELOW = b"cronstable/state/"
 
-Story = Callable[[Any, Any], Awaitable[None]]
+Scenario = Callable[[Any, Any], Awaitable[None]]
 
 
 @pytest.fixture
 def run_scenario(model: Any, node: Any) -> Callable[..., None]:
     """Run a scenario with a model and a node ``a`` whose ``state`` store is open, in virtual time."""
 
-    def tell(scenario: Story, **kw: Any) -> None:
+    def play(scenario: Scenario, **kw: Any) -> None:
         async def run() -> None:
             etcd = model()
             await scenario(etcd, await with_state(node(etcd, "a", **kw)))
 
         run_virtual(run)
 
-    return tell
+    return play
 
 
 async def with_state(node: Any) -> Any:
@@ -381,7 +381,7 @@ def test_lowered_counter_does_not_overwrite_records(run_scenario: Any) -> None:
         for number in range(3):
             await a.state.append("s", b"%d" % number)
         etcd.put_by_hand(BELOW + b"streams/s", b"1")
-        with pytest.raises(StoreUnavailable, match="streams/s is damaged: the stream has records behind 1"):
+        with pytest.raises(StoreUnavailable, match="streams/s is damaged: the stream has records after 1"):
             await a.state.append("s", b"over")
         assert [record.data for record in await a.state.read("s")] == [b"0", b"1", b"2"]
 

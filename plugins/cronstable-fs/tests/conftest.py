@@ -265,7 +265,7 @@ class Share:
     def lease(self) -> Path:
         return self.root / "default" / "leases" / "cluster%2Fleader.lease"
 
-    def litter(self) -> list[str]:
+    def list_temporary_files(self) -> list[str]:
         return sorted(os.listdir(self.root / "default" / "tmp"))
 
 
@@ -304,14 +304,14 @@ def die_at() -> Callable[[Disk, int, bool], None]:
     def arm(disk: Disk, number: int, effective: bool) -> None:
         start = len(disk.calls)
 
-        def strike(n: int, name: str) -> None:
+        def inject_fault(n: int, name: str) -> None:
             if n == start + number:
                 raise Died
 
         if effective:
-            disk.after = strike
+            disk.after = inject_fault
         else:
-            disk.before = strike
+            disk.before = inject_fault
 
     return arm
 
@@ -332,13 +332,13 @@ def errnos() -> tuple[int, ...]:
     return (errno.ENOSPC, errno.EROFS, errno.EIO, errno.ESTALE, errno.EACCES, errno.ETIMEDOUT, errno.ENOTCONN)
 
 
-class Storm:
+class StressRun:
     """Runs several worker processes on one lease and checks their results."""
 
     def __init__(self, scratch: Path) -> None:
         self.scratch = scratch
 
-    def blow(self, paths: list[Path], operations: int, seed: int = 1) -> list[dict[str, Any]]:
+    def run_workers(self, paths: list[Path], operations: int, seed: int = 1) -> list[dict[str, Any]]:
         """Run one worker per path, and return all ``Held`` results, unordered."""
         script = Path(__file__).with_name("worker.py")
         outputs = [self.scratch / f"worker-{number}.out" for number in range(len(paths))]
@@ -360,9 +360,9 @@ class Storm:
         assert [end["unavailable"] for end in ends] == [0] * len(paths)
         return [line for line in lines if line["kind"] != "end"]
 
-    def judge(self, helds: list[dict[str, Any]]) -> None:
+    def check_fences(self, held_results: list[dict[str, Any]]) -> None:
         """Check that each fence is won once, and that no older fence is held after a newer one was won."""
-        wins = sorted((held for held in helds if held["kind"] == "win"), key=lambda held: held["fence"])
+        wins = sorted((held for held in held_results if held["kind"] == "win"), key=lambda held: held["fence"])
         assert len({win["fence"] for win in wins}) == len(wins), "a fence was given out twice"
         winner = {win["fence"]: win["who"] for win in wins}
         first_end_after: dict[int, float] = {}
@@ -370,11 +370,11 @@ class Storm:
         for win in reversed(wins):
             first_end_after[win["fence"]] = earliest
             earliest = min(earliest, win["got"])
-        for held in helds:
+        for held in held_results:
             assert winner[held["fence"]] == held["who"], "a term was renewed by another node"
             assert held["sent"] < first_end_after[held["fence"]], "an older term was held after a newer one was won"
 
 
 @pytest.fixture
-def storm(tmp_path: Path) -> Storm:
-    return Storm(tmp_path)
+def storm(tmp_path: Path) -> StressRun:
+    return StressRun(tmp_path)

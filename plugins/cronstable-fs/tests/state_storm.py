@@ -39,20 +39,21 @@ async def open_store(root: str) -> FilesystemStateStore:
 
 
 def write_log(file: int, name: str, data: bytes) -> None:
-    os.write(file, json.dumps([name, data.decode()]).encode() + b"\n")
+    # Lines of 64 bytes never cross a page boundary, where a reader or a kill could split the write.
+    os.write(file, json.dumps([name, data.decode()]).encode().ljust(63) + b"\n")
 
 
 async def work(root: str, who: str) -> None:
-    store, dice = await open_store(root), random.Random(who)
+    store, rng = await open_store(root), random.Random(who)
     acks = os.open(os.path.join(root, "acks"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     number = 0
     while True:
         number += 1
         data = f"{who} {number}".encode()
         write_log(acks, await store.append("s", data), data)
-        if dice.random() < 0.2:
-            await store.trim("s", dice.choice([0, 1, 3, 20]))
-        if dice.random() < 0.1:
+        if rng.random() < 0.2:
+            await store.trim("s", rng.choice([0, 1, 3, 20]))
+        if rng.random() < 0.1:
             for record in await store.read("s", limit=1):
                 await store.put_aside("s", record.name)
 

@@ -84,12 +84,12 @@ class Workload:
         self.log = log
 
     def step(self, kind: str, *args: str | int | None) -> Any:
-        self.say({"kind": kind, "args": args})
+        self.write_log({"kind": kind, "args": args})
         answer = getattr(self, f"do_{kind}")(*args)
-        self.say({"answer": answer})
+        self.write_log({"answer": answer})
         return answer
 
-    def say(self, what: dict[str, Any]) -> None:
+    def write_log(self, what: dict[str, Any]) -> None:
         os.write(self.log, json.dumps(what).encode() + b"\n")
 
     def do_open(self) -> None:

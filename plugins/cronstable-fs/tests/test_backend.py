@@ -200,7 +200,7 @@ def test_intermittent_hangs_never_produce_two_leaders(tmp_path: Path) -> None:
                 tasks.start_soon(hiccups, nodes)
                 await always(lambda: sum(n.leads for n in nodes) <= 1, during=300, what="at most one leader")
                 tasks.cancel_scope.cancel()
-            assert len({n.election.view().lease.fence for n in nodes}) == 1  # type: ignore[union-attr]
+            assert len({n.election.view().lease.fence for n in nodes}) == 1
 
     async def hiccups(nodes: list[RunningElection]) -> None:
         clock = nodes[0].host.clock
@@ -362,7 +362,7 @@ def test_replaced_store_is_refused_on_reload_but_accepted_on_restart(tmp_path: P
         root.rename(away)
         async with elections(root, "b") as (b,):
             assert b.leads
-        with pytest.raises(PluginError, match="store-id is another one"):
+        with pytest.raises(PluginError, match="store-id has changed"):
             await rebuild(root, a).run(task_status=anyio.TASK_STATUS_IGNORED)
 
     run_in_virtual_time(scenario)

@@ -15,7 +15,7 @@ import pytest
 from cronstable.api import Fenced, Full, Held, Seen, StoreUnavailable, Taken, Won
 from cronstable.system.files import SystemFiles
 
-MOST_CALLS = 80
+MAX_CALLS = 80
 RECORD = b'{"n":"mine"}'
 OTHER = b'{"n":"theirs"}'
 
@@ -34,17 +34,17 @@ class Case:
     def append(self, data: bytes = RECORD, number: int = 2) -> Any:
         return self.run(self.a.store.append(self.grant, number, data))
 
-    def standing(self) -> bytes | None:
+    def stored(self) -> bytes | None:
         found: bytes | None = self.run(self.b.store.read(2))
         return found
 
-    def struck(self, step: int) -> bool:
+    def was_injected(self, step: int) -> bool:
         return len(self.a.disk.calls) >= self.start + step
 
     def succeed(self) -> Any:
         """Let ``b`` take over the lease."""
-        standing = self.b.observe()
-        answer = self.b.acquire(over=standing if isinstance(standing, Seen) else None)
+        stored = self.b.observe()
+        answer = self.b.acquire(over=stored if isinstance(stored, Seen) else None)
         assert isinstance(answer, Held)
         return answer.grant
 
@@ -56,7 +56,7 @@ def test_failed_call_leaves_a_whole_record_or_none_and_reports_correctly(
     make_share: Callable[[], Any], fail_at: Any, errnos: tuple[int, ...], run: Any
 ) -> None:
     for code in (*errnos, errno.EDQUOT):
-        for step in range(1, MOST_CALLS):
+        for step in range(1, MAX_CALLS):
             case = Case(make_share(), run)
             fail_at(case.a.disk, step, code)
             answer: Any = None
@@ -65,20 +65,20 @@ def test_failed_call_leaves_a_whole_record_or_none_and_reports_correctly(
                 answer = case.append()
             except StoreUnavailable as error:
                 ambiguous = error.ambiguous
-            struck = case.struck(step)
+            was_injected = case.was_injected(step)
             case.a.disk.before = lambda n, name: None
             where = f"errno {code} at call {step}, {case.a.disk.calls[case.start :]}: {answer}"
-            assert case.standing() in (None, RECORD), where
+            assert case.stored() in (None, RECORD), where
             if isinstance(answer, Won):
-                assert case.standing() == RECORD, where
+                assert case.stored() == RECORD, where
             elif not ambiguous:
-                assert case.standing() is None, where
+                assert case.stored() is None, where
             # A retry stores the same record, whether or not the first try succeeded.
             again = case.append()
             assert isinstance(again, Won) or again == Taken(RECORD), where
             assert case.names() == ["000000000001", "000000000002"], where
             assert case.a.disk.fds == set(), where
-            if not struck:
+            if not was_injected:
                 break
         else:
             raise AssertionError("an append makes more calls than this test looks at")
@@ -89,7 +89,7 @@ def test_a_process_that_dies_at_any_call_leaves_a_whole_record_or_none_and_its_s
     make_share: Callable[[], Any], die_at: Any, died: type[BaseException], run: Any, effective: bool
 ) -> None:
     seen = set()
-    for step in range(1, MOST_CALLS):
+    for step in range(1, MAX_CALLS):
         case = Case(make_share(), run)
         die_at(case.a.disk, step, effective)
         try:
@@ -97,9 +97,9 @@ def test_a_process_that_dies_at_any_call_leaves_a_whole_record_or_none_and_its_s
         except died:
             pass
         else:
-            assert not case.struck(step)
+            assert not case.was_injected(step)
             break
-        landed = case.standing()
+        landed = case.stored()
         assert landed in (None, RECORD)
         seen.add(landed)
         grant = case.succeed()
@@ -115,18 +115,18 @@ def test_a_process_that_dies_at_any_call_leaves_a_whole_record_or_none_and_its_s
 def test_takeover_at_any_call_never_duplicates_a_number(make_share: Callable[[], Any], run: Any) -> None:
     """The server forgets the lock; another node takes over and appends in the middle of our append."""
     outcomes = set()
-    for step in range(1, MOST_CALLS):
+    for step in range(1, MAX_CALLS):
         case = Case(make_share(), run)
         fired: list[Any] = []
 
-        def strike(n: int, name: str, case: Case = case, fired: list[Any] = fired, step: int = step) -> None:
+        def inject_fault(n: int, name: str, case: Case = case, fired: list[Any] = fired, step: int = step) -> None:
             if n == case.start + step and not fired:
                 fired.append(None)
                 case.share.server.forget()
                 grant = case.succeed()
                 fired[0] = run(case.b.store.append(grant, 2, OTHER))
 
-        case.a.disk.before = strike
+        case.a.disk.before = inject_fault
         answer: Any = None
         try:
             answer = case.append()
@@ -136,7 +136,7 @@ def test_takeover_at_any_call_never_duplicates_a_number(make_share: Callable[[],
             break
         theirs = fired[0]
         assert not (isinstance(answer, Won) and isinstance(theirs, Won)), f"call {step}: both won"
-        assert case.standing() == (OTHER if isinstance(theirs, Won) else RECORD)
+        assert case.stored() == (OTHER if isinstance(theirs, Won) else RECORD)
         if not isinstance(theirs, Won):
             # The old holder's record came first and the new holder sees it. The old holder must not start the run.
             assert theirs == Taken(RECORD)
@@ -153,7 +153,7 @@ def test_full_disk_returns_full_and_recovers(share: Any, fail_at: Any, run: Any)
     assert writes
     case.a.disk.before = lambda n, name: _no_room() if name == "write" else None
     assert case.append() == Full()
-    assert case.standing() is None
+    assert case.stored() is None
     case.a.disk.before = lambda n, name: None
     assert isinstance(case.append(), Won)
 
@@ -164,7 +164,7 @@ def test_full_disk_does_not_hide_an_existing_record(share: Any, run: Any) -> Non
     case.a.disk.before = lambda n, name: _no_room() if name == "write" else None
     before = len(case.a.disk.calls)
     assert isinstance(case.append(), Won)
-    assert case.standing() == RECORD
+    assert case.stored() == RECORD
     # The earlier try was not acknowledged, so its name may not be durable yet.
     assert "fsync" in case.a.disk.calls[before:]
 
@@ -183,7 +183,7 @@ def test_a_mount_without_hard_links_keeps_no_claims(share: Any, run: Any) -> Non
     case.a.disk.before = refuse
     with pytest.raises(StoreUnavailable, match="not supported"):
         case.append()
-    assert case.standing() is None
+    assert case.stored() is None
 
 
 def test_the_number_of_files_stays_bounded(share: Any, run: Any) -> None:
@@ -241,7 +241,7 @@ def test_a_directory_in_the_place_of_a_record_is_a_damaged_record(share: Any, ru
     os.mkdir(os.path.join(case.a.layout.claims, "000000000002"))
     assert case.append() == Taken(b"")
     assert run(case.b.store.span()).last == 2
-    assert case.standing() == b""
+    assert case.stored() == b""
 
 
 @pytest.mark.parametrize("kind", ["pipe", "pipe with a writer", "socket", "loop"])
@@ -263,7 +263,7 @@ def test_special_files_do_not_block_reads(share: Any, run: Any, tmp_path: Path, 
                 stack.callback(os.close, os.open(path, os.O_RDWR))
         assert case.append() == Taken(b"")
         assert run(case.b.store.span()).last == 2
-        assert case.standing() == b""
+        assert case.stored() == b""
         assert list(run(case.b.store.entries())) == []
         assert len(case.b.host.logged("1000 is not a record of the claim log")) == 1
 
@@ -281,7 +281,7 @@ def test_read_waits_for_a_delegated_file(share: Any, run: Any) -> None:
     case = Case(share, run)
     case.b.disk.real = DelegatedFileSystem()
     assert isinstance(case.append(), Won)
-    assert case.standing() == RECORD
+    assert case.stored() == RECORD
 
 
 class DenyingFileSystem(SystemFiles):

@@ -95,31 +95,31 @@ class Harness:
 
 class TestFilesystemLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 
 class TestFilesystemMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 
 class TestFilesystemClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 
 class TestFilesystemLeaseFaults(LeaseFaultContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 
 class TestFilesystemClaimFaults(ClaimFaultContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from cronstable.api import Grant, Held, Seen, StoreUnavailable, Unreadable, Vacant
 
-MOST_CALLS = 60
+MAX_CALLS = 60
 """An upper bound on the calls of one operation. Each test stops at the first run that reaches no fault."""
 
 
@@ -54,13 +54,13 @@ class Case:
             case other:
                 raise AssertionError(other)
 
-    def struck(self, start: int, step: int) -> bool:
+    def was_injected(self, start: int, step: int) -> bool:
         return len(self.a.disk.calls) >= start + step
 
     def successor_has_a_higher_fence(self) -> None:
         highest = self.fence_in_file()
-        standing = self.b.observe()
-        taken = self.b.win(over=standing if isinstance(standing, Seen) else None)
+        observed = self.b.observe()
+        taken = self.b.win(over=observed if isinstance(observed, Seen) else None)
         assert taken.fence > highest
         assert taken.fence > self.highest
 
@@ -70,7 +70,7 @@ def test_failed_call_leaves_the_old_or_new_lease_and_reports_correctly(
     make_share: Callable[[], Any], fail_at: Any, errnos: tuple[int, ...], operation: str
 ) -> None:
     for code in errnos:
-        for step in range(1, MOST_CALLS):
+        for step in range(1, MAX_CALLS):
             case = Case(make_share(), operation)
             before, start = case.data(), len(case.a.disk.calls)
             fail_at(case.a.disk, step, code)
@@ -80,7 +80,7 @@ def test_failed_call_leaves_the_old_or_new_lease_and_reports_correctly(
                 answer = case.act()
             except StoreUnavailable as error:
                 ambiguous = error.ambiguous
-            struck = case.struck(start, step)
+            was_injected = case.was_injected(start, step)
             case.a.disk.before = lambda n, name: None
             where = f"errno {code} at call {step}, {case.a.disk.calls[start:]}"
             if ambiguous is False:
@@ -91,11 +91,11 @@ def test_failed_call_leaves_the_old_or_new_lease_and_reports_correctly(
             elif ambiguous is None:
                 assert isinstance(case.b.observe(), Vacant), where
             assert not isinstance(case.b.observe(), Unreadable), where
-            assert len(case.share.litter()) <= 1, where
+            assert len(case.share.list_temporary_files()) <= 1, where
             assert case.a.disk.fds == set(), where
             assert case.share.server.owners == {}, where
             case.successor_has_a_higher_fence()
-            if not struck:
+            if not was_injected:
                 break
         else:
             raise AssertionError("the operation makes more calls than this test looks at")
@@ -106,7 +106,7 @@ def test_failed_call_leaves_the_old_or_new_lease_and_reports_correctly(
 def test_a_process_that_dies_at_any_call_leaves_a_lease_that_can_be_taken_over(
     make_share: Callable[[], Any], die_at: Any, died: type[BaseException], operation: str, effective: bool
 ) -> None:
-    for step in range(1, MOST_CALLS):
+    for step in range(1, MAX_CALLS):
         case = Case(make_share(), operation)
         before, start = case.data(), len(case.a.disk.calls)
         die_at(case.a.disk, step, effective)
@@ -115,10 +115,10 @@ def test_a_process_that_dies_at_any_call_leaves_a_lease_that_can_be_taken_over(
         except died:
             pass
         else:
-            assert not case.struck(start, step)
+            assert not case.was_injected(start, step)
             break
         assert case.data() == before or not isinstance(case.b.observe(), Unreadable)
-        assert len(case.share.litter()) <= 1
+        assert len(case.share.list_temporary_files()) <= 1
         case.successor_has_a_higher_fence()
     else:
         raise AssertionError("the operation makes more calls than this test looks at")
@@ -130,21 +130,21 @@ def test_locks_forgotten_by_the_server_at_any_call_never_make_two_holders(
 ) -> None:
     """Between two calls of ``a``, the server drops its locks and ``b`` takes the lease."""
     double = []
-    for step in range(1, MOST_CALLS):
+    for step in range(1, MAX_CALLS):
         case = Case(make_share(), operation)
         start = len(case.a.disk.calls)
         won: list[Grant] = []
 
-        def strike(n: int, name: str, case: Case = case, at: int = start + step, won: list[Grant] = won) -> None:
+        def inject_fault(n: int, name: str, case: Case = case, at: int = start + step, won: list[Grant] = won) -> None:
             if n != at:
                 return
             case.share.server.forget()
-            standing = case.b.observe()
-            answer = case.b.acquire(over=standing if isinstance(standing, Seen) else None)
+            observed = case.b.observe()
+            answer = case.b.acquire(over=observed if isinstance(observed, Seen) else None)
             assert isinstance(answer, Held)
             won.append(answer.grant)
 
-        case.a.disk.before = strike
+        case.a.disk.before = inject_fault
         answer: Any = None
         with contextlib.suppress(StoreUnavailable):
             answer = case.act()
@@ -172,13 +172,13 @@ def test_term_written_without_the_lock_is_neither_renewed_nor_released(share: An
     a, b = share.node("a"), share.node("b")
     grant = a.win()
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "replace":
             share.server.forget()
             b.win(over=b.seen())
 
-    a.disk.before = strike
-    with pytest.raises(StoreUnavailable, match="forgot our lock") as failure:
+    a.disk.before = inject_fault
+    with pytest.raises(StoreUnavailable, match="lost the lock during a write") as failure:
         a.renew(grant, nonce="covering")
     assert failure.value.ambiguous
     a.disk.before = lambda n, name: None
@@ -196,12 +196,12 @@ def test_read_back_detects_an_overwrite(share: Any) -> None:
     a, b = share.node("a"), share.node("b")
     grant = a.win()
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "replace":
             share.server.forget()
             b.win(over=b.seen())
 
-    a.disk.after = strike
+    a.disk.after = inject_fault
     answer = a.renew(grant)
     assert isinstance(answer, Seen)
     assert answer.record.holder == b.me
@@ -212,12 +212,12 @@ def test_a_lock_lost_before_the_write_is_simply_taken_again(share: Any) -> None:
     grant = node.win()
     forgotten: list[int] = []
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "write" and not forgotten:
             share.server.forget()
             forgotten.append(n)
 
-    node.disk.before = strike
+    node.disk.before = inject_fault
     assert isinstance(node.renew(grant), Held)
     assert forgotten
 
@@ -227,12 +227,12 @@ def test_a_lock_file_that_was_replaced_is_noticed(share: Any) -> None:
     grant = a.win()
     replaced: list[int] = []
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "write" and not replaced:
             share.lease.with_suffix(".lock").unlink()
             replaced.append(n)
 
-    a.disk.before = strike
+    a.disk.before = inject_fault
     assert isinstance(a.renew(grant), Held)
     assert replaced
 
@@ -250,7 +250,7 @@ def test_full_disk_fails_the_renewal_and_leaves_no_temporary_file(share: Any, fa
         with pytest.raises(StoreUnavailable, match="No space left on device") as failure:
             node.renew(grant)
         assert not failure.value.ambiguous
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
     node.disk.before = lambda n, name: None
     assert isinstance(node.renew(grant), Held)
 
@@ -259,22 +259,22 @@ def test_another_nodes_write_is_noticed_even_when_a_third_one_has_the_lock_by_th
     """A third node's lock makes the lock check pass, so only the content reveals the other write."""
     a, b, c = share.node("a"), share.node("b"), share.node("c")
     grant = a.win()
-    strikes: list[int] = []
+    injected: list[int] = []
 
-    def strike(n: int, name: str) -> None:
-        if name == "write" and not strikes:
+    def inject_fault(n: int, name: str) -> None:
+        if name == "write" and not injected:
             share.server.forget()
             b.win(over=b.seen())
             fd = c.disk.open(c.layout.lock, os.O_RDWR)
             assert c.disk.lock(fd)
-            strikes.append(fd)
+            injected.append(fd)
 
-    a.disk.before = strike
+    a.disk.before = inject_fault
     answer = a.renew(grant)
     assert isinstance(answer, Seen)
     assert answer.record.holder == b.me
-    assert share.litter() == []
-    c.disk.close(strikes[0])
+    assert share.list_temporary_files() == []
+    c.disk.close(injected[0])
 
 
 def test_seen_fence_is_not_lowered_by_deletion_and_a_wrong_clock(share: Any) -> None:

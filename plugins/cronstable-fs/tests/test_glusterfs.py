@@ -131,6 +131,7 @@ class Gluster:
     def stop_client(self, number: int) -> None:
         """Make every call on that mount hang."""
         self.clients[number].send_signal(signal.SIGSTOP)
+        os.waitpid(self.clients[number].pid, os.WUNTRACED)
 
     def continue_client(self, number: int) -> None:
         self.clients[number].send_signal(signal.SIGCONT)
@@ -231,9 +232,9 @@ async def test_process_locks_are_not_used_on_a_network_mount(places: list[Path])
 
 
 async def test_three_competing_hosts_never_overlap_terms(places: list[Path], storm: Any) -> None:
-    helds = await anyio.to_thread.run_sync(lambda: storm.blow(places, 150))
-    storm.judge(helds)
-    assert {held["who"][:2] for held in helds} == {"w0", "w1", "w2"}
+    held_results = await anyio.to_thread.run_sync(lambda: storm.run_workers(places, 150))
+    storm.check_fences(held_results)
+    assert {held["who"][:2] for held in held_results} == {"w0", "w1", "w2"}
 
 
 async def test_a_reboot_mark_is_made_by_one_host_only(places: list[Path]) -> None:
@@ -246,7 +247,7 @@ async def test_a_reboot_mark_is_made_by_one_host_only(places: list[Path]) -> Non
 
 
 async def test_holder_frozen_under_the_lock_blocks_takeovers(volume: Gluster, places: list[Path]) -> None:
-    a, b = Host(places[0], "a"), Host(places[1], "b", op_timeout=1.0)
+    a, b = Host(places[0], "a"), Host(places[1], "b")
     grant = await a.win()
     judged = await b.seen()
     fd = os.open(a.layout.lock, os.O_RDWR)
@@ -254,7 +255,7 @@ async def test_holder_frozen_under_the_lock_blocks_takeovers(volume: Gluster, pl
     volume.stop_client(0)
     try:
         with pytest.raises(StoreUnavailable, match="the lock was not free"):
-            await b.win(over=judged)
+            await Host(places[1], "b", op_timeout=3.0).win(over=judged)
         assert grant.owns((await b.seen()).record)
     finally:
         volume.continue_client(0)
@@ -265,7 +266,7 @@ async def test_a_mount_that_hangs_is_unavailable_in_time_and_works_again_afterwa
     volume: Gluster, places: list[Path]
 ) -> None:
     a, b = Host(places[0], "a", op_timeout=1.0), Host(places[1], "b")
-    grant = await a.win()
+    grant = await Host(places[0], "a").win()  # without the short timeout
     volume.stop_client(0)
     try:
         with pytest.raises(StoreUnavailable, match="no answer from the mount"):
@@ -278,7 +279,7 @@ async def test_a_mount_that_hangs_is_unavailable_in_time_and_works_again_afterwa
     async def renew_again() -> None:
         while not answers:
             try:
-                answers.append(await a.store.renew(replace(grant, tried=("hung",)), nonce="after"))
+                answers.append(await a.store.renew(replace(grant, tried=("hung", "after")), nonce="after"))
             except StoreUnavailable:
                 await anyio.lowlevel.checkpoint()
 
@@ -294,17 +295,17 @@ class InterruptedFileSystem(SystemFiles):
         super().__init__()
         self.call, self.interruption, self.done = call, interruption, False
 
-    def _strike(self, call: str) -> None:
+    def _inject_fault(self, call: str) -> None:
         if call == self.call and not self.done:
             self.done = True
             self.interruption()
 
     def replace(self, source: str, target: str) -> None:
-        self._strike("replace")
+        self._inject_fault("replace")
         super().replace(source, target)
 
     def fsync(self, fd: int) -> None:
-        self._strike("fsync")
+        self._inject_fault("fsync")
         super().fsync(fd)
 
 
@@ -326,7 +327,7 @@ async def test_a_server_restart_between_the_last_check_and_the_rename_makes_no_s
     grant = await a.win()
     disk.done = False
     a.host.threads = LoopAwareThreads()
-    with pytest.raises(StoreUnavailable, match="forgot our lock") as failure:
+    with pytest.raises(StoreUnavailable, match="lost the lock during a write") as failure:
         await a.store.renew(grant, nonce="covering")
     assert failure.value.ambiguous
     assert len(won) == 1
@@ -368,9 +369,9 @@ class LoopAwareThreads:
 class RunningElection:
     """A whole election on one host."""
 
-    def __init__(self, place: Path, name: str) -> None:
+    def __init__(self, place: Path, name: str, ttl: int = 60) -> None:
         self.host = real_host(name, SystemFiles())
-        settings = parse({"path": str(place), "ttl": 3})
+        settings = parse({"path": str(place), "ttl": ttl})
         self.election = make(self.host.context("filesystem", settings), self.host)
         self.scope = anyio.CancelScope()
 
@@ -384,8 +385,8 @@ class RunningElection:
 
 
 @asynccontextmanager
-async def elections(places: list[Path]) -> AsyncIterator[list[RunningElection]]:
-    nodes = [RunningElection(place, name) for place, name in zip(places, "abc", strict=True)]
+async def elections(places: list[Path], ttl: int) -> AsyncIterator[list[RunningElection]]:
+    nodes = [RunningElection(place, name, ttl) for place, name in zip(places, "abc", strict=True)]
     async with anyio.create_task_group() as tasks:
         for node in nodes:
             await tasks.start(node.run)
@@ -395,42 +396,58 @@ async def elections(places: list[Path]) -> AsyncIterator[list[RunningElection]]:
 
 
 async def test_a_network_mount_is_elected_over_without_a_warning_about_its_topology(places: list[Path]) -> None:
-    async with elections(places) as nodes:
+    async with elections(places, ttl=60) as nodes:
         assert [node.leads for node in nodes] == [True, False, False]
         assert nodes[0].host.logged("THIS host") == []
         assert nodes[0].host.logged(f"election ready at {places[0]} ")
 
 
-def nonce_in(lease: Path) -> str:
-    return str(json.loads(lease.read_text())["nonce"])
+@asynccontextmanager
+async def hold_lock(place: Path) -> AsyncIterator[None]:
+    fs = SystemFiles()
+    fd = fs.open(Layout.of(str(place), "default", "cluster/leader").lock, os.O_RDWR)
+    try:
+        await until(lambda: fs.lock(fd), within=10, what="a free lock")
+        yield
+    finally:
+        fs.close(fd)
 
 
 async def test_a_leader_whose_mount_hangs_stands_down_before_another_leads(volume: Gluster, places: list[Path]) -> None:
-    async with elections(places) as nodes:
-        a, others = nodes[0], nodes[1:]
+    async with elections(places, ttl=3) as nodes:
+        await until(lambda: any(node.leads for node in nodes), within=30, what="a leader")
+        number = [node.leads for node in nodes].index(True)
+        leader = nodes[number]
+        others = {name: node for name, node in zip("abc", nodes, strict=True) if node is not leader}
         async with anyio.create_task_group() as watch:
             watch.start_soon(never_two, nodes)
-            lease = Path(Layout.of(str(places[1]), "default", "cluster/leader").lease)
-            nonce = nonce_in(lease)
-            # Hang right after a renewal. Inside the locked section, the leader would block all other nodes.
-            await until(lambda: nonce_in(lease) != nonce, within=10, what="a renewal")
-            volume.stop_client(0)
+            # A mount that hangs while it holds the lock blocks all other nodes, so another host holds it meanwhile.
+            async with hold_lock(places[number - 1]):
+                volume.stop_client(number)
             try:
-                await until(lambda: not a.leads, within=10, what="standing down")
-                await until(lambda: any(node.leads for node in others), within=30, what="the takeover")
+                await until(lambda: not leader.leads, within=10, what="standing down")
+                await until(lambda: any(node.leads for node in others.values()), within=30, what="the takeover")
             finally:
-                volume.continue_client(0)
-            await until(lambda: a.election.view().leader in ("b", "c"), within=30, what="the old leader following")
+                volume.continue_client(number)
+            await until(lambda: leader.election.view().leader in others, within=30, what="the old leader following")
             watch.cancel_scope.cancel()
 
 
 async def test_leadership_survives_a_restart_of_the_file_server(volume: Gluster, places: list[Path]) -> None:
-    async with elections(places) as nodes, anyio.create_task_group() as watch:
+    async with elections(places, ttl=3) as nodes, anyio.create_task_group() as watch:
         watch.start_soon(never_two, nodes)
+        await until(lambda: any(node.leads for node in nodes), within=30, what="a leader")
         await volume.restart_server()
         lease = Path(Layout.of(str(places[1]), "default", "cluster/leader").lease)
-        nonce = nonce_in(lease)
-        await until(lambda: nonce_in(lease) != nonce, within=30, what="a renewal after the restart")
+        nonces: set[str] = set()
+
+        def was_renewed() -> bool:
+            # The read can fail while another host renames the file.
+            with contextlib.suppress(OSError):
+                nonces.add(json.loads(lease.read_text())["nonce"])
+            return len(nonces) > 1
+
+        await until(was_renewed, within=30, what="a renewal after the restart")
         await until(lambda: sum(node.leads for node in nodes) == 1, within=30, what="one leader after the restart")
         watch.cancel_scope.cancel()
 
@@ -504,17 +521,17 @@ class TestStateOfThreeHosts(StateStoreContract):
     """The whole contract of a state store, each handle on another host."""
 
     @pytest.fixture
-    def door(self, places: list[Path]) -> GlusterHarness:
+    def harness(self, places: list[Path]) -> GlusterHarness:
         return GlusterHarness(places)
 
 
 async def test_a_restart_of_the_file_server_loses_no_acknowledged_record(volume: Gluster, places: list[Path]) -> None:
-    door = GlusterHarness(places)
+    harness = GlusterHarness(places)
     acknowledged: list[bytes] = []
     over = anyio.Event()
 
     async def write(who: int) -> None:
-        store = door.store()
+        store = harness.store()
         number = 0
         while not (over.is_set() and number > 10):
             data = b"%d-%d" % (who, number)
@@ -535,7 +552,7 @@ async def test_a_restart_of_the_file_server_loses_no_acknowledged_record(volume:
         before = len(acknowledged)
         await until(lambda: len(acknowledged) > before + 10, within=60, what="records after the restart")
         over.set()
-    store = door.store()
+    store = harness.store()
     assert (await store.open()).topology is Topology.SHARED
     found = [record.data for record in await store.read("runs/a")]
     assert sorted(set(found)) == sorted(acknowledged)

@@ -213,7 +213,7 @@ def test_stuck_lock_gives_a_clear_error_and_prevents_takeover(share: Any) -> Non
     judged = b.seen()
     fd = a.disk.open(a.layout.lock, os.O_RDWR)
     assert a.disk.lock(fd)
-    with pytest.raises(StoreUnavailable, match="frozen inside it, or its mount hangs") as failure:
+    with pytest.raises(StoreUnavailable, match="frozen while holding it, or its mount hangs") as failure:
         b.acquire(over=judged)
     assert not failure.value.ambiguous
     assert contents(share)["holder"] == str(a.me)
@@ -226,11 +226,11 @@ def test_briefly_busy_lock_is_waited_for(share: Any) -> None:
     assert a.disk.lock(fd)
     refusals = iter([None, None])
 
-    def let_go_after_two_refusals(n: int, name: str) -> None:
+    def unlock_after_two_refusals(n: int, name: str) -> None:
         if name == "lock" and next(refusals, "now"):
             a.disk.unlock(fd)
 
-    b.disk.before = let_go_after_two_refusals
+    b.disk.before = unlock_after_two_refusals
     assert b.win().fence
 
 
@@ -260,7 +260,7 @@ def test_a_thread_that_wakes_up_after_its_caller_gave_up_writes_nothing(share: A
     assert len(late) == 1
     late[0]()
     assert share.lease.read_bytes() == before
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 @pytest.mark.parametrize("step", range(1, 20))
@@ -363,7 +363,7 @@ def test_a_mount_without_hard_links_still_elects(share: Any) -> None:
 
     node.disk.before = no_links
     assert node.win().fence
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 def test_directories_are_not_synced_on_windows(share: Any) -> None:

@@ -48,11 +48,11 @@ def test_a_mount_that_grants_a_lock_twice_is_refused(share: Any) -> None:
 def test_a_mount_that_cannot_lock_is_refused(share: Any, code: int) -> None:
     node = share.node("a")
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "lock":
             raise OSError(code, os.strerror(code))
 
-    node.disk.before = strike
+    node.disk.before = inject_fault
     assert "it does not lock files" in str(run_probe(node).refusal)
 
 
@@ -60,11 +60,11 @@ def test_a_mount_that_cannot_lock_is_refused(share: Any, code: int) -> None:
 def test_mount_without_hard_links_is_refused(share: Any, code: int) -> None:
     node = share.node("a")
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "link":
             raise OSError(code, os.strerror(code))
 
-    node.disk.before = strike
+    node.disk.before = inject_fault
     assert "it has no hard links, which the claim log needs" in str(run_probe(node).refusal)
     assert os.listdir(node.layout.claims) == []
     assert os.listdir(node.layout.leases) == []
@@ -74,11 +74,11 @@ def test_mount_without_hard_links_is_refused(share: Any, code: int) -> None:
 def test_failed_probe_warns_but_does_not_refuse(share: Any, step: int) -> None:
     node = share.node("a")
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if n == step:
             raise OSError(errno.EACCES, "Permission denied")
 
-    node.disk.before = strike
+    node.disk.before = inject_fault
     findings = run_probe(node)
     assert findings.refusal is None
     reported = any("could not be tested" in text for text in findings.warnings)
@@ -205,7 +205,7 @@ def test_only_old_temporary_files_are_swept(share: Any) -> None:
     for name in ("dead.tmp", "other"):
         os.utime(tmp / name, (1, 1))
     run_probe(node)
-    assert share.litter() == ["alive.tmp", "other"]
+    assert share.list_temporary_files() == ["alive.tmp", "other"]
 
 
 def test_the_latest_mount_that_covers_a_path_holds_it() -> None:

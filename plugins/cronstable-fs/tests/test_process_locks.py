@@ -17,7 +17,7 @@ from cronstable_fs.process_locks import REPLACED_KEPT_OPEN
 
 from cronstable.api import Held, Seen, StoreUnavailable, Vacant
 
-SAID = "the holder's process has ended"
+HOLDER_ENDED_MESSAGE = "the holder's process has ended"
 
 
 def document(share: Any) -> dict[str, Any]:
@@ -48,12 +48,12 @@ def test_dead_holders_lease_is_released_at_once_and_logged(share: Any) -> None:
     assert b.seen().record.holder == a.me
     a.disk.die()
     assert b.observe() == Vacant(grant.fence)
-    (line,) = b.host.logged(SAID)
+    (line,) = b.host.logged(HOLDER_ENDED_MESSAGE)
     assert line == f"cluster: the holder's process has ended: its lease is let go (a, fence {grant.fence})"
     taken = b.win()
     assert taken.fence == grant.fence + 1
     assert share.list_process_locks() == [document(share)["life"]["file"]]
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 def test_dead_holders_renewed_lease_is_released(share: Any) -> None:
@@ -92,7 +92,7 @@ def test_one_of_two_concurrent_observers_releases_the_lease(share: Any) -> None:
     # The second observer found the process lock busy, so it has no proof yet.
     assert answers == [Seen(answers[0].record), Vacant(grant.fence)]
     assert c.observe() == Vacant(grant.fence)
-    assert not c.host.logged(SAID)
+    assert not c.host.logged(HOLDER_ENDED_MESSAGE)
 
 
 @pytest.mark.parametrize("step", range(60))
@@ -111,7 +111,7 @@ def test_interleaved_observers_converge(share: Any, step: int) -> None:
     b.observe()
     assert b.observe() == Vacant(grant.fence)
     assert c.observe() == Vacant(grant.fence)
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
     winner = c.win()
     assert isinstance(b.acquire(), Seen)
     assert isinstance(c.renew(winner), Held)
@@ -286,7 +286,7 @@ def test_detection_is_retried_after_an_error(share: Any, fail_at: Any, step: int
         b.observe()
     b.disk.before = lambda n, name: None
     assert b.observe() == Vacant(grant.fence)
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 # -- this process's lock
@@ -460,8 +460,8 @@ def test_cleanup_during_lock_creation_is_harmless(share: Any) -> None:
         a.disk.before = between
         answer = a.acquire()
         c = share.mortal("c")
-        standing = c.seen()
-        holder = a if standing.record.holder == a.me else b
+        observed = c.seen()
+        holder = a if observed.record.holder == a.me else b
         assert isinstance(c.observe(), Seen)
         holder.disk.die()
         after = c.observe()
@@ -503,7 +503,7 @@ class Scenario:
     """Three nodes under random events. Observing must never release a live node's lease."""
 
     def __init__(self, share: Any, seed: int) -> None:
-        self.share, self.dice = share, random.Random(seed)
+        self.share, self.rng = share, random.Random(seed)
         self.nodes: dict[str, Any] = {}
         self.grants: dict[str, Any] = {}
         self.count = 0
@@ -521,9 +521,9 @@ class Scenario:
         self.grants.pop(name, None)
 
     def happen(self) -> None:
-        name = self.dice.choice(sorted(self.nodes))
+        name = self.rng.choice(sorted(self.nodes))
         events = {"look": 14, "win": 8, "take": 3, "renew": 6, "release": 3, "rebuild": 2, "die": 4, "swap": 1}
-        (event,) = self.dice.choices(list(events), list(events.values()))
+        (event,) = self.rng.choices(list(events), list(events.values()))
         getattr(self, event)(name, self.nodes[name])
 
     def look(self, name: str, node: Any) -> None:
@@ -536,9 +536,9 @@ class Scenario:
 
     def take(self, name: str, node: Any) -> None:
         """Take over as if the ttl had passed."""
-        standing = node.observe()
-        if isinstance(standing, Seen):
-            self.keep(name, node.acquire(over=standing))
+        observed = node.observe()
+        if isinstance(observed, Seen):
+            self.keep(name, node.acquire(over=observed))
 
     def renew(self, name: str, node: Any) -> None:
         if name in self.grants:

@@ -27,7 +27,7 @@ from cronstable.testing.host import FakeHost
 
 pytestmark = pytest.mark.integration
 SCRIPT = Path(__file__).with_name("holder.py")
-LOOKS = 20
+POLL_COUNT = 20
 
 
 class HolderProcess:
@@ -44,7 +44,7 @@ class HolderProcess:
         assert self.process.stdout is not None
         return self.process.stdout.readline().strip()
 
-    def tell(self, word: str) -> int:
+    def send_command(self, word: str) -> int:
         """Send a command and return the pid from its answer."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{word}\n")
@@ -93,7 +93,7 @@ def observe(path: Path) -> Observation:
 
 
 def assert_alive(path: Path) -> None:
-    assert all(isinstance(observe(path), Seen) for _ in range(LOOKS))
+    assert all(isinstance(observe(path), Seen) for _ in range(POLL_COUNT))
 
 
 def assert_released(path: Path) -> None:
@@ -136,7 +136,7 @@ def test_a_zombie_has_ended(tmp_path: Path, start_holder: Callable[..., HolderPr
 
 def test_job_process_does_not_inherit_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
     holder_process = start_holder(tmp_path)
-    child = holder_process.tell("child")
+    child = holder_process.send_command("child")
     holder_process.kill()
     os.kill(child, 0)
     assert_released(tmp_path)
@@ -144,14 +144,14 @@ def test_job_process_does_not_inherit_the_lock(tmp_path: Path, start_holder: Cal
 
 def test_fork_without_exec_keeps_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
     holder_process = start_holder(tmp_path)
-    holder_process.tell("fork")
+    holder_process.send_command("fork")
     holder_process.kill()
     assert_alive(tmp_path)
 
 
 def test_exec_frees_the_lock(tmp_path: Path, start_holder: Callable[..., HolderProcess]) -> None:
     holder_process = start_holder(tmp_path)
-    assert holder_process.tell("exec") == holder_process.process.pid
+    assert holder_process.send_command("exec") == holder_process.process.pid
     assert_released(tmp_path)
 
 
@@ -162,16 +162,16 @@ def test_concurrent_observers_see_a_vacancy_that_can_be_acquired(
     stores = [follower(tmp_path) for _ in range(6)]
     answers: list[Observation] = []
 
-    async def look_until_free(store: FilesystemLeaseStore) -> None:
+    async def poll_until_free(store: FilesystemLeaseStore) -> None:
         answers.append(await until_vacant(store))
 
-    async def all_of_them() -> None:
+    async def run_all() -> None:
         async with anyio.create_task_group() as tasks:
             for store in stores:
-                tasks.start_soon(look_until_free, store)
+                tasks.start_soon(poll_until_free, store)
             await anyio.to_thread.run_sync(holder_process.kill)
 
-    anyio.run(all_of_them)
+    anyio.run(run_all)
     assert answers == answers[:1] * len(stores)
     start_holder(tmp_path)
 

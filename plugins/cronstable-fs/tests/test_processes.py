@@ -27,9 +27,9 @@ def fast_directory(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.integration
 def test_four_competing_processes_never_overlap_terms(fast_directory: Path, storm: Any) -> None:
-    helds = storm.blow([fast_directory] * 4, OPERATIONS)
-    storm.judge(helds)
-    wins = [held for held in helds if held["kind"] == "win"]
+    held_results = storm.run_workers([fast_directory] * 4, OPERATIONS)
+    storm.check_fences(held_results)
+    wins = [held for held in held_results if held["kind"] == "win"]
     assert len(wins) > 100
     assert {win["who"][:2] for win in wins} == {"w0", "w1", "w2", "w3"}
     assert os.listdir(fast_directory / "default" / "tmp") == []
@@ -46,6 +46,6 @@ def test_four_competing_processes_never_overlap_terms(fast_directory: Path, stor
     ids=["a fence twice", "another's term", "an old term lives on", "fences go back"],
 )
 def test_stress_checker_detects_violations(storm: Any, planted: list[Any]) -> None:
-    helds = [dict(zip(("kind", "fence", "who", "sent", "got"), line, strict=True)) for line in planted]
+    held_results = [dict(zip(("kind", "fence", "who", "sent", "got"), line, strict=True)) for line in planted]
     with pytest.raises(AssertionError):
-        storm.judge(helds)
+        storm.check_fences(held_results)

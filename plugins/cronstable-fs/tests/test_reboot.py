@@ -29,7 +29,7 @@ def test_a_mark_is_made_once_and_read_by_everybody(share: Any, run: Any) -> None
     assert not mark(run, a, grant, "Warm up", "n2")
     assert marks(run, b) == {"Warm up"}
     assert marks(run, b, "set-2") == frozenset()
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 def test_a_mark_whose_answer_was_lost_is_recognised_by_its_nonce(share: Any, run: Any) -> None:
@@ -83,7 +83,7 @@ def test_a_mark_that_cannot_be_written_is_reported_and_not_made(share: Any, run:
         mark(run, node, grant, "job", "n1")
     node.disk.before = lambda n, name: None
     assert marks(run, node) == frozenset()
-    assert share.litter() == []
+    assert share.list_temporary_files() == []
 
 
 def test_torn_mark_counts_as_another_nodes(share: Any, run: Any) -> None:
@@ -123,13 +123,13 @@ def test_a_failed_pruning_does_not_hide_the_marks(share: Any, run: Any) -> None:
     assert mark(run, node, grant, "job", "n1")
     lists = []
 
-    def strike(n: int, name: str) -> None:
+    def inject_fault(n: int, name: str) -> None:
         if name == "listdir":
             lists.append(n)
             if len(lists) > 1:
                 raise OSError(5, "Input/output error")
 
-    node.disk.before = strike
+    node.disk.before = inject_fault
     assert marks(run, node) == {"job"}
     assert len(lists) == 2
 

@@ -23,7 +23,7 @@ from cronstable.api import Topology as Reach
 LOCAL = "/dev/sda1 / ext4 rw 0 0\n"
 
 
-class Bench:
+class NodeStore:
     """One node's store in the test's shared directory."""
 
     def __init__(self, share: Any, run: Any, name: str = "a", topology: Topology = Topology.AUTO) -> None:
@@ -44,10 +44,10 @@ class Bench:
         return [record.data.decode() for record in self.run(self.store.read(stream, **kwargs))]
 
     def inspect(self, repair: bool = False) -> list[Damage]:
-        async def all_of() -> list[Damage]:
+        async def collect_damage() -> list[Damage]:
             return [damage async for damage in self.store.inspect(repair=repair)]
 
-        found: list[Damage] = self.run(all_of())
+        found: list[Damage] = self.run(collect_damage())
         return found
 
     def records(self, stream: str = "runs%2Fa") -> list[Path]:
@@ -55,10 +55,10 @@ class Bench:
 
 
 @pytest.fixture
-def bench(share: Any, run: Any) -> Bench:
-    bench = Bench(share, run)
-    bench.open()
-    return bench
+def node_store(share: Any, run: Any) -> NodeStore:
+    node_store = NodeStore(share, run)
+    node_store.open()
+    return node_store
 
 
 def test_factory_requires_parsed_settings(share: Any) -> None:
@@ -68,22 +68,22 @@ def test_factory_requires_parsed_settings(share: Any) -> None:
         make({"path": "/x"}, host)
 
 
-def test_record_is_a_private_file_of_two_json_lines(bench: Bench) -> None:
-    bench.append('{"schemaVersion": "v1", "data": {}}')
-    bench.run(bench.store.put("d", b"{}", None))
-    (file,) = bench.records()
+def test_record_is_a_private_file_of_two_json_lines(node_store: NodeStore) -> None:
+    node_store.append('{"schemaVersion": "v1", "data": {}}')
+    node_store.run(node_store.store.put("d", b"{}", None))
+    (file,) = node_store.records()
     data, add_checksum = file.read_text().splitlines()
     assert json.loads(data) == {"schemaVersion": "v1", "data": {}}
     assert set(json.loads(add_checksum)) == {"mark", "sha256"}
-    for path in bench.root.rglob("*"):
+    for path in node_store.root.rglob("*"):
         assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600), path
 
 
-def test_the_locks_of_records_and_documents_are_counted(bench: Bench) -> None:
-    assert isinstance(bench.store, HasLockCounts)
-    before = bench.store.locks()
-    bench.run(bench.store.put("d", b"{}", None))
-    after = bench.store.locks()
+def test_the_locks_of_records_and_documents_are_counted(node_store: NodeStore) -> None:
+    assert isinstance(node_store.store, HasLockCounts)
+    before = node_store.store.locks()
+    node_store.run(node_store.store.put("d", b"{}", None))
+    after = node_store.store.locks()
     assert after.acquisitions > before.acquisitions
     assert after.waited == before.waited == 0
 
@@ -93,156 +93,156 @@ def test_error_at_any_call_raises_unavailable_and_keeps_acknowledged_data(
     code: str, make_share: Callable[[], Any], run: Any, fail_at: Any
 ) -> None:
     for number in range(1, 60):
-        bench = Bench(make_share(), run)
-        bench.open()
-        bench.append("0")
-        version = bench.run(bench.store.put("d", b"0", None)).version
-        before = len(bench.node.disk.calls)
-        fail_at(bench.node.disk, number, getattr(errno, code))
+        node_store = NodeStore(make_share(), run)
+        node_store.open()
+        node_store.append("0")
+        version = node_store.run(node_store.store.put("d", b"0", None)).version
+        before = len(node_store.node.disk.calls)
+        fail_at(node_store.node.disk, number, getattr(errno, code))
         acknowledged, written = ["0"], b"0"
         try:
-            bench.append("1")
+            node_store.append("1")
             acknowledged.append("1")
-            bench.run(bench.store.put("d", b"1", version))
+            node_store.run(node_store.store.put("d", b"1", version))
             written = b"1"
-            bench.read()
+            node_store.read()
         except StoreUnavailable:
             pass
         else:
-            if len(bench.node.disk.calls) - before < number:
+            if len(node_store.node.disk.calls) - before < number:
                 assert number > 20
                 return
-        bench.open()
-        found = bench.read()
+        node_store.open()
+        found = node_store.read()
         assert found in (acknowledged, ["0", "1"])
-        current = run(bench.store.get("d"))
+        current = run(node_store.store.get("d"))
         assert current.data in {written, b"1"}
-        assert bench.inspect() == []
+        assert node_store.inspect() == []
     pytest.fail("the work never came to its end")
 
 
-def test_full_disk_leaves_no_temporary_file_and_recovers(bench: Bench) -> None:
+def test_full_disk_leaves_no_temporary_file_and_recovers(node_store: NodeStore) -> None:
     def full(number: int, name: str) -> None:
         if name == "write":
             raise OSError(errno.ENOSPC, "No space left on device")
 
-    bench.append("1")
-    bench.node.disk.before = full
+    node_store.append("1")
+    node_store.node.disk.before = full
     with pytest.raises(StoreUnavailable, match="No space left") as caught:
-        bench.append("2")
+        node_store.append("2")
     assert not caught.value.ambiguous
     with pytest.raises(StoreUnavailable):
-        bench.open()
-    assert bench.read() == ["1"]
-    bench.node.disk.before = lambda number, name: None
-    assert os.listdir(bench.root / "tmp") == []
-    bench.append("3")
-    assert bench.read() == ["1", "3"]
+        node_store.open()
+    assert node_store.read() == ["1"]
+    node_store.node.disk.before = lambda number, name: None
+    assert os.listdir(node_store.root / "tmp") == []
+    node_store.append("3")
+    assert node_store.read() == ["1", "3"]
 
 
-def test_a_full_disk_can_be_trimmed(bench: Bench) -> None:
+def test_a_full_disk_can_be_trimmed(node_store: NodeStore) -> None:
     for data in ("1", "2", "3"):
-        bench.append(data)
-    real = bench.node.disk.real.write
+        node_store.append(data)
+    real = node_store.node.disk.real.write
 
     def full(fd: int, data: bytes) -> int:
-        if len(bench.records()) == 3:
+        if len(node_store.records()) == 3:
             raise OSError(errno.ENOSPC, "No space left on device")
         written: int = real(fd, data)
         return written
 
-    bench.node.disk.real.write = full
+    node_store.node.disk.real.write = full
     with pytest.raises(StoreUnavailable):
-        bench.append("4")
-    bench.run(bench.store.trim("runs/a", 1))
-    assert bench.read() == ["3"]
-    assert (bench.root / "records" / "runs%2Fa" / "low").read_text() == "2\n"
-    bench.append("4")
-    assert bench.read() == ["3", "4"]
+        node_store.append("4")
+    node_store.run(node_store.store.trim("runs/a", 1))
+    assert node_store.read() == ["3"]
+    assert (node_store.root / "records" / "runs%2Fa" / "low").read_text() == "2\n"
+    node_store.append("4")
+    assert node_store.read() == ["3", "4"]
 
 
-def test_directories_that_were_removed_below_the_root_are_put_back(bench: Bench) -> None:
-    bench.append("0")
+def test_directories_that_were_removed_below_the_root_are_put_back(node_store: NodeStore) -> None:
+    node_store.append("0")
     for name in ("records", "docs", "leases", "quarantine", "tmp"):
-        shutil.rmtree(bench.root / name)
-        bench.append(name)
-        assert bench.read()[-1] == name
-        assert bench.run(bench.store.put(name, b"1", None)) is not None
+        shutil.rmtree(node_store.root / name)
+        node_store.append(name)
+        assert node_store.read()[-1] == name
+        assert node_store.run(node_store.store.put(name, b"1", None)) is not None
 
 
-def test_only_open_recreates_a_removed_root(bench: Bench) -> None:
-    bench.append("1")
-    shutil.rmtree(bench.root)
+def test_only_open_recreates_a_removed_root(node_store: NodeStore) -> None:
+    node_store.append("1")
+    shutil.rmtree(node_store.root)
     for call in (
-        lambda: bench.append("2"),
-        bench.read,
-        lambda: bench.run(bench.store.streams()),
-        lambda: bench.run(bench.store.get("d")),
-        lambda: bench.run(bench.store.put("d", b"1", None)),
-        lambda: bench.run(bench.store.lease("l").observe()),
+        lambda: node_store.append("2"),
+        node_store.read,
+        lambda: node_store.run(node_store.store.streams()),
+        lambda: node_store.run(node_store.store.get("d")),
+        lambda: node_store.run(node_store.store.put("d", b"1", None)),
+        lambda: node_store.run(node_store.store.lease("l").observe()),
     ):
         with pytest.raises(StoreUnavailable):
             call()
-    assert not bench.root.exists()
-    bench.open()
-    bench.append("3")
-    assert bench.read() == ["3"]
+    assert not node_store.root.exists()
+    node_store.open()
+    node_store.append("3")
+    assert node_store.read() == ["3"]
 
 
 @pytest.mark.parametrize("number", [errno.EEXIST, errno.ESTALE], ids=errno.errorcode.get)
-def test_concurrent_directory_creation_succeeds(bench: Bench, number: int) -> None:
-    shutil.rmtree(bench.root)
-    real, times = bench.node.disk.real.makedirs, iter(range(99))
+def test_concurrent_directory_creation_succeeds(node_store: NodeStore, number: int) -> None:
+    shutil.rmtree(node_store.root)
+    real, times = node_store.node.disk.real.makedirs, iter(range(99))
 
     def reported(path: str, mode: int = 0o700) -> None:
         real(path, mode)
         if next(times) < 2:
             raise OSError(number, os.strerror(number), path)
 
-    bench.node.disk.real.makedirs = reported
-    bench.open()
-    bench.append("1")
-    assert bench.read() == ["1"]
+    node_store.node.disk.real.makedirs = reported
+    node_store.open()
+    node_store.append("1")
+    assert node_store.read() == ["1"]
 
 
-def test_a_stream_is_created_again_after_a_mkdir_that_failed_with_eexist(bench: Bench) -> None:
-    bench.open()
-    real, errors = bench.node.disk.real.makedirs, [FileExistsError(errno.EEXIST, "File exists")]
+def test_a_stream_is_created_again_after_a_mkdir_that_failed_with_eexist(node_store: NodeStore) -> None:
+    node_store.open()
+    real, errors = node_store.node.disk.real.makedirs, [FileExistsError(errno.EEXIST, "File exists")]
 
     def fail_once(path: str, mode: int = 0o700) -> None:
         if errors:
             raise errors.pop()
         real(path, mode)
 
-    bench.node.disk.real.makedirs = fail_once
-    bench.append("1")
-    assert (errors, bench.read()) == ([], ["1"])
+    node_store.node.disk.real.makedirs = fail_once
+    node_store.append("1")
+    assert (errors, node_store.read()) == ([], ["1"])
 
 
-def test_a_file_that_another_host_made_at_the_same_moment_is_opened(bench: Bench) -> None:
-    bench.open()
-    real: Callable[[str, int, int], int] = bench.node.disk.real.open
+def test_a_file_that_another_host_made_at_the_same_moment_is_opened(node_store: NodeStore) -> None:
+    node_store.open()
+    real: Callable[[str, int, int], int] = node_store.node.disk.real.open
     reported: list[str] = []
 
     def raced(path: str, flags: int, mode: int = 0o600) -> int:
         fd = real(path, flags, mode)
         if flags & os.O_CREAT and not flags & os.O_EXCL and path not in reported:
             reported.append(path)
-            bench.node.disk.real.close(fd)
+            node_store.node.disk.real.close(fd)
             raise FileExistsError(errno.EEXIST, "File exists", path)
         return fd
 
-    bench.node.disk.real.open = raced
-    bench.append("1")
-    assert bench.run(bench.store.put("d", b"1", None)) is not None
+    node_store.node.disk.real.open = raced
+    node_store.append("1")
+    assert node_store.run(node_store.store.put("d", b"1", None)) is not None
     assert any(path.endswith("d.lock") for path in reported)
-    assert bench.read() == ["1"]
+    assert node_store.read() == ["1"]
 
 
 @pytest.mark.parametrize("removed", [True, False], ids=["removed-again", "says-so-always"])
-def test_inconsistent_file_existence_is_retried_a_few_times(bench: Bench, removed: bool) -> None:
-    bench.open()
-    real: Callable[[str, int, int], int] = bench.node.disk.real.open
+def test_inconsistent_file_existence_is_retried_a_few_times(node_store: NodeStore, removed: bool) -> None:
+    node_store.open()
+    real: Callable[[str, int, int], int] = node_store.node.disk.real.open
     times = iter(range(99))
 
     def raced(path: str, flags: int, mode: int = 0o600) -> int:
@@ -254,22 +254,22 @@ def test_inconsistent_file_existence_is_retried_a_few_times(bench: Bench, remove
             raise FileExistsError(errno.EEXIST, "File exists", path)
         return real(path, flags, mode)
 
-    bench.node.disk.real.open = raced
+    node_store.node.disk.real.open = raced
     if removed:
-        assert bench.run(bench.store.put("d", b"1", None)) is not None
+        assert node_store.run(node_store.store.put("d", b"1", None)) is not None
     else:
         with pytest.raises(StoreUnavailable, match="File exists"):
-            bench.run(bench.store.put("d", b"1", None))
+            node_store.run(node_store.store.put("d", b"1", None))
 
 
-def test_store_is_not_recreated_on_a_bare_mount_point(bench: Bench, share: Any) -> None:
-    bench.node.disk.mount_table = f"{LOCAL}server:/x {share.root} nfs4 rw 0 0\n"
-    assert bench.open().topology is Reach.SHARED
-    bench.node.disk.mount_table = LOCAL
-    shutil.rmtree(bench.root)
+def test_store_is_not_recreated_on_a_bare_mount_point(node_store: NodeStore, share: Any) -> None:
+    node_store.node.disk.mount_table = f"{LOCAL}server:/x {share.root} nfs4 rw 0 0\n"
+    assert node_store.open().topology is Reach.SHARED
+    node_store.node.disk.mount_table = LOCAL
+    shutil.rmtree(node_store.root)
     with pytest.raises(StoreUnavailable, match="not mounted"):
-        bench.open()
-    assert not bench.root.exists()
+        node_store.open()
+    assert not node_store.root.exists()
 
 
 @pytest.mark.parametrize(
@@ -286,26 +286,26 @@ def test_store_is_not_recreated_on_a_bare_mount_point(bench: Bench, share: Any) 
 def test_topology_follows_the_mount_type(
     share: Any, run: Any, kind: str, options: str, given: Topology, reach: Reach, warned: bool
 ) -> None:
-    bench = Bench(share, run, topology=given)
-    bench.node.disk.mount_table = f"x / {kind} {options} 0 0\n"
-    assert bench.open().topology is reach
-    assert bench.open().location == str(bench.root)
-    assert len(bench.node.host.logged("is the share mounted?")) == int(warned)
+    node_store = NodeStore(share, run, topology=given)
+    node_store.node.disk.mount_table = f"x / {kind} {options} 0 0\n"
+    assert node_store.open().topology is reach
+    assert node_store.open().location == str(node_store.root)
+    assert len(node_store.node.host.logged("is the share mounted?")) == int(warned)
 
 
 def test_mount_with_ineffective_locks_is_refused(share: Any, run: Any) -> None:
-    bench = Bench(share, run)
-    bench.node.disk.mount_table = "x / nfs4 rw,nolock 0 0\n"
+    node_store = NodeStore(share, run)
+    node_store.node.disk.mount_table = "x / nfs4 rw,nolock 0 0\n"
     with pytest.raises(StoreUnavailable, match="nolock"):
-        bench.open()
-    bench.node.disk.mount_table = LOCAL
-    bench.node.disk.lock = lambda fd: True
+        node_store.open()
+    node_store.node.disk.mount_table = LOCAL
+    node_store.node.disk.lock = lambda fd: True
     with pytest.raises(StoreUnavailable, match="no-ops"):
-        bench.open()
+        node_store.open()
 
 
 def test_local_locks_get_a_warning_and_are_refused_for_a_shared_topology(share: Any, run: Any) -> None:
-    auto, shared = Bench(share, run), Bench(share, run, "b", Topology.SHARED)
+    auto, shared = NodeStore(share, run), NodeStore(share, run, "b", Topology.SHARED)
     auto.node.disk.mount_table = shared.node.disk.mount_table = "x / cifs rw,nobrl 0 0\n"
     auto.open()
     assert auto.node.host.logged("has the option nobrl")
@@ -313,173 +313,173 @@ def test_local_locks_get_a_warning_and_are_refused_for_a_shared_topology(share: 
         shared.open()
 
 
-def test_torn_record_is_quarantined(bench: Bench) -> None:
+def test_torn_record_is_quarantined(node_store: NodeStore) -> None:
     for data in ("1", "2", "3", "4"):
-        bench.append(data)
-    torn, flipped = bench.records()[1], bench.records()[3]
+        node_store.append(data)
+    torn, flipped = node_store.records()[1], node_store.records()[3]
     torn.write_bytes(torn.read_bytes()[:-7])
     flipped.write_bytes(b"5" + flipped.read_bytes()[1:])
-    assert bench.read(limit=1) == ["3"]
-    assert bench.read() == ["1", "3"]
-    assert len(list((bench.root / "quarantine" / "records" / "runs%2Fa").iterdir())) == 2
-    assert len(bench.node.host.logged("was damaged")) == 2
-    bench.append("6")
-    assert bench.read() == ["1", "3", "6"]
+    assert node_store.read(limit=1) == ["3"]
+    assert node_store.read() == ["1", "3"]
+    assert len(list((node_store.root / "quarantine" / "records" / "runs%2Fa").iterdir())) == 2
+    assert len(node_store.node.host.logged("was damaged")) == 2
+    node_store.append("6")
+    assert node_store.read() == ["1", "3", "6"]
 
 
-def test_directory_in_place_of_a_record_is_quarantined(bench: Bench) -> None:
-    bench.append("one")
-    (bench.root / "records" / "runs%2Fa" / f"{2:020}.json").mkdir()
-    assert bench.append("two") == f"{3:020}"
-    assert bench.read() == ["one", "two"]
-    assert [path.is_dir() for path in (bench.root / "quarantine").rglob(f"{2:020}.json")] == [True]
-    assert bench.inspect() == []
+def test_directory_in_place_of_a_record_is_quarantined(node_store: NodeStore) -> None:
+    node_store.append("one")
+    (node_store.root / "records" / "runs%2Fa" / f"{2:020}.json").mkdir()
+    assert node_store.append("two") == f"{3:020}"
+    assert node_store.read() == ["one", "two"]
+    assert [path.is_dir() for path in (node_store.root / "quarantine").rglob(f"{2:020}.json")] == [True]
+    assert node_store.inspect() == []
 
 
-def test_torn_document_is_quarantined_and_can_be_rewritten(bench: Bench) -> None:
-    bench.run(bench.store.put("d", b"1", None))
-    file = bench.root / "docs" / "d.json"
+def test_torn_document_is_quarantined_and_can_be_rewritten(node_store: NodeStore) -> None:
+    node_store.run(node_store.store.put("d", b"1", None))
+    file = node_store.root / "docs" / "d.json"
     file.write_bytes(file.read_bytes()[:-3])
-    assert bench.run(bench.store.get("d")) is None
-    assert bench.run(bench.store.put("d", b"2", None)) is not None
+    assert node_store.run(node_store.store.get("d")) is None
+    assert node_store.run(node_store.store.put("d", b"2", None)) is not None
     file.write_bytes(b"")
-    assert bench.run(bench.store.put("d", b"3", None)) is not None
-    assert bench.run(bench.store.get("d")).data == b"3"
-    assert len(list((bench.root / "quarantine" / "docs").iterdir())) == 2
+    assert node_store.run(node_store.store.put("d", b"3", None)) is not None
+    assert node_store.run(node_store.store.get("d")).data == b"3"
+    assert len(list((node_store.root / "quarantine" / "docs").iterdir())) == 2
 
 
-def test_a_mount_that_hangs_is_unavailable_in_time_on_either_lane(bench: Bench) -> None:
-    bench.append("1")
-    bench.node.host.threads.hang.add("cronstable-fs-state")
+def test_a_mount_that_hangs_is_unavailable_in_time_on_either_lane(node_store: NodeStore) -> None:
+    node_store.append("1")
+    node_store.node.host.threads.hang.add("cronstable-fs-state")
     with pytest.raises(StoreUnavailable, match="no answer from the mount within 9 s"):
-        bench.read()
-    assert bench.run(bench.store.lease("l").observe()) is not None
-    bench.node.host.threads.hang.add("cronstable-fs-state-lease")
+        node_store.read()
+    assert node_store.run(node_store.store.lease("l").observe()) is not None
+    node_store.node.host.threads.hang.add("cronstable-fs-state-lease")
     with pytest.raises(StoreUnavailable):
-        bench.run(bench.store.lease("l").observe())
+        node_store.run(node_store.store.lease("l").observe())
 
 
-def test_number_dropped_during_an_append_is_not_reused(share: Any, run: Any, bench: Bench) -> None:
+def test_number_dropped_during_an_append_is_not_reused(share: Any, run: Any, node_store: NodeStore) -> None:
     """During the append, another node writes the same number and later ones, then trims them."""
-    other = Bench(share, run, "b")
+    other = NodeStore(share, run, "b")
     other.open()
-    bench.append("1")
+    node_store.append("1")
 
     def overtake(number: int, name: str) -> None:
         if name == "link":
-            bench.node.disk.before = lambda number, name: None
+            node_store.node.disk.before = lambda number, name: None
             names = [other.append("2"), other.append("3")]
             run(other.store.trim("runs/a", 0))
             assert names == [f"{2:020d}", f"{3:020d}"]
 
-    bench.node.disk.before = overtake
-    assert bench.append("4") == f"{4:020d}"
-    assert bench.read() == other.read() == ["4"]
+    node_store.node.disk.before = overtake
+    assert node_store.append("4") == f"{4:020d}"
+    assert node_store.read() == other.read() == ["4"]
 
 
-def test_repeated_link_is_recognised_by_its_mark(bench: Bench) -> None:
-    real = bench.node.disk.real.link
+def test_repeated_link_is_recognised_by_its_mark(node_store: NodeStore) -> None:
+    real = node_store.node.disk.real.link
 
     def twice(source: str, target: str) -> None:
         real(source, target)
         real(source, target)
 
-    bench.node.disk.real.link = twice
-    assert [bench.append("1"), bench.append("1")] == [f"{1:020d}", f"{2:020d}"]
-    assert bench.read() == ["1", "1"]
+    node_store.node.disk.real.link = twice
+    assert [node_store.append("1"), node_store.append("1")] == [f"{1:020d}", f"{2:020d}"]
+    assert node_store.read() == ["1", "1"]
 
 
-def test_reading_the_newest_of_many_opens_one_file_and_asks_for_no_attributes(bench: Bench) -> None:
+def test_reading_the_newest_of_many_opens_one_file_and_asks_for_no_attributes(node_store: NodeStore) -> None:
     for number in range(300):
-        bench.append(str(number))
-    bench.node.disk.calls.clear()
-    assert bench.read(limit=1) == ["299"]
-    assert bench.node.disk.calls.count("open") == 1
-    assert bench.node.disk.calls.count("listdir") == 1
-    assert "mtime" not in bench.node.disk.calls
-    bench.node.disk.calls.clear()
-    assert bench.run(bench.store.streams()) == ["runs/a"]
-    assert bench.node.disk.calls == ["listdir"]
+        node_store.append(str(number))
+    node_store.node.disk.calls.clear()
+    assert node_store.read(limit=1) == ["299"]
+    assert node_store.node.disk.calls.count("open") == 1
+    assert node_store.node.disk.calls.count("listdir") == 1
+    assert "mtime" not in node_store.node.disk.calls
+    node_store.node.disk.calls.clear()
+    assert node_store.run(node_store.store.streams()) == ["runs/a"]
+    assert node_store.node.disk.calls == ["listdir"]
 
 
-def test_missing_or_new_stream_does_not_list_all_streams(bench: Bench) -> None:
+def test_missing_or_new_stream_does_not_list_all_streams(node_store: NodeStore) -> None:
     """With ten thousand jobs that would be the most expensive call of all."""
     listed: list[str] = []
-    real = bench.node.disk.real.listdir
+    real = node_store.node.disk.real.listdir
 
     def listing(path: str) -> list[str]:
         listed.append(path)
         names: list[str] = real(path)
         return names
 
-    bench.node.disk.real.listdir = listing
-    assert bench.read("runs/none") == []
-    assert bench.run(bench.store.get("none")) is None
-    bench.append("1", "runs/new")
-    assert str(bench.root / "records") not in listed
-    assert str(bench.root / "docs") not in listed
+    node_store.node.disk.real.listdir = listing
+    assert node_store.read("runs/none") == []
+    assert node_store.run(node_store.store.get("none")) is None
+    node_store.append("1", "runs/new")
+    assert str(node_store.root / "records") not in listed
+    assert str(node_store.root / "docs") not in listed
 
 
-def _plant(bench: Bench) -> dict[str, Path]:
+def _plant(node_store: NodeStore) -> dict[str, Path]:
     """Create one case of each kind of damage, and return the paths by their reported names."""
     for stream in ("runs/a", "L" * 300):
         for data in ("1", "2"):
-            bench.append(data, stream)
+            node_store.append(data, stream)
     for document in ("d", "e"):
-        bench.run(bench.store.put(document, b"1", None))
+        node_store.run(node_store.store.put(document, b"1", None))
     old = 1.0
-    torn = bench.records()[0]
+    torn = node_store.records()[0]
     torn.write_bytes(torn.read_bytes()[:5])
-    nothing = bench.root / "records" / "runs%2Fa" / f"{9:020d}.json"
+    nothing = node_store.root / "records" / "runs%2Fa" / f"{9:020d}.json"
     nothing.write_bytes(b"")
     os.utime(nothing, (old, old))
-    half = bench.root / "tmp" / "abc.tmp"
+    half = node_store.root / "tmp" / "abc.tmp"
     half.write_bytes(b"half")
     os.utime(half, (old, old))
     planted = {
         "00000000000000000001": torn,
         "00000000000000000009": nothing,
         "tmp/abc.tmp": half,
-        "notes.txt": bench.root / "notes.txt",
-        "records/README": bench.root / "records" / "README",
-        "stream 'runs/a', core": bench.root / "records" / "runs%2Fa" / "core",
-        "docs/x.txt": bench.root / "docs" / "x.txt",
-        "leases/y": bench.root / "leases" / "y",
-        "docs/e.json": bench.root / "docs" / "e.json",
-        "leases/slots%2Fa.lease": bench.root / "leases" / "slots%2Fa.lease",
+        "notes.txt": node_store.root / "notes.txt",
+        "records/README": node_store.root / "records" / "README",
+        "stream 'runs/a', core": node_store.root / "records" / "runs%2Fa" / "core",
+        "docs/x.txt": node_store.root / "docs" / "x.txt",
+        "leases/y": node_store.root / "leases" / "y",
+        "docs/e.json": node_store.root / "docs" / "e.json",
+        "leases/slots%2Fa.lease": node_store.root / "leases" / "slots%2Fa.lease",
     }
     for path in planted.values():
         if not path.exists():
             path.write_text("what is this?")
-    (bench.root / "docs" / "e.json").write_bytes((bench.root / "docs" / "d.json").read_bytes())
-    (name,) = (bench.root / "records").glob("%4C*/name")
+    (node_store.root / "docs" / "e.json").write_bytes((node_store.root / "docs" / "d.json").read_bytes())
+    (name,) = (node_store.root / "records").glob("%4C*/name")
     name.unlink()
     return {**planted, "records/%4C": name.parent}
 
 
-def test_inspection_finds_and_repairs_all_damage(bench: Bench) -> None:
-    planted = _plant(bench)
-    found = bench.inspect()
+def test_inspection_finds_and_repairs_all_damage(node_store: NodeStore) -> None:
+    planted = _plant(node_store)
+    found = node_store.inspect()
     for what in planted:
         assert [damage for damage in found if what in damage.what], what
     assert len(found) == len(planted)
     assert not any(damage.repaired for damage in found)
     assert all(path.exists() for path in planted.values())
-    repaired = bench.inspect(repair=True)
+    repaired = node_store.inspect(repair=True)
     assert len(repaired) == len(planted)
     assert all(damage.repaired for damage in repaired)
-    assert bench.inspect() == []
-    assert bench.read() == ["2"]
-    assert bench.run(bench.store.documents()) == ["d"]
+    assert node_store.inspect() == []
+    assert node_store.read() == ["2"]
+    assert node_store.run(node_store.store.documents()) == ["d"]
 
 
 @pytest.mark.parametrize("code", ["EIO", "EACCES"])
-def test_unreadable_record_is_reported_and_quarantined_only_by_repair(code: str, bench: Bench) -> None:
+def test_unreadable_record_is_reported_and_quarantined_only_by_repair(code: str, node_store: NodeStore) -> None:
     for data in ("1", "2", "3"):
-        bench.append(data)
-    bench.append("1", "runs/b")
-    bad = str(bench.records()[1])
-    real = bench.node.disk.real.open
+        node_store.append(data)
+    node_store.append("1", "runs/b")
+    bad = str(node_store.records()[1])
+    real = node_store.node.disk.real.open
 
     def failing(path: str, flags: int, mode: int = 0o600) -> int:
         if path == bad:
@@ -487,33 +487,33 @@ def test_unreadable_record_is_reported_and_quarantined_only_by_repair(code: str,
         fd: int = real(path, flags, mode)
         return fd
 
-    bench.node.disk.real.open = failing
+    node_store.node.disk.real.open = failing
     for _ in range(20):
         with pytest.raises(RecordsUnreadable, match=f"{2:020d} cannot be read.*--repair") as caught:
-            bench.read()
+            node_store.read()
         assert [record.data for record in caught.value.readable] == [b"1", b"3"]
     # It does not affect newer records, other streams or writes.
-    assert bench.read(limit=1) == ["3"]
-    assert bench.read("runs/b") == ["1"]
-    bench.append("4")
-    bench.node.disk.real.open = real
-    assert bench.read() == ["1", "2", "3", "4"]
-    bench.node.disk.real.open = failing
-    (damage,) = bench.inspect()
+    assert node_store.read(limit=1) == ["3"]
+    assert node_store.read("runs/b") == ["1"]
+    node_store.append("4")
+    node_store.node.disk.real.open = real
+    assert node_store.read() == ["1", "2", "3", "4"]
+    node_store.node.disk.real.open = failing
+    (damage,) = node_store.inspect()
     assert f"{2:020d}" in damage.what
-    (repaired,) = bench.inspect(repair=True)
+    (repaired,) = node_store.inspect(repair=True)
     assert repaired.repaired
-    assert bench.read() == ["1", "3", "4"]
-    assert bench.inspect() == []
-    bench.node.disk.real.open = real
-    (aside,) = (bench.root / "quarantine").rglob(f"{2:020d}.json")
+    assert node_store.read() == ["1", "3", "4"]
+    assert node_store.inspect() == []
+    node_store.node.disk.real.open = real
+    (aside,) = (node_store.root / "quarantine").rglob(f"{2:020d}.json")
     assert aside.read_bytes().startswith(b"2\n")
 
 
-def test_many_unreadable_records_fail_the_read(bench: Bench) -> None:
+def test_many_unreadable_records_fail_the_read(node_store: NodeStore) -> None:
     for number in range(40):
-        bench.append(str(number))
-    real = bench.node.disk.real.open
+        node_store.append(str(number))
+    real = node_store.node.disk.real.open
 
     def dying(path: str, flags: int, mode: int = 0o600) -> int:
         if "/records/" in path and path.endswith(".json"):
@@ -521,19 +521,19 @@ def test_many_unreadable_records_fail_the_read(bench: Bench) -> None:
         fd: int = real(path, flags, mode)
         return fd
 
-    bench.node.disk.calls.clear()
-    bench.node.disk.real.open = dying
+    node_store.node.disk.calls.clear()
+    node_store.node.disk.real.open = dying
     with pytest.raises(StoreUnavailable) as caught:
-        bench.read()
+        node_store.read()
     assert not isinstance(caught.value, RecordsUnreadable)
     # Each try on such a disk may take seconds.
-    assert bench.node.disk.calls.count("open") <= 17
+    assert node_store.node.disk.calls.count("open") <= 17
 
 
-def test_unreadable_directory_is_reported_but_not_repaired(bench: Bench) -> None:
-    bench.append("1")
-    bench.append("1", "runs/b")
-    real = bench.node.disk.real.listdir
+def test_unreadable_directory_is_reported_but_not_repaired(node_store: NodeStore) -> None:
+    node_store.append("1")
+    node_store.append("1", "runs/b")
+    real = node_store.node.disk.real.listdir
 
     def denied(path: str) -> list[str]:
         if path.endswith("runs%2Fb"):
@@ -541,20 +541,20 @@ def test_unreadable_directory_is_reported_but_not_repaired(bench: Bench) -> None
         names: list[str] = real(path)
         return names
 
-    bench.node.disk.real.listdir = denied
-    (damage,) = bench.inspect(repair=True)
+    node_store.node.disk.real.listdir = denied
+    (damage,) = node_store.inspect(repair=True)
     assert damage.what == "records/runs%2Fb"
     assert "Permission denied" in damage.detail
     assert not damage.repaired
-    assert bench.read() == ["1"]
+    assert node_store.read() == ["1"]
 
 
-def test_election_files_are_not_reported_as_unknown(bench: Bench) -> None:
-    layout = Layout.of(str(bench.root.parent), bench.root.name, "cluster/leader")
+def test_election_files_are_not_reported_as_unknown(node_store: NodeStore) -> None:
+    layout = Layout.of(str(node_store.root.parent), node_store.root.name, "cluster/leader")
     for directory in (layout.reboot, layout.claims, layout.entries):
         os.makedirs(directory, exist_ok=True)
     for file in (layout.identity, layout.lock):
         Path(file).write_text("an election's\n")
-    bench.append("1")
-    assert bench.inspect(repair=True) == []
+    node_store.append("1")
+    assert node_store.inspect(repair=True) == []
     assert Path(layout.identity).exists()

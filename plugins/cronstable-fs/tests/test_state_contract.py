@@ -30,16 +30,16 @@ class BreakableFileSystem(SystemFiles):
     down = False
     links = True
 
-    def _insist(self, path: str) -> None:
+    def _fail_if_down(self, path: str) -> None:
         if self.down:
             raise OSError(errno.EIO, "Input/output error", path)
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
-        self._insist(path)
+        self._fail_if_down(path)
         return super().open(path, flags, mode)
 
     def listdir(self, path: str) -> list[str]:
-        self._insist(path)
+        self._fail_if_down(path)
         return super().listdir(path)
 
     def fsync(self, fd: int) -> None:
@@ -100,13 +100,13 @@ class LeaseHarness:
     """The lease contract harness for one lease of the state store."""
 
     def __init__(self, root: Path) -> None:
-        self.door = Harness(root)
+        self.harness = Harness(root)
         self.file = root / "default" / "leases" / "slots%2Fa.lease"
         self.file.parent.mkdir(parents=True)
         (root / "default" / "tmp").mkdir()
 
     def store(self) -> LeaseStore:
-        return self.door.store().lease("slots/a")
+        return self.harness.store().lease("slots/a")
 
     async def record(self) -> LeaseRecord | None:
         if not self.file.exists():
@@ -124,30 +124,30 @@ class LeaseHarness:
         self.file.write_bytes(b'{"holder": "x#')
 
     def outage(self) -> AbstractAsyncContextManager[None]:
-        return self.door.outage()
+        return self.harness.outage()
 
 
 class TestFilesystemState(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)
 
 
 class TestSharedFilesystemState(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
+    def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path, Topology.SHARED)
 
 
 class TestFilesystemStateWithoutHardLinks(StateStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> Harness:
-        door = Harness(tmp_path)
-        door.disk.links = False
-        return door
+    def harness(self, tmp_path: Path) -> Harness:
+        harness = Harness(tmp_path)
+        harness.disk.links = False
+        return harness
 
 
 class TestFilesystemStateLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self, tmp_path: Path) -> LeaseHarness:
+    def harness(self, tmp_path: Path) -> LeaseHarness:
         return LeaseHarness(tmp_path)

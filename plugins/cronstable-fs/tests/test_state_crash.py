@@ -84,10 +84,10 @@ class Successor:
         self.store = FilesystemStateStore(host, StateSettings(str(path)))
 
     def damage(self) -> list[Damage]:
-        async def all_of() -> list[Damage]:
+        async def collect_damage() -> list[Damage]:
             return [damage async for damage in self.store.inspect(repair=False)]
 
-        found: list[Damage] = self.run(all_of())
+        found: list[Damage] = self.run(collect_damage())
         return found
 
     def aside(self) -> list[str]:
@@ -161,7 +161,7 @@ def test_a_kill_at_any_change_loses_nothing_that_was_acknowledged_and_corrupts_n
         Successor(scratch / str(number), run).holds(scratch / f"{number}.log")
 
 
-class Storm:
+class StressRun:
     """Three writers on one stream, killed repeatedly, and one reader."""
 
     def __init__(self, root: Path, stack: contextlib.ExitStack) -> None:
@@ -185,20 +185,20 @@ class Storm:
         text = file.read_text() if file.exists() else ""
         return [(line[0], line[1]) for line in map(json.loads, text.splitlines())]
 
-    def have(self, name: str, number: int) -> bool:
+    def has_more_lines(self, name: str, number: int) -> bool:
         return len(self.lines(name)) > number
 
-    async def blow(self) -> None:
+    async def run_workers(self) -> None:
         follower = self.start()
         workers = [self.worker() for _ in range(3)]
         for kill in range(KILLS):
             enough = len(self.lines("acks")) + 40
-            await until(partial(self.have, "acks", enough), within=60, what="more records")
+            await until(partial(self.has_more_lines, "acks", enough), within=60, what="more records")
             victim = workers.pop(0)
             assert victim.poll() is None, f"a worker ended by itself before kill {kill}"
             victim.kill()
             workers.append(self.worker())
-        await until(partial(self.have, "seen", 100), within=60, what="records that were followed")
+        await until(partial(self.has_more_lines, "seen", 100), within=60, what="records that were followed")
         assert [process.poll() for process in (*workers, follower)] == [None] * 4
         for process in (*workers, follower):
             process.kill()
@@ -209,8 +209,8 @@ class Storm:
 @pytest.mark.anyio
 async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_records(scratch: Path, run: Any) -> None:
     with contextlib.ExitStack() as stack:
-        storm = Storm(scratch, stack)
-        await storm.blow()
+        storm = StressRun(scratch, stack)
+        await storm.run_workers()
     acks, seen = storm.lines("acks"), storm.lines("seen")
     names = [name for name, _ in acks]
     assert len(set(names)) == len(names), "a number was given out twice"

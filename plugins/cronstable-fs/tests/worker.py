@@ -32,12 +32,12 @@ class Worker:
         layout = Layout.of(path, "default", "storm")
         self.store = FilesystemLeaseStore(host, layout, "storm", ttl=15.0, op_timeout=30.0, use_process_locks=True)
         self.me = Holder(name, self.ids.token())
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.grant: Grant | None = None
         self.unavailable = 0
 
     async def step(self) -> None:
-        nonce, throw = self.ids.token(8), self.dice.random()
+        nonce, throw = self.ids.token(8), self.rng.random()
         sent = self.clock.now().boot
         kind, answer = "look", None
         try:
@@ -60,14 +60,14 @@ class Worker:
             self.grant = None
 
     async def campaign(self, nonce: str) -> Observation:
-        standing = await self.store.observe()
-        match standing:
+        observed = await self.store.observe()
+        match observed:
             case Seen():
-                return await self.store.acquire(self.me, 15.0, nonce=nonce, over=standing)
+                return await self.store.acquire(self.me, 15.0, nonce=nonce, over=observed)
             case Vacant():
                 return await self.store.acquire(self.me, 15.0, nonce=nonce)
             case _:
-                raise AssertionError(f"the lease is unexpectedly unreadable: {standing}")
+                raise AssertionError(f"the lease is unexpectedly unreadable: {observed}")
 
 
 async def main(path: str, name: str, operations: int, seed: int) -> None:

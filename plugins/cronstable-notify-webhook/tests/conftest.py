@@ -56,7 +56,7 @@ def send(fake_host: FakeHost) -> Callable[..., NotDelivered | None]:
     """A function ``send(message, **section)`` that returns the delivery error, or None on success."""
 
     def call(message: Message | None = None, **section: object) -> NotDelivered | None:
-        settings = parse({"url": {"value": SECRET_URL}, "contentType": "application/json", **section})  # type: ignore[dict-item]
+        settings = parse({"url": {"value": SECRET_URL}, "contentType": "application/json", **section})
         notifier = make(settings, fake_host)
 
         async def run() -> None:

@@ -139,7 +139,7 @@ def test_a_failing_template_is_logged_and_the_default_body_is_sent(
 
 def test_the_send_timeout_includes_time_for_reading_secrets(fake_host: FakeHost) -> None:
     settings = parse({"url": {"value": "https://x"}, "contentType": "text/plain", "timeout": 100})
-    assert make(settings, fake_host).longest_send > 100  # type: ignore[attr-defined]
+    assert make(settings, fake_host).longest_send > 100
 
 
 @pytest.mark.parametrize("url", [None, {}, {"value": None}])

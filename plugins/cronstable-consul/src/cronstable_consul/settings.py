@@ -65,5 +65,5 @@ def _check_url(text: str) -> str | None:
         if url.port != 0 and re.fullmatch(r"[\w.:-]+", url.hostname or ""):
             return "must end after the port" if url.path else None
     except ValueError:
-        pass
+        pass  # a malformed host or port gets the message below
     return "must name one host, with an optional port from 1 to 65535"

@@ -36,7 +36,7 @@ class Client:
             raise StoreUnavailable("etcd reported a failed comparison in a transaction that has none", ambiguous=True)
         ranges = sum("request_range" in operation for operation in (success if answer.succeeded else failure))
         if len(answer.found) < ranges:
-            raise StoreUnavailable("etcd answered a transaction in part", ambiguous=True)
+            raise StoreUnavailable("etcd returned an incomplete answer to a transaction", ambiguous=True)
         return answer
 
     async def get(self, key: bytes) -> KeyValue | None:

@@ -136,7 +136,7 @@ class Gateway:
                 return await self._post_authenticated(endpoint, path, body)
             except _BadToken as error:
                 if not may_retry:
-                    raise StoreUnavailable(f"{endpoint} refuses a token that it has just given: {error}") from None
+                    raise StoreUnavailable(f"{endpoint} refuses a token that it has just issued: {error}") from None
                 may_retry = False
             except _MemberFailed as error:
                 if error.hung_up and may_retry and self._may_resend():
@@ -194,7 +194,7 @@ class Gateway:
             try:
                 yield _unwrap(wire.parse_object(line))
             except wire.Malformed as error:
-                raise StoreUnavailable(f"a watch was answered with something else: {error}") from None
+                raise StoreUnavailable(f"unexpected answer to a watch: {error}") from None
             except Refused as error:
                 raise StoreUnavailable(f"a watch was refused: {error}") from None
 

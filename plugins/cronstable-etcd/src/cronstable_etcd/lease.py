@@ -374,7 +374,7 @@ class EtcdLeaseStore:
         if self._unleased_since is None or self._unleased_since[0] != found.mod:
             self._unleased_since = (found.mod, boot)
             self._host.log.warning(
-                "cluster: the etcd key of the election was written without a lease, by hand? It is removed in %g s",
+                "cluster: the etcd key of the election was written without a lease (by hand?); removing it in %g s",
                 self._ttl,
             )
         if boot < self._unleased_since[1] + self._ttl:

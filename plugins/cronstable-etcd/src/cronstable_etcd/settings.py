@@ -158,7 +158,9 @@ def _parse_ttl(problems: list[Problem], value: Json) -> Seconds:
 def _parse_credentials(problems: list[Problem], section: Section) -> tuple[str | None, SecretSource | None]:
     username, password = section.get("username"), SecretSource.of(section.get("password"))
     if username is not None and (not isinstance(username, str) or not username.strip()):
-        problems.append(Problem(("username",), "username must not be blank", hint="leave it out for an open etcd"))
+        problems.append(
+            Problem(("username",), "username must not be blank", hint="leave it out if etcd has no authentication")
+        )
         return None, password
     if username is not None and password is None:
         hint = "give password one of value, fromFile, fromEnvVar"

@@ -157,7 +157,7 @@ class EtcdStateStore:
                 self._remember(stream, end)
                 return format_record_name(number)
             if existing is not None and before == end:
-                raise StoreUnavailable(f"{describe_key(counter)} is damaged: the stream has records behind {end.last}")
+                raise StoreUnavailable(f"{describe_key(counter)} is damaged: the stream has records after {end.last}")
         raise StoreUnavailable(f"{describe_key(counter)} changes too often to append a record")
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -51,6 +52,9 @@ class Server:
     def send(self, number: int) -> None:
         assert self.process is not None
         self.process.send_signal(number)
+        if number == signal.SIGSTOP:
+            # The other threads keep answering until one thread has been scheduled to take the signal.
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def stop(self) -> None:
         if self.process is not None and self.process.poll() is None:
@@ -135,7 +139,7 @@ def make_cluster(etcd_binary: str, tmp_path: Path, free_ports: Ports) -> Iterato
 
 @pytest.fixture(scope="session")
 def shared_etcd(etcd_binary: str, tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Iterator[Cluster]:
-    """One member for all tests that only need an election name of their own."""
+    """One etcd member, shared by the tests that only need a unique election name."""
     cluster = Cluster(tmp_path_factory.mktemp("etcd"), free_ports(2))
     cluster.start()
     yield cluster
@@ -145,10 +149,10 @@ def shared_etcd(etcd_binary: str, tmp_path_factory: pytest.TempPathFactory, free
 class RealNode:
     """A store on real members, with its components."""
 
-    def __init__(self, urls: Sequence[str], election: str, *, ttl: float = 15.0, post_timeout: float = 2.0, **kw: Any):
+    def __init__(self, urls: Sequence[str], election: str, *, ttl: float = 15.0, post_timeout: float = 20.0, **kw: Any):
         self.client = HttpxClient()
         self.host = FakeHost(SystemClock(), "real", http=self.client)
-        self.host.ids = SystemIds()  # type: ignore[assignment]
+        self.host.ids = SystemIds()
         self.tls = TlsLoader(kw.get("files", TlsFiles()), self.host, "cluster.etcd")
         self.gateway = Gateway(
             self.host, urls, post_timeout=post_timeout, tls=self.tls, credentials=kw.get("credentials")

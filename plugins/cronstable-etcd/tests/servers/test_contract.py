@@ -7,8 +7,9 @@ import copy
 import itertools
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 from cronstable_etcd import CAPABILITIES
@@ -24,6 +25,7 @@ from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import LeaseHarness, LeaseStoreContract
 from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
+from cronstable.testing.proxy import TcpProxy
 
 NUMBERS: Iterator[int] = itertools.count()
 
@@ -66,6 +68,14 @@ class ModelHarness:
         for node in self._nodes:
             node.line.cut = None
 
+    def step_clock(self, seconds: float) -> None:
+        self.model.wall_step += seconds
+
+    async def pass_time(self, seconds: float) -> None:
+        self.model.skipped += seconds
+        for node in self._nodes:
+            node.host.clock.advance(seconds)
+
     async def expire_now(self) -> None:
         self.model.revoke(self.model.keys[b"cronstable/leader"].lease)
 
@@ -79,16 +89,18 @@ class ModelHarness:
 
 
 class RealHarness:
-    """The contract harness for one election in a real etcd."""
+    """The contract harness for one election in a real etcd. It counts no connections, because the host owns them."""
 
-    def __init__(self, cluster: Any, make_real: Any, read: Any, credentials: Credentials | None = None) -> None:
+    def __init__(
+        self, cluster: Any, proxy: TcpProxy, make_real: Any, read: Any, credentials: Credentials | None = None
+    ) -> None:
         self._cluster, self._make, self._read, self._credentials = cluster, make_real, read, credentials
         self._name = f"cron/contract-{next(NUMBERS)}/leader"
-        self._gateways: list[Any] = []
+        self._proxy = proxy
 
     def store(self) -> LeaseStore:
-        real = self._make(self._cluster.urls, self._name, post_timeout=20.0, credentials=self._credentials)
-        self._gateways.append(real.gateway)
+        urls = [f"http://127.0.0.1:{self._proxy.port}"]
+        real = self._make(urls, self._name, credentials=self._credentials)
         store: LeaseStore = real.store
         return store
 
@@ -139,23 +151,26 @@ class RealHarness:
     def _prefix(self) -> dict[str, str]:
         return {"key": self._key, "range_end": base64.b64encode(self._name.encode() + b"0").decode()}
 
-    @asynccontextmanager
-    async def outage(self) -> AsyncIterator[None]:
-        before = [gateway._endpoints for gateway in self._gateways]
-        for gateway in self._gateways:
-            gateway._endpoints = ("http://127.0.0.1:1",)
-        yield
-        for gateway, endpoints in zip(self._gateways, before, strict=True):
-            gateway._endpoints = endpoints
+    def outage(self):
+        return self._proxy.outage()
+
+    def silence(self):
+        return self._proxy.silence()
+
+
+@pytest.fixture
+def make_proxy():
+    with ExitStack() as stack:
+        yield lambda cluster: stack.enter_context(TcpProxy(urlsplit(cluster.urls[0]).port))
 
 
 @pytest.fixture(params=["model", pytest.param("etcd", marks=pytest.mark.integration)])
-async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any, read_back: Any) -> LeaseHarness:
+async def harness(request, model, node, make_proxy, real, read_back) -> LeaseHarness:
     if request.param == "model":
         return ModelHarness(model(), node, read_back)
     cluster = request.getfixturevalue("shared_etcd")
     await cluster.ready()
-    return RealHarness(cluster, real, read_back)
+    return RealHarness(cluster, make_proxy(cluster), real, read_back)
 
 
 class TestEtcdLease(LeaseStoreContract):
@@ -189,9 +204,10 @@ class TestEtcdClaimsOfAUser(ClaimLogContract):
     """The claim log contract for an etcd user restricted to its own prefix."""
 
     @pytest.fixture
-    async def door(self, shared_users_etcd: Any, real: Any, read_back: Any) -> LeaseHarness:
+    async def harness(self, shared_users_etcd: Any, make_proxy: Any, real: Any, read_back: Any) -> LeaseHarness:
         await shared_users_etcd.as_root("/v3/kv/range", {"key": "eA=="})
-        return RealHarness(shared_users_etcd, real, read_back, Credentials("cron", SecretSource(value="s3cret")))
+        credentials = Credentials("cron", SecretSource(value="s3cret"))
+        return RealHarness(shared_users_etcd, make_proxy(shared_users_etcd), real, read_back, credentials)
 
 
 class TestStoreUnderTheDriver(ElectionContract):
@@ -231,6 +247,9 @@ class EtcdWorld:
 
     def cut(self, name: str, *, silent: bool) -> None:
         self.lines[name].cut = "silent" if silent else "refused"
+
+    def step_clock(self, seconds: float) -> None:
+        self._etcd.wall_step += seconds
 
     def heal(self, name: str) -> None:
         self.lines[name].cut = None

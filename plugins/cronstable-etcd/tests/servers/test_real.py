@@ -175,7 +175,7 @@ async def test_an_etcd_that_is_paused_is_unavailable_until_it_wakes(make_cluster
     cluster = make_cluster()
     await cluster.ready()
     one = real(cluster.urls, ttl=LONG, post_timeout=2.0)
-    grant = await win(one.store)
+    grant = await win(real(cluster.urls, ttl=LONG).store)
     cluster.members[0].send(signal.SIGSTOP)
     with pytest.raises(StoreUnavailable, match="no answer within 2 s"):
         await one.store.renew(grant, nonce="n1")
@@ -262,7 +262,7 @@ async def test_a_user_elects_below_its_own_prefix_and_nowhere_else(
 
 
 async def test_expired_token_is_replaced_and_the_lease_kept(make_cluster: Any, real: Any, with_users: Any) -> None:
-    cluster = make_cluster(extra=["--auth-token-ttl", "1"])
+    cluster = make_cluster(extra=["--auth-token-ttl", "3"])
     await cluster.ready()
     await with_users(cluster)
     one = real(cluster.urls, "cron/leader", ttl=LONG, credentials=cron())
@@ -272,13 +272,13 @@ async def test_expired_token_is_replaced_and_the_lease_kept(make_cluster: Any, r
     with anyio.fail_after(WAIT_TIMEOUT):
         while True:
             # Each use refreshes the token, so wait longer than its lifetime between reads.
-            await SystemClock().sleep(2.5)
+            await SystemClock().sleep(4.5)
             answer = await cluster.call("/v3/kv/range", range_, timeout=20, headers={"authorization": token})
             if answer["status"] == 401:
                 break
-    grant = await renew(one.store, grant, "n1")
+    renewed = await renew(one.store, grant, "n1")
     assert one.gateway._token != token
-    assert (one.store.lease_id, grant.fence) == (lease, grant.fence)
+    assert (one.store.lease_id, renewed.fence) == (lease, grant.fence)
 
 
 async def test_node_logs_in_when_authentication_is_enabled_later(make_cluster: Any, real: Any, with_users: Any) -> None:

@@ -70,7 +70,7 @@ class RealState:
         self._down = False
 
     def store(self) -> StateStore:
-        real = self._make(self._cluster.urls, post_timeout=20.0, credentials=self._credentials)
+        real = self._make(self._cluster.urls, credentials=self._credentials)
         self._gateways.append(real.gateway)
         if self._down:
             real.gateway._endpoints = ("http://127.0.0.1:1",)
@@ -101,7 +101,7 @@ class RealState:
 
 
 @pytest.fixture(params=["model", *(pytest.param(n, marks=pytest.mark.integration) for n in ("etcd",))])
-async def door(request: pytest.FixtureRequest, model: Any, node: Any, real: Any) -> StateHarness:
+async def harness(request: pytest.FixtureRequest, model: Any, node: Any, real: Any) -> StateHarness:
     if request.param == "model":
         return ModelState(model(), node)
     if request.param == "etcd":

@@ -144,9 +144,7 @@ class Access:
         """Return if a retry may succeed. Otherwise raise ``StoreUnavailable``."""
         if isinstance(error, LockLostError):
             if error.written or retries_left < 0:
-                raise self._build_error(
-                    operation, path, "the file server forgot our lock while we were writing", written
-                )
+                raise self._build_error(operation, path, "the file server lost the lock during a write", written)
         elif isinstance(error, TooLateError):
             raise self._build_timeout_error(operation, path, written)
         elif error.errno == errno.ENOENT and retries_left >= 0:
@@ -182,7 +180,9 @@ class Access:
             self.waited += clock.now().boot - since
 
     def _build_busy_error(self, operation: str, path: str, written: bool) -> StoreUnavailable:
-        detail = f"the lock was not free for {self._op_timeout:g} s: a node is frozen inside it, or its mount hangs"
+        detail = (
+            f"the lock was not free for {self._op_timeout:g} s: a node is frozen while holding it, or its mount hangs"
+        )
         return self._build_error(operation, path, detail, written)
 
     def _build_error(self, operation: str, path: str, detail: str, ambiguous: bool) -> StoreUnavailable:

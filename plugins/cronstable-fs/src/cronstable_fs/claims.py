@@ -94,7 +94,7 @@ class ClaimFiles:
         try:
             return int(data)
         except ValueError:
-            reason = "damaged: write the number of the lowest record beside it there"
+            reason = "damaged: replace its content with the lowest record number in its directory"
             raise OSError(errno.EBADMSG, reason, path) from None
 
     def raise_low(self, section: Section, first: int) -> None:

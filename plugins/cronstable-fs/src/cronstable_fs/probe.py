@@ -153,10 +153,10 @@ def check_identity(fs: FileSystem, layout: Layout, known: str) -> str | None:
         return f"cannot verify that it is still the same directory: {disk.describe(error)}"
     if found is not None and found.decode("utf-8", "replace").strip() == known:
         return None
-    difference = "is not there" if found is None else "is another one"
+    difference = "is missing" if found is None else "has changed"
     return (
         f"it is not the directory that this daemon elected over before ({layout.identity} {difference}): is the share "
-        "mounted? When it is meant to be another one, restart the daemon"
+        "mounted? If the change is intended, restart the daemon"
     )
 
 

@@ -15,14 +15,14 @@ SCHEMAS: Final[MappingProxyType[str, JsonSchema]] = MappingProxyType(
         "state.path": {
             "type": "string",
             "pattern": "\\S",
-            "description": "A directory of our own, created with mode 0700.",
+            "description": "A directory used only by cronstable, created with mode 0700.",
             "examples": ["/var/lib/cronstable"],
         },
         "state.topology": {
             "type": "string",
             "enum": [topology.value for topology in Topology],
             "default": Topology.AUTO.value,
-            "description": "Is the directory shared with other hosts? auto asks the mount table.",
+            "description": "Whether other hosts share the directory; auto reads the mount table.",
         },
         "state.deploymentId": {
             "type": ["string", "null"],
