@@ -1,15 +1,33 @@
-"""Fixtures that the tests of the host and of the plugins share."""
+"""Fixtures and Hypothesis settings that the tests of the host and of the plugins share."""
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 from collections.abc import Callable, Iterator
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 PORTS = range(20_000, 32_000)
 """Ports for test servers. They are below the ephemeral range, so no outgoing connection can take one."""
+
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
+settings.register_profile(
+    "cronstable", deadline=None, derandomize=True, database=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("cronstable")
+
+
+def pytest_sessionstart() -> None:
+    """Collect garbage as rarely as the daemon does."""
+    gc.set_threshold(20_000, 20, 20)
+
+
+def pytest_collection_finish() -> None:
+    """Exclude the collected tests from garbage collection, because scanning them pauses the running test."""
+    gc.freeze()
 
 
 def _iterate_ports() -> Iterator[int]:

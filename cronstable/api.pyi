@@ -83,6 +83,8 @@ from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger
 from cronstable.model.runs import merge_rows as merge_rows
+from cronstable.plugin.certificate_expiry import parse_expiry_times as parse_expiry_times
+from cronstable.plugin.config_text import format_config as format_config
 from cronstable.plugin.connection import build_secret_schema as build_secret_schema
 from cronstable.plugin.connection import build_tls_schema as build_tls_schema
 from cronstable.plugin.connection import redact_url as redact_url
@@ -141,6 +143,7 @@ from cronstable.plugin.contract.runner import Runner as Runner
 from cronstable.plugin.contract.runner import RunnerUnavailable as RunnerUnavailable
 from cronstable.plugin.contract.runner import StartRefused as StartRefused
 from cronstable.plugin.contract.runner import StartRequest as StartRequest
+from cronstable.plugin.contract.runner import SupportsWarmUp as SupportsWarmUp
 from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
 from cronstable.plugin.contract.state_store import Damage as Damage
 from cronstable.plugin.contract.state_store import Document as Document
@@ -155,6 +158,8 @@ from cronstable.plugin.contract.state_store import StoreInfo as StoreInfo
 from cronstable.plugin.contract.state_store import Topology as Topology
 from cronstable.plugin.contract.system import FileSystem as FileSystem
 from cronstable.plugin.contract.system import Http as Http
+from cronstable.plugin.contract.system import HttpConnection as HttpConnection
+from cronstable.plugin.contract.system import HttpConnections as HttpConnections
 from cronstable.plugin.contract.system import HttpResponse as HttpResponse
 from cronstable.plugin.contract.system import HttpStream as HttpStream
 from cronstable.plugin.contract.system import HttpStreams as HttpStreams

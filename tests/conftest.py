@@ -1,4 +1,4 @@
-"""Fixtures and Hypothesis settings for all tests."""
+"""Fixtures for the tests of the host."""
 
 from __future__ import annotations
 
@@ -9,16 +9,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, settings
+
+from cronstable.testing.clock import VirtualLoop
 
 RELEASE = "e49558c"
 """The commit of release 2.0.0."""
-
-# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
-settings.register_profile(
-    "cronstable", deadline=None, derandomize=True, database=None, suppress_health_check=[HealthCheck.too_slow]
-)
-settings.load_profile("cronstable")
 
 
 def pytest_configure() -> None:
@@ -27,9 +22,19 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+class IdleTimeLoop(VirtualLoop):
+    """A loop that really waits, but whose clock counts only those waits. A stalled process misses no deadline on it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._skipping.slowdowns.append(1.0)
+
+
 @pytest.fixture
-def anyio_backend() -> str:
+def anyio_backend(request: pytest.FixtureRequest):
     """The backend that the daemon runs on; aiohttp needs it."""
+    if request.node.get_closest_marker("idle_time"):
+        return "asyncio", {"loop_factory": IdleTimeLoop}
     return "asyncio"
 
 

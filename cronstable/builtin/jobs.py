@@ -13,6 +13,7 @@ from cronstable.api import (
     JsonSchema,
     RunnerBackend,
     Section,
+    build_tls_schema,
     hookimpl,
 )
 from cronstable.builtin.sections import secret
@@ -30,7 +31,7 @@ def _flag(description: str, default: bool) -> JsonSchema:
 
 def _check_in(description: str) -> JsonSchema:
     return _define(
-        ["boolean", "string"], f"{description} Text is a template of the address.", "?run={{ run_id }}", default=True
+        ["boolean", "string"], f"{description} A string is a template for the URL.", "?run={{ run_id }}", default=True
     )
 
 
@@ -145,7 +146,9 @@ _RUNS: Final[JsonSchema] = {
         jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
     ),
     "onMissed": _choice("What to do with occurrences missed while no daemon ran.", "skip", "run-once", "run-all"),
-    "startingDeadlineSeconds": _define(["integer", "null"], "How late a run may start.", 600, exclusiveMinimum=0),
+    "startingDeadlineSeconds": _define(
+        ["integer", "null"], "Maximum seconds by which a run may start late.", 600, exclusiveMinimum=0
+    ),
     "catchupJitterSeconds": _integer("Spread late starts over this many seconds.", 30, minimum=0),
     "onlyIfLastSucceeded": _flag("Skip the job if its last run failed.", False),
     "onLeaseLost": _choice("What to do with a run if its node may have lost leadership.", "continue", "term", "kill"),
@@ -252,7 +255,9 @@ _HTTP: Final = _mapping(
         {"key": {"fromEnvVar": "KEY"}},
         additionalProperties=secret("A secret"),
     ),
+    tls=build_tls_schema("A private CA or a client certificate."),
     timeout=_number("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
+    keepAlive=_flag("Reuse connections while runs wait for the same server.", False),
     expectedStatus={
         **_STATUS,
         **_define(["integer", "array"], "The statuses that mean success. By default, any 2xx.", [200, 409]),
@@ -278,6 +283,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         parse=_parse_http,
         describe=str,
         durable=False,
+        lifespan="cronstable.builtin.http.connections:share_connections",
     )
 
 

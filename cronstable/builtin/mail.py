@@ -84,7 +84,7 @@ def parse(section: Section) -> MailSettings | None:
         problems += check_syntax(section, ("subject", "body"))
     if section.get("tls") and section.get("starttls"):
         hint = "use `tls` for port 465, `starttls` for port 587"
-        problems.append(Problem(("starttls",), "`tls` and `starttls` exclude each other", hint=hint))
+        problems.append(Problem(("starttls",), "`tls` and `starttls` cannot be used together", hint=hint))
     if problems:
         raise InvalidSettings(problems)
     if not sender or not receivers:
@@ -118,10 +118,10 @@ def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tup
 
 def make(settings: object, host: Host) -> Notifier:
     """Create the notifier. Import its libraries now, so that the first mail does not block the event loop."""
-    import email.policy  # noqa: F401
-    import html  # noqa: F401
+    import email.policy  # noqa: F401 - preloaded
+    import html  # noqa: F401 - preloaded
 
-    import aiosmtplib  # noqa: F401
+    import aiosmtplib  # noqa: F401 - preloaded
 
     from cronstable.builtin.templating import Templates
 
@@ -220,7 +220,7 @@ class Mail:
             )
         except aiosmtplib.SMTPRecipientsRefused as error:
             codes = sorted({refusal.code for refusal in error.recipients})
-            raise NotDelivered(f"the server refuses the receivers ({codes})", retry=codes[0] < 500) from None
+            raise NotDelivered(f"the server refused the recipients ({codes})", retry=codes[0] < 500) from None
         except aiosmtplib.SMTPResponseException as error:
             # Report only the code. The server's text may echo credentials or content.
             kind = type(error).__name__.removeprefix("SMTP")

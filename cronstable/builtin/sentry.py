@@ -121,7 +121,7 @@ def _collect_templates(section: Section) -> dict[str, Json]:
 
 def make(settings: object, host: Host) -> Notifier:
     """Create the notifier. Import the SDK now, so that the first event does not block the event loop."""
-    import sentry_sdk  # noqa: F401
+    import sentry_sdk  # noqa: F401 - preloaded
 
     from cronstable.builtin.templating import Templates
 
@@ -232,4 +232,4 @@ class Sentry:
             client.capture_event(event)
         finally:
             client.close(timeout=SEND_TIMEOUT)
-        return f"the event was not taken ({dropped[0]})" if dropped else None
+        return f"the event was not accepted ({dropped[0]})" if dropped else None

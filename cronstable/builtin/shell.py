@@ -64,7 +64,7 @@ def parse(section: Section) -> ShellSettings | None:
     elif isinstance(command, list):
         argv = tuple(str(word) for word in command)
     if any("\0" in word for word in argv):
-        raise InvalidSettings([Problem(("command",), "has a NUL character in it")])
+        raise InvalidSettings([Problem(("command",), "contains a NUL character")])
     if not argv or not argv[-1].strip():
         return None
     return ShellSettings(argv, float(timeout) if isinstance(timeout, int | float) else 60.0)
@@ -100,7 +100,7 @@ class Shell:
         output = " ".join(end.output.decode("utf-8", "replace").split())[-_LOGGED_OUTPUT_LENGTH:]
         detail = f": {output}" if output else ""
         if end.timed_out:
-            raise NotDelivered(f"the command was ended after {self._settings.timeout:g} s{detail}")
+            raise NotDelivered(f"the command was terminated after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:
             raise NotDelivered(f"the command ended with {end.exit_code}{detail}")
 

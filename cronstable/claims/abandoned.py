@@ -107,6 +107,7 @@ class AbandonedClaims:
                 self._interrupted[run.key.run_id] = run
                 if len(self._interrupted) > RUNS_REMEMBERED:
                     del self._interrupted[next(iter(self._interrupted))]
-            if fate is Fate.MAY_HAVE_STARTED and run.key.job not in session.rerun:
+            is_skipped = run.key.run_id in session.state.ledger.unstarted and run.key.job not in session.rerun
+            if fate is Fate.MAY_HAVE_STARTED and is_skipped:
                 self._unstarted.add((run.key.job, run.key.scheduled_at))
             self._on_resolved()

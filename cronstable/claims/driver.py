@@ -49,7 +49,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.lease import Full, Unknown
 from cronstable.model.occurrence import format_scheduled_at
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.launcher import Launcher
@@ -74,6 +74,7 @@ class ClaimsDriver(RunObserver):
 
     ``on_append`` receives the duration and result of each append. ``on_retry_refused`` receives the name of a job whose
     retry cannot be claimed now, and ``on_retry_spent`` that of a job whose attempt is already in the log.
+    ``take_over`` is called before each round. It adopts or leaves durable runs, and returns the jobs that must wait.
     """
 
     def __init__(
@@ -89,6 +90,8 @@ class ClaimsDriver(RunObserver):
         on_retry_refused: Callable[[str], None],
         on_retry_spent: Callable[[str], None],
         resolver: Callable[[], Resolver],
+        is_durable: Callable[[Job], bool] = lambda job: False,
+        take_over: Callable[[Session], frozenset[str]] = lambda session: frozenset(),
     ) -> None:
         self._clock = clock
         self._ids = ids
@@ -103,7 +106,10 @@ class ClaimsDriver(RunObserver):
         self._wake = anyio.Event()
         self._overdue = OverdueClaims()
         self._pending = PendingClaims(self._overdue)
-        self._local_facts = LocalFacts(launcher.is_active, gate.is_paused_at)
+        self._is_durable = is_durable
+        self._take_over = take_over
+        self._held: frozenset[str] = frozenset()
+        self._local_facts = LocalFacts(launcher.is_active, gate.is_paused_at, lambda job: job in self._held)
         self._launch = ClaimLauncher(
             clock=clock,
             gate=gate,
@@ -203,6 +209,26 @@ class ClaimsDriver(RunObserver):
         elif self._pending.record_end(session, run_id, RunResult.from_record(record)):
             self.wake()
 
+    def on_left(self, job: Job, key: RunKey) -> None:
+        self._runs.running.pop(key.run_id, None)
+        self.wake()
+
+    def confirm(self, run_id: str) -> None:
+        """Log that an engine has confirmed the start of a claimed run."""
+        self._runs.confirmed[run_id] = self._boot()
+        if len(self._runs.confirmed) == 1:
+            self.wake()
+
+    @property
+    def open_session(self) -> Session | None:
+        """The session, while this node leads and has read the log and the handover notes of its current term."""
+        if self._active is None:
+            return None
+        session, term = self._active.session, self._active.claims.term
+        is_current = term is not None and session.term is not None and term.fence == session.term.fence
+        is_ready = is_current and session.is_open and session.handover.has_read_notes
+        return session if is_ready and self._may_work(session) else None
+
     def is_claimed(self, run_id: str) -> bool:
         """Return True if this active run has a claim in the log."""
         return run_id in self._runs.running
@@ -214,8 +240,12 @@ class ClaimsDriver(RunObserver):
     def load(self) -> None:
         """Load the scheduler's current job set."""
         if self._session is not None:
-            self._session.load(self._gate.jobs.values(), self._clock.now())
+            self._load_jobs(self._session)
         self.wake()
+
+    def _load_jobs(self, session: Session) -> None:
+        jobs = self._gate.jobs.values()
+        session.load(jobs, self._clock.now(), (job.name for job in jobs if self._is_durable(job)))
 
     def wake(self) -> None:
         """Run the claim loop now."""
@@ -269,6 +299,7 @@ class ClaimsDriver(RunObserver):
         if view is not None and not view.quorate and not self._launcher.stopping:
             self._launch.start_alone(session)
         if session.term is None:
+            self._take_over(session)
             # The new leader must learn of runs that outlived this node's term.
             await active.notes.refresh_if_due()
         return False
@@ -287,7 +318,7 @@ class ClaimsDriver(RunObserver):
             active = self._active = self._open_log(claims)
             for run_id in self._started_unlogged:
                 active.session.feed(Spawned(run_id), now)
-            active.session.load(self._gate.jobs.values(), now)
+            self._load_jobs(active.session)
         self._follow_term(active)
         self._pending.forget_old(now.wall - 2 * active.session.horizon.window)
         return active
@@ -310,7 +341,7 @@ class ClaimsDriver(RunObserver):
     def _end_session(self) -> None:
         if self._active is not None:
             state = self._active.session.state
-            self._started_unlogged, self._active = (*state.begun, *state.spawning), None
+            self._started_unlogged, self._active = (*state.spawned, *state.spawning), None
 
     def _follow_term(self, active: ActiveLog) -> None:
         if active.session.follow_term(active.claims.term, self._clock.now()):
@@ -343,6 +374,9 @@ class ClaimsDriver(RunObserver):
                 # The previous leader's runs may block some jobs, and its notes have not been read yet.
                 await self._back_off(session, answered=False)
                 return True
+            if session.durable and self.open_session is None:
+                return False
+            self._held = self._take_over(session)
             self._abandoned.check(session)
         now = self._clock.now()
         wants = self._pending.plan_append(session, self._local_facts, now)
@@ -353,7 +387,7 @@ class ClaimsDriver(RunObserver):
 
     def _record_lost(self, lost: Iterable[tuple[str, EpochSeconds]]) -> None:
         for name, at in lost:
-            self._warn("lost", f"nobody led for longer than the window: the occurrence of {name} at {at} is lost")
+            self._warn("lost", f"no node led within the catch-up window: the occurrence of {name} at {at} is lost")
             self._record(name, at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
 
     # -- commands -----------------------------------------------------------------------------------------------------
@@ -370,7 +404,7 @@ class ClaimsDriver(RunObserver):
                 if span is not None:
                     session.feed(SpanReceived(span), self._clock.now())
                 term = session.state.term
-                if span is None or (term is not None and term.doubt is not None):
+                if span is None or (term is not None and term.first_miss is not None):
                     await self._back_off(session, answered=span is not None)
             case Read(number):
                 answer = await claims.read(number)
@@ -382,7 +416,9 @@ class ClaimsDriver(RunObserver):
             case Append(number, data):
                 await self._append(active, number, data)
             case Spawn(won):
-                await self._launch.spawn(session, won)
+                # Claims from an earlier term wait for the next round, which first adopts the runs ahead of them.
+                if session.handover.has_read_notes or not session.durable:
+                    await self._launch.spawn(session, won)
             case Refused(starts, reason):
                 for start in starts:
                     self._handle_refusal(start, Reason(reason))

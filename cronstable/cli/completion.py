@@ -122,7 +122,7 @@ def _list_targets() -> dict[str, str]:
 
     provided = load_plugins_and_warn(lambda _: None).cli_commands
     builtin = {name: f"cronstable.cli.{target}" for name, (_, target) in COMMANDS.items()}
-    usable = [name for name in provided if name not in COMMANDS or name in REPLACEABLE]
+    usable = [name for name in provided if " " not in name and (name not in COMMANDS or name in REPLACEABLE)]
     return builtin | {name: provided[name].descriptor.target for name in usable}
 
 

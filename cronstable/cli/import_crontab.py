@@ -32,12 +32,7 @@ _HOME = """\
 """
 
 
-@click.group("import")
-def import_command() -> None:
-    """Convert the configuration of another scheduler."""
-
-
-@import_command.command("crontab")
+@click.command("crontab")
 @click.argument("file", type=click.File("rb"))
 @click.option("--system", is_flag=True, help="Read the sixth column as a user, as in /etc/crontab and /etc/cron.d.")
 def crontab_command(file: BinaryIO, system: bool) -> int:

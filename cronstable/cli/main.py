@@ -103,7 +103,7 @@ def _run_options(options: argparse.Namespace) -> int:
     try:
         grace = _parse_seconds(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
     except ValueError:
-        print("cronstable: --shutdown-grace is a number of seconds, 0 or more", file=sys.stderr)
+        print("cronstable: --shutdown-grace must be a number of seconds, 0 or more", file=sys.stderr)
         return USAGE
     path = options.config
     if path is None:

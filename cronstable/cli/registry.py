@@ -21,7 +21,7 @@ COMMANDS: Final = MappingProxyType(
         "duplicates": ("list jobs that run the same command", "remote.plan:duplicates_command"),
         "explain": ("explain a cron expression in plain words", "schedule_tools:explain_command"),
         "health": ("check that a node is ready, for probes and scripts", "remote.health:health_command"),
-        "import": ("convert a classic crontab to YAML", "import_crontab:import_command"),
+        "import": ("convert a crontab or other schedules to YAML", "importers:import_command"),
         "init": ("write a commented starter configuration", "init:init_command"),
         "list": ("list the jobs of a running node", "remote.list_status:list_command"),
         "logs": ("show the output of a job's run, live with -f", "remote.logs:logs_command"),

@@ -81,7 +81,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, spans: 
         return 1
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
-    configure = _LoggingConfigurator(options.level)
+    configure = _LoggingConfigurator()
     spawner = PosixSpawner()
     configure(first.config.logging)
     clock = SystemClock()
@@ -169,8 +169,7 @@ def _set_up_logging(errors: Console, options: DaemonOptions) -> logging.Logger:
 class _LoggingConfigurator:
     """Applies the ``logging`` section when it changed."""
 
-    def __init__(self, level: str) -> None:
-        self._level = level
+    def __init__(self) -> None:
         self._seen: Mapping[str, object] | None = None
 
     def __call__(self, section: Mapping[str, object] | None) -> None:

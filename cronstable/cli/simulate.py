@@ -191,7 +191,7 @@ def _choose_backend(cluster: ClusterConfig | None) -> str:
         return "filesystem"  # the closest model: a lease is stale when it has stopped changing
     raise click.UsageError(
         f"cluster.backend {cluster.backend.name} cannot be simulated: it elects without a lease. "
-        f"See what another one would do: --backend {'|'.join(BACKENDS)}"
+        f"Simulate another backend: --backend {'|'.join(BACKENDS)}"
     )
 
 
@@ -256,7 +256,7 @@ def _print(result: Result, shrunk: Result | None, path: str) -> None:
     if len(result.violations) > MAX_VIOLATIONS_SHOWN:
         console.print(f"and {len(result.violations) - MAX_VIOLATIONS_SHOWN} more")
     if shrunk is not None:
-        console.print("the fewest faults that it takes:", style="bold")
+        console.print("the smallest set of faults that reproduces it:", style="bold")
         for line in [*map(str, shrunk.plan), *map(str, shrunk.violations[:1])]:
             console.print(Text(f"  {line}"))
     verdict = "every invariant held" if not result.violations else "an invariant did not hold"

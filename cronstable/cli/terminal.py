@@ -134,7 +134,7 @@ def parse_time(iso: Json) -> datetime | None:
 
 
 def format_age(iso: Json, now: float) -> str:
-    """Format how long before the Unix time ``now`` an API timestamp lies, such as "3 min ago"."""
+    """Format the age of an API timestamp at the Unix time ``now``, such as "3 min ago"."""
     moment = parse_time(iso)
     if moment is None:
         return ""

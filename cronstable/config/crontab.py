@@ -251,7 +251,7 @@ class CrontabReader(Struct):
     def _check_command(self, number: int, command: str) -> bool:
         """Report pasted characters and a ``%`` that is not meant as input. Return False to drop the line."""
         if "\0" in command:
-            return self._report_broken(number, "the command has a NUL character in it", "remove it")
+            return self._report_broken(number, "the command contains a NUL character", "remove it")
         program, *rest = _PERCENT.split(command, maxsplit=1)
         if remark := check_command(program):
             self._advise(number, f"the command {remark}")
@@ -275,7 +275,7 @@ class CrontabReader(Struct):
         if basename(self._shell or "") not in _SHELLS:
             hint = "write \\% for the character, or let the command itself read its input"
             self._report_error(
-                number, f"what follows a `%` is standard input, which {self._shell} cannot be given", hint
+                number, f"the text after a `%` is standard input, which {self._shell} cannot be given", hint
             )
             return None
         text = "\n".join(rest).replace("\\%", "%").removesuffix("\n")

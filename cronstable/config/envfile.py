@@ -48,7 +48,7 @@ def parse_env_file(text: str, warn: Callable[[str], None] = lambda _: None) -> d
         name = found[1]
         value, remark = _parse_value(right)
         if "\0" in value:
-            raise EnvFileError(number, f"the value of {name} has a NUL character in it")
+            raise EnvFileError(number, f"the value of {name} contains a NUL character")
         if has_bad_bytes(value):
             raise EnvFileError(number, f"the value of {name} is not UTF-8; save the file as UTF-8")
         if remark:

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq
+from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 
@@ -23,10 +24,15 @@ _PATHS: Final = frozenset({"env_file", "fromFile"})
 
 
 class Interpolator(Struct):
-    """Expands the values of one file in place. ``directory`` is the file's directory."""
+    """Expands the values of one file in place. ``directory`` is the file's directory.
+
+    ``verbatim`` maps each runner's job key to the keys below it that are not expanded. ``rule`` is the file's schema.
+    """
 
     environ: Mapping[str, str]
     directory: str
+    verbatim: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    rule: Rule | None = None
     problems: list[Problem] = field(default_factory=list)
 
     def expand(self, text: str, path: KeyPath) -> str:
@@ -71,6 +77,13 @@ class Interpolator(Struct):
             return path
         return candidate
 
+    def _is_declared_path(self, path: KeyPath) -> bool:
+        """Return True if the schema says that the value at ``path`` names a file."""
+        rule = self.rule
+        for part in path:
+            rule = rule.get_child(part) if rule else None
+        return rule is not None and rule.path
+
     def _expand_node(self, key: str, value: Json, path: KeyPath) -> None:
         if isinstance(value, Map):
             # A mapping named `shell` is the shell reporter. Its `command` and `shell` are not expanded either.
@@ -83,12 +96,15 @@ class Interpolator(Struct):
                     self._expand_node("", item, (*path, i))
 
     def _expand_mapping(self, node: Map, path: KeyPath, *, has_command: bool) -> None:
+        in_runner = len(path) > 2 and path[0] == "jobs" and path[2] in self.verbatim
+        verbatim = self.verbatim[str(path[2])] if in_runner else ()
         for key, value in node.items():
-            if has_command and key in _SHELL_KEYS and not isinstance(value, Map):
+            if key in verbatim or (has_command and key in _SHELL_KEYS and not isinstance(value, Map)):
                 continue
             if isinstance(value, str):
                 new = self.expand(value, (*path, key))
-                if key in _PATHS and new:
+                # A runner's section may hold the user's own data, whose keys mean nothing to the host.
+                if key in _PATHS and new and (not in_runner or self._is_declared_path((*path, key))):
                     new = self._resolve_path(new)
                 if new is not value:
                     node[key] = new

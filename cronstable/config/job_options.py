@@ -98,6 +98,8 @@ class OptionsBuilder(Struct):
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
+        for name in self.plugins.runners.keys() & merged.keys():
+            fields.setdefault("capture_stdout", self.plugins.runners[name].descriptor.capture_stdout)
         if "concurrencyPolicy" in merged:
             fields["concurrency_policy"] = ConcurrencyPolicy(str(merged["concurrencyPolicy"]))
         if "clusterPolicy" in merged:

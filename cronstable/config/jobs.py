@@ -30,8 +30,14 @@ class JobSet(Struct):
     options: OptionsBuilder
     composed: ComposedSchema
     findings: Findings
-    jobs: list[Job] = field(default_factory=list)
+    _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
+    _disabled: dict[str, Layer] = field(default_factory=dict)
+
+    @property
+    def jobs(self) -> Iterable[Job]:
+        """The usable jobs, in file order."""
+        return self._jobs.values()
 
     def add_file(self, document: Document, checked: Validation, defaults: FileDefaults) -> None:
         """Add the jobs of a YAML file and report their problems. A disabled job is added without its invalid keys."""
@@ -55,13 +61,14 @@ class JobSet(Struct):
         """Add the jobs of a crontab and report duplicate names."""
         for job in jobs:
             file, _, line = job.source.rpartition(":")
+            self._displace_disabled(job.name, (file, int(line)))
             first = self._places.get(job.name)
             if first is None:
                 self._places[job.name] = (file, int(line))
             else:
                 message = f"there is another job `{job.name}` in {first[0]}:{first[1]}"
                 self.findings.add(Finding(file, int(line), 1, (), message, hint="rename one of the files"))
-            self.jobs.append(job)
+            self._jobs.setdefault(job.name, job)
 
     def _add(
         self, document: Document, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
@@ -70,7 +77,7 @@ class JobSet(Struct):
         name, command, schedule = job.get("name"), job.get("command"), job.get("schedule")
         line = document.locate(("jobs", i))[0]
         if isinstance(name, str):
-            self._check_name(document, i, name, line)
+            complete &= self._reserve_name(document, i, name, line, enabled=prepared.options.enabled)
         parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
         if not self.composed.runners.isdisjoint(job):
             # Imported late, because most configurations have only commands.
@@ -79,8 +86,8 @@ class JobSet(Struct):
             runner, found = parse_runner(job, prepared.options, self.options)
             if complete and isinstance(name, str) and parsed is not None:
                 source = f"{document.file}:{line}"
-                self.jobs.append(
-                    Job(name, runner.summary, parsed, prepared.options, source, runner.name, runner.settings)
+                self._jobs[name] = Job(
+                    name, runner.summary, parsed, prepared.options, source, runner.name, runner.settings
                 )
             return problems + found
         if not isinstance(command, str | list):
@@ -90,33 +97,50 @@ class JobSet(Struct):
         if message is not None:
             problems.append(Problem(("command",), message))
         elif complete and isinstance(name, str) and parsed is not None:
-            self.jobs.append(Job(name, argv, parsed, prepared.options, f"{document.file}:{line}"))
+            self._jobs[name] = Job(name, argv, parsed, prepared.options, f"{document.file}:{line}")
         return problems
 
-    def _check_name(self, document: Document, i: int, name: str, line: int) -> None:
-        if not name.strip().strip("\u200b\u200c\u200d\u2060"):
-            self._report_job(document, i, Problem(("name",), "must not be empty"))
-            return
-        if not is_printable(name):
-            hint = f"remove {name_character(next(c for c in name if not is_printable(c)))}"
-            self._report_job(document, i, Problem(("name",), "has control characters in it", hint=hint))
-            return
+    def _reserve_name(self, document: Document, i: int, name: str, line: int, *, enabled: bool) -> bool:
+        """Reserve the name for this job. Report it and return False if it is invalid or taken."""
+        if enabled:
+            self._displace_disabled(name, (document.file, line))
         first = self._places.get(name)
-        if first is None:
-            self._places[name] = (document.file, line)
-        else:
-            where = f"in line {first[1]}" if first[0] == document.file else f"in {first[0]}:{first[1]}"
-            message = f"there is another job `{name}` {where}"
-            self._report_job(document, i, Problem(("name",), message, hint="give each job a name of its own"))
+        problem = _check_name(name) if first is None else _describe_duplicate(name, document.file, first)
+        if problem is not None:
+            self._report([Layer(document, ("jobs", i))], problem if enabled else excuse_disabled(problem))
+            return False
+        self._places[name] = (document.file, line)
+        if not enabled:
+            self._disabled[name] = Layer(document, ("jobs", i))
+        return True
 
-    def _report_job(self, document: Document, i: int, problem: Problem) -> None:
-        self._report((Layer(document, ("jobs", i)),), problem)
+    def _displace_disabled(self, name: str, place: tuple[str, int]) -> None:
+        """Drop an earlier disabled job of this name in favour of the enabled job at ``place``."""
+        layer = self._disabled.pop(name, None)
+        if layer is not None:
+            self._report([layer], excuse_disabled(_describe_duplicate(name, layer.document.file, place)))
+            del self._places[name]
+            self._jobs.pop(name, None)
 
     def _report(self, layers: Sequence[Layer], problem: Problem) -> None:
         layer, line, column = locate(layers, problem.path)
         path = (*layer.prefix, *problem.path)
         owner = self.composed.find_owner(path)
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
+
+
+def _check_name(name: str) -> Problem | None:
+    if not name.strip().strip("\u200b\u200c\u200d\u2060"):
+        return Problem(("name",), "must not be empty")
+    if not is_printable(name):
+        hint = f"remove {name_character(next(c for c in name if not is_printable(c)))}"
+        return Problem(("name",), "has control characters in it", hint=hint)
+    return None
+
+
+def _describe_duplicate(name: str, file: str, other: tuple[str, int]) -> Problem:
+    where = f"line {other[1]}" if other[0] == file else f"{other[0]}:{other[1]}"
+    return Problem(("name",), f"there is another job `{name}` in {where}", hint="give each job a unique name")
 
 
 def _parse_schedule(name: str, schedule: Json, prepared: JobSettings) -> tuple[Schedule | None, list[Problem]]:
@@ -151,7 +175,7 @@ def _check_command(command: str | tuple[str, ...]) -> str | None:
     if empty:
         return "there is no command to run"
     if "\0" in command if isinstance(command, str) else any("\0" in word for word in command):
-        return "has a NUL character in it"
+        return "contains a NUL character"
     return None
 
 

@@ -185,7 +185,10 @@ class _Loader(Struct):
         raise LoadAborted
 
     def _add_plugin_hint(self, problem: Problem) -> Problem:
-        """Add a hint if an unknown key may belong to a plugin that is broken, disabled or not installed."""
+        """Explain an unknown key that is a misplaced runner, or whose plugin may be broken, disabled or missing."""
+        if problem.path[:-1] == ("defaults",) and problem.path[-1] in self.plugins.runners:
+            hint = "move it into each job; a YAML anchor and `<<` can share its keys"
+            return Problem(problem.path, "a runner cannot be set in `defaults`", hint=hint)
         if problem.hint is not None or not problem.message.startswith(UNKNOWN_KEY):
             return problem
         dotted = to_dotted_path(problem.path)
@@ -207,7 +210,8 @@ class _Loader(Struct):
         return selections
 
     def _interpolate(self, source: Source, root: Map, checked: Validation) -> list[Problem]:
-        interpolator = Interpolator(self.environ, os.path.dirname(source.path))
+        verbatim = {name: runner.descriptor.verbatim for name, runner in self.plugins.runners.items()}
+        interpolator = Interpolator(self.environ, os.path.dirname(source.path), verbatim, self.validator.rule)
         if checked.interpolate_sections:
             for key in root:
                 if key != "jobs":
@@ -247,7 +251,7 @@ class _Loader(Struct):
             message = f"includes are nested more than {MAX_INCLUDE_DEPTH} levels deep"
             self._abort(source, Problem(path, message, hint="list the files in one `include`"))
         if "\0" in target:
-            self._report(source, [Problem(path, "the path has a NUL character in it")])
+            self._report(source, [Problem(path, "the path contains a NUL character")])
             return FileDefaults()
         if os.path.realpath(target) in chain:
             names = [os.path.basename(name) for name in (*chain[chain.index(os.path.realpath(target)) :], target)]
@@ -344,7 +348,7 @@ class _Loader(Struct):
             config[key] = dict(self.sections[key])
         jobs = _list_jobs(root)
         valid = [i for i in range(len(jobs)) if i not in checked.invalid_keys]
-        config["jobs"] = MergedJobs([jobs[i] for i in valid], defaults.merged)  # type: ignore[assignment]
+        config["jobs"] = MergedJobs([jobs[i] for i in valid], defaults.merged)  # type: ignore[assignment]  # a lazy list
         for plugin, problem in self.plugins.check_config(config):
             self._report(source, [_excuse_if_disabled(_renumber(problem, valid), root, defaults)], plugin.distribution)
 

@@ -151,7 +151,7 @@ class Schedule:
         if self.never_fires:
             return ("never fires: no date matches", *lint_schedule(self))
         if now is not None and self.next_after(now) is None:
-            return ("never fires again: every occurrence lies in the past", *lint_schedule(self))
+            return ("never fires again: every occurrence is in the past", *lint_schedule(self))
         return tuple(lint_schedule(self))
 
 

@@ -169,14 +169,14 @@ def _resolve_item(column: ColumnName, item: str, job_name: str) -> str:
 def _parse_last_offset(item: str, offset: str | None) -> int:
     if offset is not None and not 1 <= int(offset) <= 30:
         raise FieldError(
-            "day of month", f"{item.upper()!r}: days before the last are 1 to 30", "L alone is the last day"
+            "day of month", f"{item.upper()!r}: the offset from the last day must be 1 to 30", "L alone is the last day"
         )
     return int(offset or 0)
 
 
 def _check_nth(item: str, number: int) -> int:
     if not 1 <= number <= 5:
-        raise FieldError("day of week", f"{item!r}: a month has a first to a fifth weekday", "write #1 to #5")
+        raise FieldError("day of week", f"{item!r}: a weekday occurs at most five times in a month", "write #1 to #5")
     return number
 
 
@@ -235,9 +235,9 @@ def _explain_bad_item(column: ColumnName, item: str, written: str, whole: str) -
     if column not in ("day of month", "day of week") and (item == "l" or item.endswith("w")):
         return FieldError(column, f"{written!r} belongs in a day column")
     if "?" in item:
-        return FieldError(column, f"{written!r}: ? stands alone, in a day column", "write *")
+        return FieldError(column, f"{written!r}: ? must stand alone in a day column", "write *")
     if item.startswith("-"):
-        return FieldError(column, f"{written!r}: numbers are not negative", "remove the minus")
+        return FieldError(column, f"{written!r}: numbers must not be negative", "remove the minus")
     if step := re.fullmatch(r"(?:/|\*\\?)([0-9]+)", item):
         return FieldError(column, f"{written!r} is not a step", f"write */{step[1]}")
     return FieldError(column, f"{written!r} is not a value, range, list or step", _suggest_values(column))

@@ -97,13 +97,13 @@ def _check_step(name: ColumnName, item: str, step: int) -> Iterator[str]:
         yield f"{item} in the {name} column is only ever {bounds.low}: the step is not smaller than the column"
     elif name == "day of month":
         if step > 1:
-            yield f"{item} in the day of month column starts again on the 1st: the last distance of a month is shorter"
+            yield f"{item} in the day of month column starts again on the 1st: the last interval of a month is shorter"
     elif size % step:
         last = bounds.low + (size - 1) // step * step
         distance = bounds.low + size - last
         yield (
             f"{item} in the {name} column starts again at {bounds.low}: {step} does not divide {size}, "
-            f"so the distance from {last} to {bounds.low} is {distance}"
+            f"so the interval from {last} to {bounds.low} is {distance}"
         )
 
 

@@ -13,8 +13,10 @@ from cronstable.daemon.components import Components, Dependencies
 from cronstable.daemon.daemon import Daemon
 from cronstable.daemon.host import DaemonAccess, DaemonHost
 from cronstable.daemon.reload import Reloader
+from cronstable.daemon.runner_factories import RunnerFactories
 from cronstable.daemon.runners import Runners
 from cronstable.daemon.services import Services
+from cronstable.daemon.warm_up import WarmUp
 from cronstable.election.manager import ClusterManager
 from cronstable.fleet.sharing import RunSharing
 from cronstable.idempotency.starts import IdempotentStarts
@@ -57,6 +59,10 @@ from cronstable.state.run_lists import RunLists
 from cronstable.state.slots import Slots
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
+from cronstable.takeover.claimed import ClaimedRuns
+from cronstable.takeover.durable_runs import DurableRuns
+from cronstable.takeover.listed import ListedRuns
+from cronstable.takeover.overlap import ListedOverlap
 
 
 def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
@@ -114,6 +120,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         claimer=lambda: claims,
         paused_since=lambda job, at: pauses.paused_since(job, at),
         after_success=lambda job: history.check_last_succeeded(job),
+        postpone=lambda job, at, start: overlap.postpone(job, at, start),
     )
     claims: ClaimsDriver = ClaimsDriver(
         clock=clock,
@@ -126,6 +133,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         on_retry_refused=lambda job: retries.on_claim_refused(job),
         on_retry_spent=lambda job: retries.on_already_claimed(job),
         resolver=lambda: interruptions,
+        is_durable=lambda job: runners.is_durable(job),
+        take_over=lambda session: claimed.sync(session),
     )
     guard = LeaseGuard(clock=clock, gate=scheduler, cluster=cluster, launcher=launcher, log=log)
 
@@ -191,10 +200,22 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         jobs=jobs,
         log=log,
     )
+    durable: DurableRuns = DurableRuns(
+        launcher=launcher,
+        lists=run_lists,
+        jobs=jobs,
+        resume=lambda request, handle, started_at: runners.resume(request, handle, started_at),
+        has_row=lambda run: interruptions.has_row(run),
+        choose_registry=lambda run_id: claimed if claims.is_claimed(run_id) else listed,
+        is_guarded=guard.must_end_before_release,
+        clock=clock,
+        log=log,
+    )
+    factories = RunnerFactories(tasks=tasks, backends=deps.plugins.runners, host=host)
     runners: Runners = Runners(
-        backends=deps.plugins.runners,
+        factories=factories,
         run_command=deps.make_execute(host, output, node),
-        processes=in_flight,
+        durable=durable,
         launcher=launcher,
         lists=run_lists,
         host=host,
@@ -211,13 +232,27 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         launcher=launcher,
         clock=clock,
         jobs=jobs,
-        follower=runners,
-        leads=lambda: (view := cluster.view()) is None or not view.elect_leader or view.is_leader,
+        follower=in_flight,
         on_claim_adopted=claims.adopt,
         report=report_interruption,
         log=log,
     )
-    list_watch = RunListWatch(
+    claimed: ClaimedRuns = ClaimedRuns(
+        runs=durable, claims=claims, cluster=cluster, jobs=jobs, is_idempotent=runners.is_idempotent, clock=clock
+    )
+    listed: ListedRuns = ListedRuns(
+        runs=durable,
+        state=state,
+        lists=run_lists,
+        interruptions=interruptions,
+        claims=claims,
+        scheduler=scheduler,
+        elects=lambda: cluster.elects,
+        is_durable=runners.is_durable,
+        settle=lambda run: list_watch.settle_soon(run),
+        clock=clock,
+    )
+    list_watch: RunListWatch = RunListWatch(
         state=state,
         lists=run_lists,
         interruptions=interruptions,
@@ -226,7 +261,18 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         jobs=jobs,
         view=cluster.view,
         gate=scheduler.recheck,
+        take_over=listed.take_over,
         log=log,
+    )
+    overlap: ListedOverlap = ListedOverlap(
+        tasks=tasks,
+        state=state,
+        lists=run_lists,
+        launcher=launcher,
+        applies=lambda job: runners.is_durable(job) and state.shared and cluster.elects,
+        has_moved=listed.has_moved,
+        rescan=list_watch.rescan,
+        clock=clock,
     )
     pauses: Pauses = Pauses(state=state, scheduler=scheduler, clock=clock)
     missed = MissedRuns(
@@ -244,7 +290,12 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     collector = GarbageCollector(state=state, clock=clock, rng=rng, log=log)
     archive: Archive = Archive(tasks=tasks, state=state, host=host, config=lambda: daemon.config, environ=deps.environ)
     markers = BootMarkers(
-        state=state, clock=clock, fs=seams.fs, threads=threads, node=node, survives=in_flight.survives
+        state=state,
+        clock=clock,
+        fs=seams.fs,
+        threads=threads,
+        node=node,
+        survives=lambda job: in_flight.survives(job) or durable.has_run(job),
     )
     reboot = RebootJobs(clock=clock, scheduler=scheduler, cluster=cluster, launcher=launcher, log=log, markers=markers)
     background = BackgroundTasks(tasks)
@@ -296,6 +347,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         reboot=reboot,
         retries=retries,
         in_flight=in_flight,
+        durable=durable,
         slots=slots,
         sharing=sharing,
         reports=reports,
@@ -331,6 +383,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
             alerts.run,
             missed.run,
             list_watch.run,
+            WarmUp(factories=factories, scheduler=scheduler, clock=clock).run,
         ],
         restore_steps=[pauses.wait_restored, history.wait_restored, list_watch.restore, in_flight.wait_restored],
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.

@@ -142,7 +142,7 @@ class Commands:
         )
         if isinstance(started, Decision):
             if started.reason is Reason.QUEUE_FULL:
-                return Refused("the job is running, and one run of it waits already")
+                return Refused("the job is running, and another run is already queued")
             return Refused("the job is already running and its concurrencyPolicy is Forbid")
         return Done(started)
 

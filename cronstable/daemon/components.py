@@ -36,6 +36,7 @@ from cronstable.state.client import MakeStore, StateClient
 from cronstable.state.in_flight import InFlight
 from cronstable.state.slots import Slots
 from cronstable.system.event_bus import EventBus
+from cronstable.takeover.durable_runs import DurableRuns
 
 Step: TypeAlias = Callable[[], Coroutine[object, object, object]]
 Phase: TypeAlias = Literal["starting", "ready", "reloading", "stopping"]
@@ -91,6 +92,7 @@ class Components(Struct, frozen=True, kw_only=True):
     reboot: RebootJobs
     retries: Retries
     in_flight: InFlight
+    durable: DurableRuns
     slots: Slots
     sharing: RunSharing
     reports: Reports

@@ -145,6 +145,7 @@ class Daemon:
         self._announce("stopping")
         self.parts.retries.stop()
         self.parts.in_flight.release_adopted(self.parts.guard.must_end_before_release)
+        self.parts.durable.leave_all()
         self._stop.set()
         self.parts.scheduler.wake()
 

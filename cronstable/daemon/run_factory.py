@@ -10,9 +10,10 @@ from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import LiveRun, RunRecord, Trigger
 from cronstable.process.spawn import Spawner
 from cronstable.runs.capture import LineBatch
+from cronstable.runs.command import RunTools, run_command
 from cronstable.runs.launcher import Execute
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.request import RunRequest
 from cronstable.system.console import Console
 
 STDOUT_TIMEOUT: Seconds = 1.0
@@ -98,7 +99,7 @@ def make_execute(
             complete = RunRequest(
                 request.key, request.job, request.cancellation, {**request.variables, **own}, request.first_run_id
             )
-            return run_job(complete, tools, on_started=on_started, permit=permit)
+            return run_command(complete, tools, on_started=on_started, permit=permit)
 
         return execute
 

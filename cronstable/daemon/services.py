@@ -69,7 +69,7 @@ class Services:
             await self._tasks.start(self._run, name, running)
         if late.cancelled_caught:
             running.scope.cancel()
-            self._log.error("service %s: not ready within %g s; tried again at the next pass", name, START_TIMEOUT)
+            self._log.error("service %s: not ready within %g s; retrying at the next pass", name, START_TIMEOUT)
 
     async def _run(self, name: str, running: _RunningService, *, task_status: anyio.abc.TaskStatus[None]) -> None:
         self._running[name] = running
@@ -87,7 +87,7 @@ class Services:
                 service = self._make(self._providers[name], running.settings, self._host)
                 await service.run(self._host, task_status=Ready())
         except Exception:  # noqa: BLE001 - a service comes from a plugin and never takes the daemon down
-            self._log.exception("service %s failed; tried again at the next pass", name)
+            self._log.exception("service %s failed; retrying at the next pass", name)
         finally:
             running.ended.set()
             if self._running.get(name) is running:

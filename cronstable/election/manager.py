@@ -214,9 +214,9 @@ class ClusterManager:
             with anyio.fail_after(FILE_CHECK_TIMEOUT):
                 await election.rehearse()
         except Exception as error:  # noqa: BLE001 - after any plugin error, keep the running election
-            why = f"the edited cluster section is not in force, the one before is: {str(error) or type(error).__name__}"
+            why = f"the edited cluster section is not in force, the old one stays: {str(error) or type(error).__name__}"
             if why != self._postponed:
-                self._log.warning("cluster: %s (it is tried again each minute)", why)
+                self._log.warning("cluster: %s (retrying every minute)", why)
             self._postponed = why
             return False
         return True
@@ -242,7 +242,7 @@ class ClusterManager:
             return failed
 
     async def _start(self, config: ClusterConfig, election: Election | StartFailed) -> None:
-        assert self._tasks is not None, "bind() comes first"
+        assert self._tasks is not None, "call bind() first"
         if isinstance(election, StartFailed):
             raise election
         running = self._starting = _RunningElection(config, election, anyio.CancelScope(), anyio.Event())
@@ -301,7 +301,7 @@ class ClusterManager:
                 try:
                     running.election.hurry()
                 except Exception as error:  # noqa: BLE001 - a plugin's bug must not interrupt the shutdown
-                    self._log_bug_once(running, "hurry() failed, so its end is waited for", error)
+                    self._log_bug_once(running, "hurry() failed, so the daemon waits for a normal stop", error)
 
     async def _watch(self, running: _RunningElection) -> None:
         """Turn changes of the view into events: at once where the election announces them, else by polling."""

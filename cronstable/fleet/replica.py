@@ -33,7 +33,7 @@ class Replica:
         self._clock = clock
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
         self._own_name = ""
-        self._begun = clock.now()
+        self._started_at = clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
 
     def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
@@ -57,7 +57,7 @@ class Replica:
         known, days = set(map(identify_row, before)), self._days.setdefault(job, {})
         for row in self.table.get_rows(job, node):
             if identify_row(row) not in known:
-                days[node] = (days.get(node) or Day(self._begun)).counting(row, now)
+                days[node] = (days.get(node) or Day(self._started_at)).counting(row, now)
 
     def get_day(self, job: str, own: Day | None, node: str | None) -> Day | None:
         """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
@@ -66,7 +66,7 @@ class Replica:
         if not others:
             return own
         oldest = next((row.finished_at for row in self.table.get(job).history), None)
-        return sum_days(filter(None, (own, *others)), self._begun, oldest)
+        return sum_days(filter(None, (own, *others)), self._started_at, oldest)
 
     def prune(self, jobs: Container[str]) -> None:
         """Forget removed jobs, old runs of former members, and counts that are more than a day old."""

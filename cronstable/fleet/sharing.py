@@ -24,7 +24,7 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.decision import DecisionRecord
 from cronstable.model.job import ClusterPolicy, Job, Json
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage, PeerExchange
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.state_store import Topology
@@ -86,7 +86,13 @@ class RunSharing(RunObserver):
     def on_started(self, job: Job, run: LiveRun) -> None:
         self._announce(job.name)
 
+    def on_confirmed(self, job: Job, run: LiveRun) -> None:
+        self._announce(job.name)
+
     def on_adopted(self, job: Job, run: LiveRun) -> None:
+        self._announce(job.name)
+
+    def on_left(self, job: Job, key: RunKey) -> None:
         self._announce(job.name)
 
     def on_recorded(self, record: RunRecord) -> None:

@@ -87,7 +87,7 @@ class StoreFeed:
         self._writer.request()
 
     def expect(self, job: str, scheduled_at: EpochSeconds) -> None:
-        """Note an occurrence that another node runs. That node may die before its update, or be too old to send one."""
+        """Expect another node to run an occurrence. That node may die before its update, or be too old to send one."""
         due, earlier = self._clock.now().boot + 1.0, self._expected.get(job)
         if earlier is not None and not self._is_reported(job, earlier):
             due = min(due, earlier.due)

@@ -28,7 +28,8 @@ def time_until_next_tick(every: Seconds, now: Instant) -> Seconds:
 
     Periodic polls use this to align with each other, so that an idle daemon wakes once for all of them.
     """
-    return every - now.boot % every
+    # A timer below the resolution of the event loop fires at once, which would keep virtual time from advancing.
+    return max(1e-6, every - now.boot % every)
 
 
 class Clock(Protocol):

@@ -20,9 +20,9 @@ from cronstable.model.runs import Outcome, RunRecord
 QUARTER: Final = 900
 """Seconds in a quarter of an hour."""
 QUARTERS: Final = 96
-"""The number of quarters kept, including the current one."""
+"""The number of quarter hours kept, including the current one."""
 COUNTED: Final = (Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, Outcome.UNKNOWN, Outcome.SKIPPED)
-"""The order of the counts within a quarter."""
+"""The order of the counts within a quarter hour."""
 
 _OUTCOME_INDEX: Final = {outcome: index for index, outcome in enumerate(COUNTED)}
 _ROW: Final = struct.Struct("<i5H")
@@ -41,7 +41,7 @@ class Day:
     """One job's outcome counts for the last 24 hours.
 
     ``begun``: when live counting started. ``recalled``: wall time of the oldest record added from history, if any.
-    ``dropped``: counts before this quarter may have been discarded. ``packed``: the non-empty quarters, oldest first.
+    ``dropped``: counts before this quarter hour may be missing. ``packed``: the non-empty quarters, oldest first.
     """
 
     QUARTER: ClassVar[int] = QUARTER
@@ -53,7 +53,7 @@ class Day:
     packed: bytes = b""
 
     def counting(self, record: RunRecord, now: Instant) -> Day:
-        """Return a copy that also counts ``record``, in the quarter in which it finished."""
+        """Return a copy that also counts ``record``, in the quarter hour in which it finished."""
         current = to_quarter(now.wall)
         at = min(to_quarter(record.finished_at), current)
         end = len(self.packed) - _ROW.size
@@ -84,7 +84,7 @@ class Day:
         return day._trim(_pack(by_quarter), min(day.dropped, current + 1))
 
     def quarters(self, wall: float) -> Iterator[tuple[int, Counts]]:
-        """Yield (start time, counts) for each non-empty quarter in the 24 hours up to ``wall``, oldest first.
+        """Yield (start time, counts) for each non-empty quarter hour in the 24 hours up to ``wall``, oldest first.
 
         The counts are in the order of ``COUNTED``.
         """
@@ -134,7 +134,7 @@ def sum_days(days: Iterable[Day], begun: Instant, recalled: float | None) -> Day
 
 
 def to_quarter(wall: float) -> int:
-    """Return the number of the quarter that contains ``wall``, counted from the epoch and clamped to 32 bits."""
+    """Return the number of the quarter hour that contains ``wall``, counted from the epoch and clamped to 32 bits."""
     return int(max(_NEVER, min(wall // QUARTER, -_NEVER - 1)))
 
 

@@ -52,6 +52,7 @@ class Reason(StrEnum):
     REBOOT_ALREADY_RAN = "reboot-already-ran"
     START_FAILED = "start-failed"
     CATCH_UP = "catch-up"
+    TAKEN_OVER = "taken-over"
     CATCH_UP_OFF = "catch-up-off"
     CLAIM_TAKEN = "claim-taken"
     CLAIMED_NOT_STARTED = "claimed-not-started"

@@ -53,8 +53,8 @@ _FAILS_WHEN: Final[Mapping[str, str]] = MappingProxyType(
 )
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 _DEFAULTS: Final = JobOptions()
-_FREE_TEXT: Final = re.compile(r"(body|payload|templates?)$|^extra$", re.IGNORECASE)
-"""Matches keys that hold message bodies. These often contain API keys or interpolated variables."""
+_FREE_TEXT: Final = re.compile(r"(body|payload|templates?)$|^(extra|env)$", re.IGNORECASE)
+"""Matches keys that hold message bodies or variables. These often contain API keys or interpolated variables."""
 _TEMPLATE: Final = re.compile(r"\{[{%]")
 _NAME_KEYS: Final = ("name", "key")
 """The keys that hold the name in a name/value pair."""
@@ -85,6 +85,8 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
             schedule = {"line": job.schedule.text, "dayMatch": job.schedule.day_match}
         command: Json = job.command if isinstance(job.command, str) else list(job.command)
         own: dict[str, Json] = {"command": command, "schedule": schedule}
+        if job.runner is not None:
+            del own["command"]  # only a summary of the runner's section
         yield job, Definition({**own, **entry[1].keys}, entry[1].hidden)
 
 
@@ -192,4 +194,4 @@ def _to_json(value: object) -> Json:
         return int(value)
     if value is None or isinstance(value, bool | int | float | str):
         return value
-    raise TypeError(f"a definition holds no {type(value).__name__}")
+    raise TypeError(f"a definition cannot contain {type(value).__name__}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import TypeAlias
@@ -131,10 +132,30 @@ def _dump_options(options: JobOptions, env: list[str]) -> str:
 
 
 def _normalise_runner(section: Json) -> Json:
-    """Return a runner's section without literal secrets and the values of headers."""
-    if isinstance(section, dict) and isinstance(headers := section.get("headers"), dict):
-        section = {**section, "headers": dict.fromkeys(headers, REDACTED)}
-    return _normalise_numbers(_redact_sources(section))
+    """Return a runner's section without literal secrets, credentials in URLs, and values of headers and variables."""
+    if isinstance(section, dict):
+        section = {key: _drop_credentials(value) for key, value in section.items()}
+        if isinstance(headers := section.get("headers"), dict):
+            section["headers"] = dict.fromkeys(headers, REDACTED)
+    return _normalise_numbers(_redact_sources(_redact_env(section)))
+
+
+def _redact_env(value: Json, key: str = "") -> Json:
+    """Redact the literal values in each ``env``, which is a mapping or a list of entries with a ``value``."""
+    match key, value:
+        case "env", dict():
+            return {name: item if isinstance(item, dict) else REDACTED for name, item in value.items()}
+        case "env", list():
+            return [{**item, "value": REDACTED} if isinstance(item, dict) else REDACTED for item in value]
+        case _, dict():
+            return {name: _redact_env(item, name) for name, item in value.items()}
+        case _, list():
+            return [_redact_env(item) for item in value]
+    return value
+
+
+def _drop_credentials(value: Json) -> Json:
+    return re.sub(r"://[^\s/]*@", "://", value) if isinstance(value, str) else value
 
 
 def _normalise_hook(hook: Json) -> dict[str, Json]:

@@ -29,6 +29,9 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
     output: dict[str, str] = {}  # the end of each archived stream, already redacted
     daemon: DaemonId | None = None  # None if the source does not name it
     handle: tuple[str, str] | None = None  # the name of its runner, and that runner's handle
+    first_run_id: str | None = None  # of attempt 0, if this is the retry of a durable run
+    takeovers: int = 0  # how often a durable run without a claim has moved to another daemon
+    left: bool = False  # its daemon is stopping and no longer follows it
 
     def make_interrupted_record(self, now: float) -> RunRecord:
         """Return the history row for an interruption that was noticed at wall time ``now``."""
@@ -43,11 +46,12 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
             stdout=self.output.get("stdout"),
             stderr=self.output.get("stderr"),
             node=self.node,
+            handle=None if self.handle is None else self.handle[1],
         )
 
 
 class Fate(Enum):
-    """What became of an open run whose daemon is gone."""
+    """The state of an open run whose daemon is gone."""
 
     FINISHED = auto()
     """It has a result."""

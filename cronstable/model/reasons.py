@@ -40,6 +40,7 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
         Reason.REBOOT_DEFERRED: "it is an @reboot job, and the node that is to run it is not known yet",
         Reason.REBOOT_ALREADY_RAN: "it is an @reboot job, and it ran in this cluster already",
         Reason.START_FAILED: "its process could not be started",
+        Reason.TAKEN_OVER: "another daemon started it in an engine, and this one took it over",
         Reason.CATCH_UP: "it was started late, after a change of leadership or an outage of the store",
         Reason.CATCH_UP_OFF: "it would have been a late start, and cluster.catchUp.mode is none",
         Reason.CLAIM_TAKEN: "the claim log has a decision about it already",
@@ -48,11 +49,11 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
         Reason.FENCED: "the term of this node ended before its claim was written",
         Reason.LOG_FULL: "the claim log has no room",
         Reason.OUTSIDE_WINDOW: "it was older than the catch-up window when a node could decide on it",
-        Reason.RETRY_SETTLED: "another attempt was claimed, and is not wanted any more",
+        Reason.RETRY_SETTLED: "a retry was claimed but is no longer needed",
         Reason.SLOT_HELD: "another node ran it, and its concurrencyScope is cluster",
         Reason.STARTED_UNCLAIMED: "this node started it while the store did not answer",
         Reason.STARTING_DEADLINE: "it was later than startingDeadlineSeconds allows",
-        Reason.STORE_UNAVAILABLE: "the store did not answer, so that it could not be claimed or looked up",
+        Reason.STORE_UNAVAILABLE: "the store did not answer, so it could not be claimed or looked up",
         Reason.LAST_NOT_SUCCEEDED: "its last run did not succeed, and onlyIfLastSucceeded is set",
     }
 )

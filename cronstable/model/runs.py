@@ -59,11 +59,15 @@ class RunKey:
 
 @dataclass(frozen=True, slots=True)
 class LiveRun:
-    """A run that is still going. ``started_at`` is in wall seconds. ``pid`` is 0 if it has no local process."""
+    """A run that is still going. ``started_at`` is in wall seconds. ``pid`` is 0 if it has no local process.
+
+    ``handle`` is a runner's name for the run, once the runner has confirmed the start. It is None for a command.
+    """
 
     key: RunKey
     pid: int
     started_at: float
+    handle: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +107,7 @@ class RunRecord:
 
     ``stdout``, ``stderr``: the saved output (``saveLimit``), None if not captured.
     ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.
+    ``handle``: a runner's name for the run, if known. It is None for a command.
     """
 
     key: RunKey
@@ -117,6 +122,7 @@ class RunRecord:
     stderr: str | None = None
     resources: Resources | None = None
     node: str | None = None
+    handle: str | None = None
 
     @property
     def interrupted(self) -> bool:

@@ -72,6 +72,11 @@ class LatenessWatch(RunObserver):
         if run.key.scheduled_at is not None and run.key.trigger is Trigger.SCHEDULE:
             self._record_span(job, Check.LATE_START, run.key.scheduled_at, run.started_at - run.key.scheduled_at)
 
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        """Count a run that was taken over from another daemon as a start."""
+        if not run.pid:
+            self._started[job.name] = max(run.started_at, self._started.get(job.name, 0.0))
+
     def on_finished(self, job: Job, record: RunRecord) -> None:
         """Record a result. A run that failed counts as started, so it is not also reported as late."""
         if record.started_at is not None:
@@ -145,7 +150,7 @@ class LatenessWatch(RunObserver):
         for breach in fresh:
             self._report(job, breach, facts)
         for check in recovered:
-            self._log.info("job %s: %s is kept again", job.name, check.key)
+            self._log.info("job %s: %s is met again", job.name, check.key)
 
     def _owns(self, job: Job) -> bool:
         if self._scheduler.decide(job).verdict is Verdict.RUN:

@@ -182,12 +182,12 @@ class Reports:
                 await self._idle.wait()
         for target in tuple(self._targets.values()):
             for entry in tuple(target.queue):
-                self._drop(target, entry, "the daemon stops")
+                self._drop(target, entry, "the daemon is stopping")
         for (_, name), chain in self._chains.items():
             for entry in chain:
                 self._get_counts(name).failed += 1
                 self._log.warning(
-                    "%s: %s may not have been told, the daemon stops", _describe_message(entry.message), name
+                    "%s: %s may not have been notified: the daemon is stopping", _describe_message(entry.message), name
                 )
 
     # -- queues -------------------------------------------------------------------------------------------------------
@@ -229,7 +229,7 @@ class Reports:
 
     def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
         if len(target.queue) >= QUEUE_LIMIT:
-            self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others wait")
+            self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others are queued")
         if isinstance(report := entry.message, Report):
             waiting = (other.message.record for other in target.queue if isinstance(other.message, Report))
             entry.message = replace(report, record=fit_into_queue(report.record, waiting))
@@ -321,7 +321,7 @@ class Reports:
             if pause is None or attempt == ATTEMPTS:
                 self._record_failure(target, message, reason)
                 return
-            self._log.info("%s: %s: %s; tried again in %.1f s", _describe_message(message), target.name, reason, pause)
+            self._log.info("%s: %s: %s; retrying in %.1f s", _describe_message(message), target.name, reason, pause)
             await self._clock.sleep(pause)
 
     async def _send_once(
@@ -344,7 +344,7 @@ class Reports:
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
                 return _describe_error(error), None
         assert limit.cancelled_caught
-        return f"no end within {deadline:g} s", None
+        return f"timed out after {deadline:g} s", None
 
     def _record_failure(self, target: _Target, message: Message, reason: str) -> None:
         counts = self._get_counts(target.name)

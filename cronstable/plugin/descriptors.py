@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, TypeAlias
 
-from cronstable.model.job import Json
+from cronstable.model.finding import Problem
+from cronstable.model.job import JobOptions, Json
 
 API_VERSION: tuple[int, int] = (2, 1)
 """The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
@@ -15,6 +16,8 @@ API_VERSION: tuple[int, int] = (2, 1)
 The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.
 Plugins require ``cronstable>=2.0,<3``, so that pip cannot choose that package as their host.
 """
+
+IMPORT_PREFIX = "import "
 
 JsonSchema: TypeAlias = Mapping[str, Any]
 """A JSON Schema (draft 2020-12) as plain data."""
@@ -91,11 +94,16 @@ class RunnerBackend:
     """A way to run jobs. It owns the job key ``name``, which holds a mapping and takes the place of ``command``.
 
     ``factory(settings, host)`` returns a ``Runner``. Its module is imported in a thread. It is then called on the event
-    loop for each run, so it must not block, and clients should be shared.
+    loop for each run and each warm-up, so it must not block.
+    ``lifespan``: a ``"module:callable"`` for what runs share, such as connections. ``lifespan(host)`` returns an async
+    context manager, which lasts from the first use until shutdown. Its value becomes the factory's third argument.
     ``describe(settings)`` returns the line that is shown in place of a command. It must contain no secret.
     ``idempotent``: a second ``start`` of an attempt returns the first run. Only then is an unconfirmed start repeated.
     ``durable``: runs outlive their daemon, and another daemon can follow them.
     ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
+    ``capture_stdout``: the default of the job key ``captureStdout``.
+    ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
+    ``check(settings, options)`` yields the problems of other job keys with this section. Paths start at the job.
     """
 
     name: str
@@ -106,6 +114,10 @@ class RunnerBackend:
     idempotent: bool = False
     durable: bool = True
     cancellable: bool = True
+    lifespan: str | None = None
+    capture_stdout: bool = False
+    verbatim: frozenset[str] = frozenset()
+    check: Callable[[Any, JobOptions], Iterable[Problem]] | None = None
     api: tuple[int, int] = API_VERSION
 
 
@@ -141,7 +153,10 @@ class ServiceProvider:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CliCommand:
-    """A subcommand. ``target`` names a ``click.Command`` as ``"module:command"``, which is imported on use."""
+    """A subcommand. ``target`` names a ``click.Command`` as ``"module:command"``, which is imported on use.
+
+    The name ``import FORMAT`` adds a subcommand to ``cronstable import``.
+    """
 
     name: str
     help: str

@@ -30,6 +30,8 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (STATE_STORE, "filesystem"): _FS,
         (STATE_STORE, "postgres"): "cronstable-postgres",
         (NOTIFIER, "webhook"): _WEBHOOK,
+        ("command", "import cronjob"): "cronstable-k8s",
+        ("command", "import celery-beat"): "cronstable-celery",
     }
 )
 """The distribution that provides each (kind, name)."""
@@ -46,6 +48,8 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
         **{f"cluster.{key}": _GOSSIP for key in (*GOSSIP_KEYS, "observability")},
         **{f"jobs[].on{on}.report.webhook": _WEBHOOK for on in ("Failure", "PermanentFailure", "Success", "Late")},
         "notify.report.webhook": _WEBHOOK,
+        "jobs[].kubernetesJob": "cronstable-k8s",
+        "jobs[].celery": "cronstable-celery",
     }
 )
 """The distribution that owns each dotted key path."""

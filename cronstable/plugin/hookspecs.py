@@ -1,5 +1,8 @@
 """The hooks that plugins implement. They are synchronous functions, called only at start and on reload."""
 
+# A hook specification has no body.
+# mypy: disable-error-code="empty-body"
+
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
@@ -26,7 +29,7 @@ hookimpl = pluggy.HookimplMarker(PROJECT)
 
 
 @hookspec
-def cronstable_election_backends() -> Iterable[ElectionBackend]:  # type: ignore[empty-body]
+def cronstable_election_backends() -> Iterable[ElectionBackend]:
     """Yield election backends, which users select with ``cluster.backend``.
 
     A whole plugin::
@@ -45,7 +48,7 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:  # type: ignore
 
 
 @hookspec
-def cronstable_state_stores() -> Iterable[StateStoreBackend]:  # type: ignore[empty-body]
+def cronstable_state_stores() -> Iterable[StateStoreBackend]:
     """Yield durable state stores.
 
     A whole plugin::
@@ -59,7 +62,7 @@ def cronstable_state_stores() -> Iterable[StateStoreBackend]:  # type: ignore[em
 
 
 @hookspec
-def cronstable_notifiers() -> Iterable[NotifierBackend]:  # type: ignore[empty-body]
+def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Yield notifiers, which deliver job results and changes of leadership and quorum.
 
     A whole plugin::
@@ -73,7 +76,7 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:  # type: ignore[empty-b
 
 
 @hookspec
-def cronstable_runners() -> Iterable[RunnerBackend]:  # type: ignore[empty-body]
+def cronstable_runners() -> Iterable[RunnerBackend]:
     """Yield runners, which hand a job's runs to another system.
 
     A whole plugin::
@@ -87,7 +90,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:  # type: ignore[empty-body]
 
 
 @hookspec
-def cronstable_config_fragments() -> Iterable[ConfigFragment]:  # type: ignore[empty-body]
+def cronstable_config_fragments() -> Iterable[ConfigFragment]:
     """Yield JSON Schemas for additional configuration keys.
 
     A whole plugin::
@@ -104,7 +107,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:  # type: ignore[e
 
 
 @hookspec
-def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:  # type: ignore[empty-body]
+def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     """Yield the problems in one configuration file that JSON Schema cannot detect, such as conflicting keys.
 
     ``config`` is a file's document after includes, defaults and interpolation; problem paths are relative to it.
@@ -122,7 +125,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:  #
 
 
 @hookspec
-def cronstable_services() -> Iterable[ServiceProvider]:  # type: ignore[empty-body]
+def cronstable_services() -> Iterable[ServiceProvider]:
     """Yield long-running services that run inside the daemon.
 
     A whole plugin::
@@ -136,7 +139,7 @@ def cronstable_services() -> Iterable[ServiceProvider]:  # type: ignore[empty-bo
 
 
 @hookspec
-def cronstable_cli_commands() -> Iterable[CliCommand]:  # type: ignore[empty-body]
+def cronstable_cli_commands() -> Iterable[CliCommand]:
     """Yield subcommands of ``cronstable``.
 
     A whole plugin::

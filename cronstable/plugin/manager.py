@@ -128,7 +128,7 @@ class Plugins(Struct, frozen=True):
             if health.error is not None:
                 yield f"plugin {health.plugin} cannot be used: {health.error}"
         for name in self.unknown_disabled:
-            yield f"{DISABLED_VARIABLE} names {name!r}, which no installed plugin is called"
+            yield f"{DISABLED_VARIABLE} names {name!r}, which is not an installed plugin"
 
     def explain_missing(self, kind: str, name: str) -> str | None:
         """Explain why no plugin provides ``name``, for use in an error message. Return None if no reason is known.
@@ -267,7 +267,7 @@ def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> _LoadedPl
 def _refuse_second_registration(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> None:
     other = catalogue.get_name(found.namespace)
     if other is not None:
-        raise PluginError(f"{found.plugin.module} is already loaded as {other}; one of the two entry points must go")
+        raise PluginError(f"{found.plugin.module} is already loaded as {other}; remove one of the two entry points")
 
 
 def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Callable[..., object]]]:

@@ -29,6 +29,7 @@ class TlsLoader:
 
     def __init__(self, files: TlsFiles, host: Host, where: str) -> None:
         self._files = files
+        self._log_prefix = where.partition(".")[0]
         self._where = f"{where}.tls"
         self._timeout_message = f"{self._where}: no answer from the disk within {READ_TIMEOUT:g} s"
         self._next_check = 0.0
@@ -73,11 +74,11 @@ class TlsLoader:
         except (TimeoutError, PluginError) as error:
             message = str(error) if isinstance(error, PluginError) else self._timeout_message
             if message != self._last_error:
-                self._host.log.warning("cluster: %s; the certificates loaded before stay in use", message)
+                self._host.log.warning("%s: %s; the previous certificates stay in use", self._log_prefix, message)
             self._last_error = message
             return
         self._last_error = ""
-        self._host.log.info("cluster: the certificates of %s were loaded again", self._where)
+        self._host.log.info("%s: the certificates of %s were loaded again", self._log_prefix, self._where)
 
     async def _read(self) -> tuple[Signature, ssl.SSLContext]:
         return await self._host.threads.run(self._build_context, timeout=READ_TIMEOUT, lane=LANE)

@@ -12,6 +12,7 @@ from typing import TypeGuard
 
 from cronstable.plugin.descriptors import (
     API_VERSION,
+    IMPORT_PREFIX,
     Capability,
     CliCommand,
     ConfigFragment,
@@ -42,8 +43,8 @@ def check(descriptor: Descriptor) -> None:
     match descriptor:
         case ConfigFragment():
             _check_fragment(descriptor)
-        case CliCommand():
-            _check_name(descriptor.name)
+        case CliCommand(name=name):
+            _check_name(name.removeprefix(IMPORT_PREFIX) if isinstance(name, str) else name)
             _check_target("target", descriptor.target)
         case _:
             _check_name(descriptor.name)
@@ -52,8 +53,8 @@ def check(descriptor: Descriptor) -> None:
             if isinstance(descriptor, ElectionBackend | StateStoreBackend):
                 _check_capabilities(descriptor.capabilities)
             _check_section(descriptor.schema)
-            if isinstance(descriptor, RunnerBackend) and (descriptor.schema or {}).get("type") != "object":
-                raise PluginError("its schema must describe a mapping; say type: object")
+            if isinstance(descriptor, RunnerBackend):
+                _check_runner(descriptor)
             if isinstance(descriptor, ServiceProvider) and descriptor.section:
                 _check_name(descriptor.section.removeprefix("cluster."))
 
@@ -118,9 +119,16 @@ def _check_api(api: object) -> None:
     major, minor = api
     if major != API_VERSION[0]:
         raise PluginError(
-            f"it was written for plugin API {major}.{minor}, this host speaks {API_VERSION[0]}.{API_VERSION[1]}; "
+            f"it was written for plugin API {major}.{minor}, this host supports {API_VERSION[0]}.{API_VERSION[1]}; "
             f"install a release of the plugin for API {API_VERSION[0]}"
         )
+
+
+def _check_runner(backend: RunnerBackend) -> None:
+    if (backend.schema or {}).get("type") != "object":
+        raise PluginError("its schema must describe a mapping; say type: object")
+    if backend.lifespan is not None:
+        _check_target("lifespan", backend.lifespan)
 
 
 def _check_name(name: object) -> None:
@@ -149,7 +157,7 @@ def _check_section(schema: object) -> None:
     if not _is_schema(schema):
         raise PluginError(f"its schema is a {type(schema).__name__}; it must be a mapping or None")
     if not schema.get("$id"):
-        raise PluginError("its schema has no $id; give it a URI of its own")
+        raise PluginError("its schema has no $id; give it a unique URI")
     if not schema.get("examples"):
         raise PluginError("its schema has no examples; give at least one valid section")
     _check_closed("its schema", schema)
@@ -158,7 +166,7 @@ def _check_section(schema: object) -> None:
 
 def _check_fragment(fragment: ConfigFragment) -> None:
     if not (isinstance(fragment.id, str) and fragment.id):
-        raise PluginError("a configuration fragment has no id; give it a URI of its own")
+        raise PluginError("a configuration fragment has no id; give it a unique URI")
     for path, schema in fragment.schemas.items():
         where = f"the schema of {path}"
         if not (isinstance(path, str) and _KEY_PATH.fullmatch(path)):
@@ -208,7 +216,7 @@ def _check_closed(where: str, schema: JsonSchema) -> None:
         is_object = kind == "object" or (isinstance(kind, list | tuple) and "object" in kind) or "properties" in part
         if is_object and not condition and part.get("additionalProperties", True) in (True, {}):
             keys = ", ".join(part.get("properties", ())) or "none"
-            raise PluginError(f"{where} leaves an object open (keys: {keys}); say additionalProperties: false")
+            raise PluginError(f"{where} leaves an object open (keys: {keys}); set additionalProperties: false")
 
 
 def _check_self_contained(where: str, schema: JsonSchema) -> None:
@@ -219,9 +227,9 @@ def _check_self_contained(where: str, schema: JsonSchema) -> None:
             if reference is None:
                 continue
             if not (isinstance(reference, str) and reference.startswith("#")):
-                raise PluginError(f"{where} reaches outside itself: {key} {reference!r}; copy what it needs into $defs")
+                raise PluginError(f"{where} is not self-contained: {key} {reference!r}; copy what it needs into $defs")
             if not schema.get("$id"):
-                raise PluginError(f"{where} has {key} {reference!r} but no $id, so that it would reach outside itself")
+                raise PluginError(f"{where} has {key} {reference!r} but no $id to resolve it against")
 
 
 def _check_references(where: str, schema: JsonSchema) -> None:
@@ -236,4 +244,4 @@ def _check_references(where: str, schema: JsonSchema) -> None:
                 name = step.replace("~1", "/").replace("~0", "~")
                 target = target.get(name) if isinstance(target, Mapping) else None
             if target is None or (len(reference) > 1 and reference[1] != "/"):
-                raise PluginError(f"{where} reaches outside itself: {key} {reference!r} is nowhere in it")
+                raise PluginError(f"{where} is not self-contained: {key} {reference!r} is not defined in it")

@@ -38,6 +38,7 @@ from cronstable.retry.rules.policy import (
     Settled,
     Succeeded,
     has_job_moved,
+    is_newer,
     read_retry_policy,
     step,
 )
@@ -115,7 +116,7 @@ class Retries(RunObserver):
 
     # -- run events ---------------------------------------------------------------------------------------------------
 
-    def on_admitted(self, job: Job, key: RunKey) -> None:
+    def on_admitted(self, job: Job, key: RunKey, first_run_id: str | None = None) -> None:
         """Begin a new sequence for a scheduled run. A manual run joins the existing sequence."""
         policy = read_retry_policy(job.options.raw)
         if not policy.allows(1) and job.name not in self._sequences:
@@ -123,12 +124,19 @@ class Retries(RunObserver):
             return
         if key.trigger is not Trigger.CATCHUP:
             self._jobs[job.name] = job
-        self._step(job.name, Admitted(key, policy))
+        self._step(job.name, Admitted(key, policy, first_run_id))
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         """Continue the retries of a remote run, unless a newer run has begun its own."""
-        if not run.pid and job.name not in self._sequences:
-            self.on_admitted(job, run.key)
+        if run.pid:
+            return
+        if job.name in self._sequences and is_newer(run.key, self._sequences[job.name]):
+            self._step(job.name, Settled(), SettleReason.SUPERSEDED)
+        if job.name not in self._sequences:
+            self.on_admitted(job, run.key, self._launcher.get_first_run_id(run.key))
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        self._step(job.name, Dropped(key))
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if run.key.trigger is Trigger.RETRY and self._saved is not None:

@@ -82,7 +82,7 @@ class RetryScan:
         self._context = context
         self._rng = rng
         self._log = log
-        self._unsure: dict[str, Pending] = {}
+        self._unconfirmed_takeovers: dict[str, Pending] = {}
         self._wake = anyio.Event()
 
     def wake(self) -> None:
@@ -146,7 +146,7 @@ class RetryScan:
                     self._saved.adopt(name, pending)
                     self._resume(job, pending.place, delay, runs)
                 case Settle(reason):
-                    self._log.info("job %s: retry %d is not made (%s)", name, newest.place.attempt, reason)
+                    self._log.info("job %s: retry %d is dropped (%s)", name, newest.place.attempt, reason)
                     await self._retry_log.append(name, self._retry_log.make_closing_record(reason, newest.place))
                 case Rearm() | Leave():
                     pass
@@ -193,12 +193,12 @@ class RetryScan:
         if unconfirmed is not None and was_launched((unconfirmed,), seen.place):
             await retry_log.execute(name, take_over(seen, unconfirmed, unconfirmed), [])
             return SCAN_INTERVAL
-        unsure, grace = self._unsure.get(name), self._get_grace(job)
+        unsure, grace = self._unconfirmed_takeovers.get(name), self._get_grace(job)
         match decide_in_scan(seen, _collect_facts(job, runs), unsure=unsure, grace=grace, now=retry_log.read_time()):
             case Leave(until):
                 return SCAN_INTERVAL if until is None else until - retry_log.read_time()
             case Settle(reason):
-                self._log.info("job %s: retry %d is not made (%s)", name, seen.place.attempt, reason)
+                self._log.info("job %s: retry %d is dropped (%s)", name, seen.place.attempt, reason)
                 closing = retry_log.make_closing_record(reason, seen.place)
                 await retry_log.execute(name, take_over(seen, closing, closing), [])
                 return SCAN_INTERVAL
@@ -223,9 +223,9 @@ class RetryScan:
         self, job: Job, pending: Pending, written: WriteResult | None, runs: Sequence[RunRecord]
     ) -> Seconds:
         name, place = job.name, pending.place
-        self._unsure.pop(name, None)
+        self._unconfirmed_takeovers.pop(name, None)
         if written is WriteResult.UNKNOWN:
-            self._unsure[name] = pending
+            self._unconfirmed_takeovers[name] = pending
         if written is not WriteResult.YES or self._is_busy(name):
             return RETRY_DELAY
         self._log.info("job %s: retry %d is taken over from %s", name, place.attempt, pending.claimed_from)

@@ -125,7 +125,7 @@ class StreamCapture:
         self._max = max_line_length
         self._partial: list[bytes] = []
         self._partial_size = 0
-        self._outgrown = False
+        self._in_overlong_line = False
         self._open_end = False
         self.overlong = 0
 
@@ -141,15 +141,15 @@ class StreamCapture:
             self._hold(data)
             return []
         block = data[:cut]
-        if self._partial or self._outgrown:
+        if self._partial or self._in_overlong_line:
             block = self._join_partial(block)
         self._hold(data[cut:])
         return self._take(block) if block else []
 
     def finish(self) -> list[str]:
         """End the stream, and return its last line if that had no line ending."""
-        if self._outgrown:
-            self._outgrown = False
+        if self._in_overlong_line:
+            self._in_overlong_line = False
             self.overlong += 1
             return []
         rest = b"".join(self._partial)
@@ -164,20 +164,20 @@ class StreamCapture:
         return self._saved.join(open_end=self._open_end)
 
     def _hold(self, data: bytes) -> None:
-        if self._outgrown or not data:
+        if self._in_overlong_line or not data:
             return
         self._partial_size += len(data)
         # One byte more than allowed may still be the CR of the ending.
         if self._partial_size > self._max + 1:
-            self._outgrown = True
+            self._in_overlong_line = True
             self._partial.clear()
             self._partial_size = 0
         else:
             self._partial.append(data)
 
     def _join_partial(self, block: bytes) -> bytes:
-        if self._outgrown:
-            self._outgrown = False
+        if self._in_overlong_line:
+            self._in_overlong_line = False
             self.overlong += 1
             return block[block.index(b"\n") + 1 :]
         joined = b"".join([*self._partial, block])

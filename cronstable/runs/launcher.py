@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
 from typing import Protocol
@@ -24,8 +25,8 @@ from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
 from cronstable.runs.recent_runs import RecentRuns
+from cronstable.runs.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.runs.rules.overlap import Enqueue, Full, Overlap, Replace, Skip, decide_overlap
-from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.system.event_bus import EventBus
 
 REPLACE_GRACE: Seconds = 5.0
@@ -77,6 +78,10 @@ class Denied(Exception):
         self.decision = decision
 
 
+class RunLeft(Exception):
+    """This daemon has stopped following a durable run, and records nothing about it."""
+
+
 class ActiveRun(Struct, eq=False):
     """A run between its admission and its final record. It counts for the overlap policy during all that time.
 
@@ -93,6 +98,7 @@ class ActiveRun(Struct, eq=False):
     first_run_id: str | None = None
     variables: Mapping[str, str] = field(default_factory=dict)
     on_over: Callable[[Decision | None], None] | None = None
+    is_left: bool = False
     _is_finished: bool = False
     _finished: anyio.Event | None = None
 
@@ -207,6 +213,10 @@ class Launcher:
     def is_waiting(self, run_id: str) -> bool:
         """Return True if this run must wait for another run of its job."""
         return any(run.key.run_id == run_id and bool(run.ahead) for runs in self._active.values() for run in runs)
+
+    def get_first_run_id(self, key: RunKey) -> str | None:
+        """Return the run id of attempt 0 if the active run ``key`` is a retry and that id is known."""
+        return next((run.first_run_id for run in self._active.get(key.job, ()) if run.key == key), None)
 
     @property
     def active_count(self) -> int:
@@ -365,6 +375,8 @@ class Launcher:
         except Denied as denied:
             self.record(job, key.scheduled_at, denied.decision)
             refusal = denied.decision
+        except RunLeft:
+            active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             self._log.exception("job %s: the run failed with an internal error (run %s)", job.name, key.run_id)
             record = self._make_error_record(active, error)
@@ -407,28 +419,43 @@ class Launcher:
         self._bus.emit(RunStarted(live))
         self._notify(active.job.name, lambda observer: observer.on_started(active.job, live))
 
+    def set_handle(self, key: RunKey, handle: str) -> None:
+        """Add a runner's handle to an active run, and later to its record."""
+        active = next(run for run in self._active[key.job] if run.key.run_id == key.run_id)
+        live = active.run = replace(active.as_live(), handle=handle)
+        self._live_view = None
+        self._notify(key.job, lambda observer: observer.on_confirmed(active.job, live))
+
     def adopt(self, job: Job, run: LiveRun) -> ActiveRun:
         """Track a run that outlived an earlier daemon as if this daemon had started it.
 
         The caller must end the process when the run's ``cancellation`` is requested, and must call ``release``.
         """
+        return self._adopt(ActiveRun(job, run.key, Cancellation(), run.started_at, run=run))
+
+    def _adopt(self, active: ActiveRun) -> ActiveRun:
+        job, run = active.job, active.as_live()
         if (slots := self._slots()) is not None:
             slots.adopt(job, run.key.run_id)
-        active = ActiveRun(job, run.key, Cancellation(), run.started_at, run=run)
         self._active.setdefault(job.name, []).append(active)
         self._live_view = None
         self._notify(job.name, lambda observer: observer.on_adopted(job, run))
         return active
 
-    def resume(self, job: Job, run: LiveRun, follow: Callable[[Cancellation], Awaitable[RunRecord]]) -> None:
+    def resume(self, request: RunRequest, run: LiveRun, follow: Callable[[], Awaitable[RunRecord]]) -> None:
         """Adopt a run whose result ``follow`` returns. Its end is reported and retried like that of any other run."""
         self._hub.open(run.key.run_id)
-        self._tasks.start_soon(self._follow, self.adopt(job, run), follow)
+        active = ActiveRun(
+            request.job, run.key, request.cancellation, run.started_at, run, first_run_id=request.first_run_id
+        )
+        self._tasks.start_soon(self._follow, self._adopt(active), follow)
 
-    async def _follow(self, active: ActiveRun, follow: Callable[[Cancellation], Awaitable[RunRecord]]) -> None:
+    async def _follow(self, active: ActiveRun, follow: Callable[[], Awaitable[RunRecord]]) -> None:
         record: RunRecord | None = None
         try:
-            record = await follow(active.cancellation)
+            record = await follow()
+        except RunLeft:
+            active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             self._log.exception("job %s: run %s cannot be followed", active.job.name, active.key.run_id)
             record = self._make_error_record(active, error)
@@ -461,13 +488,16 @@ class Launcher:
         if self._tracer is not None:
             self._tracer.end(active.key, record)
         if record is not None:
-            final = self._add_usage(record)
+            handle = active.as_live().handle
+            final = self._add_usage(record) if handle is None else replace(record, handle=handle)
             self._log_result(final)
             self.add_row(final)
             self._bus.emit(RunFinished(final))
             self._notify(active.job.name, lambda observer: observer.on_finished(active.job, final))
         elif refusal is not None:
             self._notify(active.job.name, lambda observer: observer.on_denied(active.job, active.key, refusal))
+        elif active.is_left:
+            self._notify(active.job.name, lambda observer: observer.on_left(active.job, active.key))
 
     def _log_result(self, record: RunRecord) -> None:
         name, run = record.key.job, record.key.run_id

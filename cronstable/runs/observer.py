@@ -25,6 +25,9 @@ class RunObserver:
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Handle the start of a run's process."""
 
+    def on_confirmed(self, job: Job, run: LiveRun) -> None:
+        """Handle a started or adopted run whose runner has named it in ``run.handle``."""
+
     def on_recorded(self, record: RunRecord) -> None:
         """Handle a new row in this node's history, which is a finished run or a skip."""
 
@@ -36,3 +39,7 @@ class RunObserver:
 
     def on_released(self, run_id: str) -> None:
         """Handle an adopted run that has ended or is no longer tracked."""
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        """Handle a durable run that this daemon has stopped following. It gets no record here."""
+        self.on_released(key.run_id)

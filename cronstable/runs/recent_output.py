@@ -67,7 +67,9 @@ class RecentOutput:
         self._finished_size = 0
 
     def open(self, run_id: str) -> None:
-        """Create the buffer of a new run."""
+        """Create the buffer of a new run, or of one that this daemon follows for the second time."""
+        if (earlier := self._finished.pop(run_id, None)) is not None:
+            self._finished_size -= earlier.measure_memory()
         self._active[run_id] = _Buffer()
 
     def extend(self, run_id: str, batch: LineBatch) -> None:

@@ -1,214 +1,118 @@
-"""Executes one run through a ``Runner``: starts or finds it, follows it, ends it on request and builds the record."""
+"""Executes one run in an engine: starts or finds it, supervises it and builds the record."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import anyio
 
-from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
-from cronstable.model.runs import EXECUTION_TIMEOUT, INTERRUPTED, LAUNCH_FAILED, Outcome, RunKey, RunRecord
+from cronstable.model.clock import Instant, Seconds
+from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, StartRequest
-from cronstable.runs.capture import LineBatch, LineSink, StreamCapture, format_prefix
+from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
+from cronstable.runs.capture import LineSink
+from cronstable.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
 from cronstable.runs.launcher import REPLACE_GRACE
-from cronstable.runs.rules.outcome import LineCounts, describe_timeout, find_fail_reason
-from cronstable.runs.runner import START_TIMEOUT, Cancellation, RunRequest
+from cronstable.runs.request import RunRequest
+from cronstable.runs.rules.outcome import describe_timeout
+from cronstable.runs.supervisor import Result, RunSupervisor
 
-START_TRIES: Final = 3
-CALL_TIMEOUT: Final[Seconds] = 5.0
-RETRY_DELAY: Final[Seconds] = 2.0
 END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
 """The wait for a cancelled run after its grace period. A replacing run gives up earlier, so the two do not overlap."""
 
 
-def _describe(error: Exception) -> str:
-    """Describe a runner's error. Only the texts of the protocol's own errors are known to hold no secret."""
-    if isinstance(error, RunnerUnavailable | StartRefused):
-        return str(error)
-    return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+class _FindingRunner:
+    """A ``Runner`` that looks up the handle before it uses it. Timeouts and cancellations thus cover the search."""
 
+    def __init__(self, runner: GuardedRunner, occurrence: Occurrence, on_handle: Callable[[str], None]) -> None:
+        self._runner = runner
+        self._occurrence = occurrence
+        self._on_handle = on_handle
+        self._searched = anyio.Event()
+        self._handle: str | None = None
+        self.start, self.find = runner.start, runner.find
 
-class _Output:
-    """The captured streams of a run. Output that a runner writes a second time is dropped."""
+    @property
+    def is_unknown(self) -> bool:
+        """Whether the engine has answered that it has no such run."""
+        return self._searched.is_set() and self._handle is None
 
-    def __init__(self, job: Job, key: RunKey, sink: LineSink, host: Host) -> None:
-        self._job, self._key, self._sink, self._clock = job, key, sink, host.clock
-        options = job.options
-        wanted = {"stdout": options.capture_stdout, "stderr": options.capture_stderr}
-        self._captures = {s: StreamCapture(options.save_limit, options.max_line_length) for s in wanted if wanted[s]}
-        self._received = dict.fromkeys(wanted, 0)
-        self._to_skip = dict(self._received)
-        self._lines = 0
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        while not self._searched.is_set():
+            try:
+                self._handle = await self.find(self._occurrence)
+                self._searched.set()
+            except RunnerUnavailable as error:
+                await self._runner.wait_after(error)
+        if self._handle is None:
+            return RunEnd(LAUNCH_FAILED)
+        self._on_handle(self._handle)
+        return await self._runner.follow(self._handle, write)
 
-    def rewind(self) -> None:
-        self._to_skip = dict(self._received)
-
-    async def write(self, stream: str, data: bytes) -> None:
-        if stream in self._captures:
-            new = data[self._to_skip[stream] :]
-            self._to_skip[stream] -= len(data) - len(new)
-            self._received[stream] += len(new)
-            self._forward(stream, self._captures[stream].feed(new))
-            await self._sink.ready()
-        await anyio.lowlevel.checkpoint()
-
-    def finish(self) -> tuple[dict[str, str], LineCounts]:
-        """Return the text and the number of lines of each captured stream."""
-        captures, self._captures = self._captures, {}
-        for stream, capture in captures.items():
-            self._forward(stream, capture.finish())
-        return {s: c.text() for s, c in captures.items()}, LineCounts(**{s: c.produced for s, c in captures.items()})
-
-    def _forward(self, stream: str, texts: list[str]) -> None:
-        if texts:
-            prefix = format_prefix(self._job.options.stream_prefix, self._job.name, stream)
-            self._sink.write(LineBatch(self._key, stream, prefix, self._lines + 1, texts, self._clock.now().wall))
-            self._lines += len(texts)
+    async def cancel(self, handle: str, grace: Seconds) -> None:
+        await self._searched.wait()
+        if self._handle is not None:
+            await self._runner.cancel(self._handle, grace)
 
 
 class RemoteRun:
     """One run in an engine. Call either ``start`` or ``resume``, once. ``on_handle`` receives the run's handle."""
 
     def __init__(
-        self, runner: Runner, request: RunRequest, host: Host, sink: LineSink, on_handle: Callable[[str], None]
+        self, runner: GuardedRunner, request: RunRequest, host: Host, sink: LineSink, on_handle: Callable[[str], None]
     ) -> None:
-        job, key = request.job, request.key
-        self._runner, self._job, self._key, self._host, self._on_handle = runner, job, key, host, on_handle
-        occurrence = Occurrence(job.name, request.variables["CRONSTABLE_OCCURRENCE_ID"], key.attempt, key.nominal_time)
-        self._request = StartRequest(occurrence, request.variables)
-        self._output = _Output(job, key, sink, host)
-        self._started_at, self._started_boot = host.clock.now()
-        self._timed_out = False
-        self._warned = False
+        self._runner = runner
+        self._request = request
+        self._host = host
+        self._sink = sink
+        self._on_handle = on_handle
 
-    async def find(self) -> str | None:
-        """Ask the engine for the run's handle. Raise ``RunnerUnavailable`` if it cannot say."""
-        try:
-            with anyio.fail_after(CALL_TIMEOUT):
-                return await self._runner.find(self._request.occurrence)
-        except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            raise RunnerUnavailable(_describe(error)) from None
-
-    async def start(self, cancellation: Cancellation, *, idempotent: bool) -> RunRecord:
+    async def start(self) -> RunRecord:
         """Start the run and return its record."""
+        request, started = self._request, self._host.clock.now()
         try:
-            handle = await self._hand_over(cancellation, START_TRIES if idempotent else 1)
+            handle = await self._runner.start(request.to_start_request())
         except (StartRefused, RunnerUnavailable) as error:
-            outcome = Outcome.CANCELLED if cancellation.requested else Outcome.FAILURE
+            outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
             now = self._host.clock.now().wall
-            return RunRecord(self._key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {error}")
-        return await self._supervise(handle, cancellation, 0.0)
-
-    async def _hand_over(self, cancellation: Cancellation, tries: int) -> str:
-        doubt = None
-        for left in reversed(range(tries)):
-            try:
-                with anyio.fail_after(START_TIMEOUT):
-                    return await self._runner.start(self._request)
-            except Exception as error:
-                # A refusal says nothing about an earlier try.
-                if isinstance(error, StartRefused) and doubt is None:
-                    raise
-                doubt = _describe(error)
-            if left:
-                await self._host.clock.sleep(RETRY_DELAY)
-            if cancellation.requested:
-                break
-        with suppress(RunnerUnavailable):
-            if (handle := await self.find()) is not None:
-                return handle
-        raise RunnerUnavailable(f"{self._job.runner} did not confirm the start ({doubt}); the run may have started")
-
-    async def resume(self, handle: str | None, started_at: float, cancellation: Cancellation) -> RunRecord:
-        """Follow a run that another daemon started, and return its record. Without a handle, find it first."""
-        self._started_boot -= max(0.0, self._started_at - started_at)
-        self._started_at = started_at
-        while handle is None and not cancellation.requested:
-            try:
-                handle = await self.find()
-                break
-            except RunnerUnavailable as error:
-                if self._compute_time_left() <= 0:
-                    break
-                await self._wait_after(error)
-        if handle is None:
-            now = self._host.clock.now().wall
-            return RunRecord(self._key, Outcome.UNKNOWN, None, started_at, now, None, INTERRUPTED)
-        # The run may have ended in time while nobody followed it, so the engine gets a moment to say so.
-        return await self._supervise(handle, cancellation, CALL_TIMEOUT)
-
-    def _compute_time_left(self) -> Seconds:
-        limit = self._job.options.execution_timeout or float("inf")
-        return self._started_boot + limit - self._host.clock.now().boot
-
-    async def _supervise(self, handle: str, cancellation: Cancellation, at_least: Seconds) -> RunRecord:
+            return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {error}")
         self._on_handle(handle)
-        end: RunEnd | None = None
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self._end_when_due, handle, cancellation, at_least, tasks.cancel_scope)
-            end = await self._follow(handle)
-            tasks.cancel_scope.cancel()
-        return self._evaluate(end, cancellation)
+        return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
 
-    async def _follow(self, handle: str) -> RunEnd:
-        while True:
-            self._output.rewind()
-            try:
-                return await self._runner.follow(handle, self._output.write)
-            except OSError as error:
-                await self._wait_after(error)
-            except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-                return RunEnd(1, f"the runner {self._job.runner} failed: {_describe(error)}")
+    async def resume(self, handle: str | None, started_at: float) -> RunRecord | None:
+        """Follow a run that another daemon started. Return its record, or None if the engine does not know it."""
+        now = self._host.clock.now()
+        started = Instant(started_at, now.boot - max(0.0, now.wall - started_at))
+        # The run may have ended in time while nobody followed it, so the engine gets a moment to say so.
+        left = self._compute_time_left(started, CALL_TIMEOUT)
+        if handle is not None:
+            self._on_handle(handle)
+            return await self._supervise(self._runner, handle, started, left)
+        finder = _FindingRunner(self._runner, self._request.to_start_request().occurrence, self._on_handle)
+        record = await self._supervise(finder, "", started, left)
+        return None if finder.is_unknown and record.outcome is not Outcome.CANCELLED else record
 
-    async def _wait_after(self, error: Exception) -> None:
-        if not self._warned:
-            self._warned = True
-            message = "job %s: %s is unavailable, trying again: %s (run %s)"
-            self._host.log.warning(message, self._job.name, self._job.runner, _describe(error), self._key.run_id)
-        await self._host.clock.sleep(RETRY_DELAY)
+    def _compute_time_left(self, started: Instant, at_least: Seconds = 0.0) -> Seconds | None:
+        limit = self._request.job.options.execution_timeout
+        return None if limit is None else max(at_least, started.boot + limit - self._host.clock.now().boot)
 
-    async def _end_when_due(
-        self, handle: str, cancellation: Cancellation, at_least: Seconds, following: anyio.CancelScope
-    ) -> None:
-        """Wait for the timeout or a cancellation, then end the run. A later request may shorten the grace period."""
-        with cancellation.scope(), anyio.move_on_after(max(at_least, self._compute_time_left())):
-            await anyio.sleep_forever()
-        self._timed_out = not cancellation.requested
-        timeout = self._job.options.kill_timeout
-        while True:
-            grace = timeout if cancellation.grace is None else min(timeout, cancellation.grace)
-            following.deadline = min(following.deadline, anyio.current_time() + grace + END_TIMEOUT)
-            await self._cancel_until_new_grace(handle, grace, cancellation)
-
-    async def _cancel_until_new_grace(self, handle: str, grace: Seconds, cancellation: Cancellation) -> None:
-        changed = anyio.Event()
-        cancellation.on_new_grace(lambda grace: changed.set())
-        try:
-            with anyio.fail_after(CALL_TIMEOUT):
-                await self._runner.cancel(handle, grace)
-        except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            await self._wait_after(error)
-        else:
-            await changed.wait()
-
-    def _evaluate(self, end: RunEnd | None, cancellation: Cancellation) -> RunRecord:
-        options, now = self._job.options, self._host.clock.now()
-        texts, produced = self._output.finish()
-        code = None if end is None else end.exit_code
-        reason: str | None
-        if self._timed_out:
-            outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(options.execution_timeout or 0)
+    async def _supervise(self, runner: Runner, handle: str, started: Instant, left: Seconds | None) -> RunRecord:
+        request = self._request
+        host, job, cancellation = self._host, request.job, request.cancellation
+        supervisor = RunSupervisor(
+            runner, request, clock=host.clock, sink=self._sink, log=host.log, end_timeout=END_TIMEOUT
+        )
+        end = await supervisor.follow(handle, left)
+        note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
+        if supervisor.timed_out:
+            reason = describe_timeout(job.options.execution_timeout or 0)
+            result = Result(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
         elif end is None or cancellation.requested:
-            outcome, reason = Outcome.CANCELLED, cancellation.reason
+            result = Result(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
+            if end is None:
+                # A cancelled run is not reported, and its log line has no reason.
+                host.log.warning("job %s: %s (run %s)", job.name, result.reason, request.key.run_id)
         else:
-            reason = end.failure or find_fail_reason(options.fails_when, end.exit_code, produced)
-            outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
-        if end is None:
-            reason = f"{reason}; {self._job.runner} did not confirm the end, so the run may still be going"
-        times = (self._started_at, now.wall, now.boot - self._started_boot)
-        stdout, stderr = texts.get("stdout"), texts.get("stderr")
-        return RunRecord(self._key, outcome, code, *times, reason, stdout=stdout, stderr=stderr)
+            result = supervisor.judge(end)
+        return supervisor.make_record(result, started)

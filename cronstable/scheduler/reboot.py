@@ -126,9 +126,11 @@ class RebootJobs:
                 self._log.warning("job %s: cannot determine whether its @reboot run is due; it runs", job.name)
                 self._launch_local(job)
             case RebootDecision.RAN:
-                self._skip(job, Reason.REBOOT_ALREADY_RAN, "ran in this boot already", scope="boot")
+                self._skip(job, Reason.REBOOT_ALREADY_RAN, "already ran since this boot", scope="boot")
             case RebootDecision.SURVIVES:
-                self._skip(job, Reason.REBOOT_ALREADY_RAN, "lives on from the daemon before", scope="survivor")
+                self._skip(
+                    job, Reason.REBOOT_ALREADY_RAN, "is still running from the previous daemon", scope="survivor"
+                )
             case RebootDecision.UNKNOWN:
                 self._skip(job, Reason.STORE_UNAVAILABLE, "may have run in this boot already; it does not run")
             case _:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from types import MappingProxyType
 from typing import Protocol
 
@@ -41,6 +42,7 @@ class Scheduler:
     """Launches due jobs, then sleeps until the next one is due, for at most a minute.
 
     ``paused_since`` looks up past pauses. ``after_success`` applies ``onlyIfLastSucceeded``.
+    ``postpone`` receives an unclaimed occurrence and the call that starts it. It returns True to make that call itself.
     """
 
     def __init__(
@@ -53,6 +55,7 @@ class Scheduler:
         claimer: Callable[[], Claimer | None] = lambda: None,
         paused_since: Callable[[str, EpochSeconds], EpochSeconds | None] = lambda job, at: None,
         after_success: Callable[[Job], Decision | None] = lambda job: None,
+        postpone: Callable[[Job, EpochSeconds, Callable[[], object]], bool] = lambda job, at, start: False,
     ) -> None:
         self._clock = clock
         self._cluster = cluster
@@ -65,6 +68,7 @@ class Scheduler:
         self._dirty = False
         self._loaded = anyio.Event()
         self._claimer = claimer
+        self._postpone = postpone
         self.paused_since = paused_since
         self.after_success = after_success
         self.since: EpochSeconds | None = None
@@ -120,7 +124,7 @@ class Scheduler:
             policy = job.options.cluster_policy
             return decide(policy, job.name, election_configured=True, view=view, boot=now.boot, due=due)
         except Exception as error:  # noqa: BLE001 - a view comes from a plugin; no answer means no
-            self._log.exception("job %s: the gate failed, so it does not run", job.name)
+            self._log.exception("job %s: the leadership check failed, so it does not run", job.name)
             return Decision(Verdict.SKIP, Reason.GATE_ERROR, MappingProxyType({"error": type(error).__name__}))
 
     def check_pause(self, job: Job) -> Decision | None:
@@ -162,13 +166,17 @@ class Scheduler:
             return decision
         if claimer is not None and scheduled_at is not None and claimer.submit(job, scheduled_at):
             return decision
-        started = self._launcher.start(
+        start = partial(
+            self._launcher.start,
             job,
             decision,
             scheduled_at=scheduled_at,
             trigger=trigger,
             recheck=lambda: _make_final(self.recheck(job)),
         )
+        if scheduled_at is not None and self._postpone(job, scheduled_at, start):
+            return decision
+        started = start()
         return started if isinstance(started, Decision) else decision
 
     def recheck(self, job: Job) -> Decision:
@@ -247,7 +255,7 @@ class Scheduler:
             # The sweep catches up the occurrences that are inside its window.
             self._launcher.record(missed.job, missed.last, decision, provisional=True)
             return
-        self._log.warning("job %s: slots missed while the daemon or its clock stood still are skipped", missed.job.name)
+        self._log.warning("job %s: skipping occurrences missed during a suspension or clock jump", missed.job.name)
         self._launcher.record(missed.job, missed.last, decision)
 
     def _detect_clock_step(self, now: Instant) -> None:

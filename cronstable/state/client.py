@@ -100,7 +100,7 @@ class StateClient:
         self._throttle = Throttle(clock)
         self._operations = Operations()
         self._dropped: Counter[str] = Counter()
-        self._grown: dict[str, int] = {}
+        self._appends_since_trim: dict[str, int] = {}
         self._changed = anyio.Event()
         self._opened = anyio.Event()
         self._failed = anyio.Event()
@@ -192,7 +192,7 @@ class StateClient:
             return None
         write = Write(kind, stream, raw, keep)
         if not self._queue.add(write, urgent=urgent):
-            self._drop(kind, f"{len(self._queue)} writes wait already")
+            self._drop(kind, f"{len(self._queue)} writes are already queued")
             return None
         return write
 
@@ -429,7 +429,7 @@ class StateClient:
         """Flush the queue at shutdown, and log how many writes are lost."""
         await self.flush()
         if len(self._queue):
-            self._log.warning("state: %d writes are lost: the store did not take them in time", len(self._queue))
+            self._log.warning("state: %d writes are lost: the store did not accept them in time", len(self._queue))
 
     async def _serve(self, policy: StateConfig) -> None:
         store: StateStore | None = None
@@ -476,7 +476,7 @@ class StateClient:
         if fresh:
             self.generation += 1
             self._write_error = None
-            self._grown.clear()
+            self._appends_since_trim.clear()
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
             self._warned.clear()
         self._healthy = False
@@ -489,7 +489,7 @@ class StateClient:
 
     def _record_open_error(self, error: str) -> bool:
         self.error = error
-        self._warn_once("store", f"the store cannot be opened, and is tried again: {error}")
+        self._warn_once("store", f"the store cannot be opened, retrying: {error}")
         self._wake_waiters(opened=False)
         return False
 
@@ -534,11 +534,11 @@ class StateClient:
         """Trim a stream at this process's first write to it, and again whenever it has grown enough."""
         if write.keep is None:
             return
-        grown = self._grown.get(write.stream)
-        if grown is not None and grown + 1 < max(TRIM_SLACK, write.keep // 8):
-            self._grown[write.stream] = grown + 1
+        appends = self._appends_since_trim.get(write.stream)
+        if appends is not None and appends + 1 < max(TRIM_SLACK, write.keep // 8):
+            self._appends_since_trim[write.stream] = appends + 1
             return
-        self._grown[write.stream] = 0
+        self._appends_since_trim[write.stream] = 0
         await self.trim(write.stream, write.keep)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
 import anyio
@@ -32,7 +32,7 @@ def needs_rerun(job: Job, run: OpenRun) -> bool:
 
 
 class Follower(Protocol):
-    """Finds runs that are still going although their daemon is gone."""
+    """Finds local processes that are still running although their daemon is gone."""
 
     async def follow(self, job: Job, run: OpenRun) -> OpenRun | None:
         """Adopt the run and return it, or return None if it is gone. An adopted run must end in a history row."""
@@ -57,7 +57,6 @@ class Interruptions:
         clock: Clock,
         jobs: Callable[[], Mapping[str, Job]],
         follower: Follower,
-        leads: Callable[[], bool],
         on_claim_adopted: Callable[[str], None],
         report: Callable[[Job, RunRecord, bool], None],
         log: logging.Logger,
@@ -68,7 +67,6 @@ class Interruptions:
         self._clock = clock
         self._jobs = jobs
         self._follower = follower
-        self._leads = leads
         self._on_claim_adopted = on_claim_adopted
         self._report = report
         self._log = log
@@ -93,17 +91,10 @@ class Interruptions:
                 run = replace(listed, daemon=run.daemon or listed.daemon)
             name, run_id = run.key.job, run.key.run_id
             job, stored = self._jobs().get(name), await self._read_rows(run)
-            known = (*self._launcher.get_history().get(name, ()), *(stored or ()))
-            row = next(iter(merge_rows(1, (row for row in known if row.key.run_id == run_id))), None)
+            row = self._find_row(run, stored)
             if row is not None and not row.interrupted:
                 return Fate.FINISHED
-            is_remote = job is not None and job.runner is not None and run.process is None
-            if is_remote and row is None and not from_claim_log:
-                if run.claimed and not self._state.shared:
-                    return Fate.FOLLOWED  # by the leader, which finds it in the claim log
-                if stored is None or not await self._is_chosen(run):
-                    return None
-            if job is not None and not (is_remote and row is not None) and await self._follow(job, run):
+            if job is not None and await self._follow(job, run):
                 return Fate.FOLLOWED
             # Without a shared store, only the claim log can ensure that a claimed run is reported once.
             log_decides = run.claimed and not self._state.shared
@@ -119,14 +110,13 @@ class Interruptions:
                 self._report(job, record, needs_rerun(job, run))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
 
-    async def _is_chosen(self, run: OpenRun) -> bool:
-        """Return True if this daemon is the one to resolve a listed remote run, which any node could follow."""
-        if not self._state.shared or run.daemon is None or self._lists.get_own(run.key.run_id) is not None:
-            return True
-        if run.claimed:
-            return self._leads()
-        mark = f"{run.key.run_id}/{run.daemon.token}"
-        return mark in self._won or bool(await self.mark_once(mark))
+    async def has_row(self, run: OpenRun) -> bool:
+        """Return True if the history has a row for the run, as far as it can be read now."""
+        return self._find_row(run, await self._read_rows(run)) is not None
+
+    def _find_row(self, run: OpenRun, stored: Sequence[RunRecord] | None) -> RunRecord | None:
+        known = (*self._launcher.get_history().get(run.key.job, ()), *(stored or ()))
+        return next(iter(merge_rows(1, (row for row in known if row.key.run_id == run.key.run_id))), None)
 
     async def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:
@@ -161,19 +151,31 @@ class Interruptions:
 
     async def mark_once(self, mark: str) -> bool | None:
         """Return True for the first call with this mark on any node, or None if the store did not answer."""
+        won = await self.mark_all([mark])
+        return None if won is None else bool(won)
+
+    async def mark_all(self, wanted: Collection[str]) -> set[str] | None:
+        """Return the marks for which this is the first call on any node, or None if the store did not answer."""
         token = self._lists.me.token
         for _ in range(MARK_TRIES):
             found = await self._state.get(MARKS_DOCUMENT)
             if isinstance(found, Unavailable):
                 return None
             marks, version = (found.data, found.version) if isinstance(found, Stored) else ({}, None)
-            if mark not in marks:
-                marks = dict([*marks.items(), (mark, token)][-MARKS_KEPT:])
-                if isinstance(await self._state.put(MARKS_DOCUMENT, marks, version), Conflict | Unavailable):
-                    continue
+            new = [(mark, token) for mark in wanted if mark not in marks]
+            marks = dict([*marks.items(), *new])
+            kept = dict([*marks.items()][-MARKS_KEPT:])
+            if new and isinstance(await self._state.put(MARKS_DOCUMENT, kept, version), Conflict | Unavailable):
+                continue
             # The token identifies this daemon's own write after a lost answer.
-            if marks[mark] != token or mark in self._won:
-                return False
-            self._won = dict.fromkeys([*self._won, mark][-MARKS_KEPT:])
-            return True
+            won = [mark for mark in wanted if marks[mark] == token and mark not in self._won]
+            self._won = dict.fromkeys([*self._won, *won][-MARKS_KEPT:])
+            return set(won)
         return None
+
+    async def read_marks(self) -> Collection[str] | None:
+        """Return the marks of all nodes, or None if the store did not answer."""
+        found = await self._state.get(MARKS_DOCUMENT)
+        if isinstance(found, Unavailable):
+            return None
+        return found.data if isinstance(found, Stored) else ()

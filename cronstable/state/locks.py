@@ -57,7 +57,7 @@ class StoreLeases:
         self._node = node
         self._token = ids.token(8)
         self._nonces: dict[str, tuple[str, ...]] = {}
-        self._standing: dict[str, ObservedRecord] = {}
+        self._observed: dict[str, ObservedRecord] = {}
 
     async def acquire(self, name: str, ttl: Seconds, over: Seen | None = None) -> Observation | None:
         """Try to acquire the lease. Return None if the store did not answer, although the call may have succeeded."""
@@ -101,7 +101,7 @@ class StoreLeases:
                 found = await self.renew(name, _make_grant(found))
             match found:
                 case Held(grant):
-                    self._standing.pop(name, None)
+                    self._observed.pop(name, None)
                     return Lock(name, grant, sent + min(ttl, grant.ttl))
                 case Seen() if over is None and self._is_dead(name, found, ttl):
                     over = found
@@ -117,10 +117,10 @@ class StoreLeases:
 
     def _is_dead(self, name: str, found: Seen, ttl: Seconds) -> bool:
         now = self._clock.now()
-        standing = self._standing.get(name)
-        if standing is None or standing.record != found.record:
-            standing = self._standing[name] = ObservedRecord(found.record, now.boot)
-        return now.boot >= compute_dead_time(standing, clamp_ttl(found.record, ttl, MIN_SLOT_TTL), now)
+        observed = self._observed.get(name)
+        if observed is None or observed.record != found.record:
+            observed = self._observed[name] = ObservedRecord(found.record, now.boot)
+        return now.boot >= compute_dead_time(observed, clamp_ttl(found.record, ttl, MIN_SLOT_TTL), now)
 
     def _make_nonce(self, name: str) -> str:
         nonce = self._ids.token(8)

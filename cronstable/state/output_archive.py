@@ -59,6 +59,14 @@ class Archive(RunObserver):
             self._secrets_at_start[run.key.run_id] = None
             self._queue.submit(job.name, lambda: self._remember_secrets(job, run.key.run_id))
 
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        if not run.pid:
+            self.on_started(job, run)
+
+    def on_released(self, run_id: str) -> None:
+        self._live.pop(run_id, None)
+        self._secrets_at_start.pop(run_id, None)
+
     def on_finished(self, job: Job, record: RunRecord) -> None:
         """Queue the captured output for archiving."""
         self._live.pop(record.key.run_id, None)

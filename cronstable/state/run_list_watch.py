@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
 import anyio
@@ -33,6 +33,7 @@ class RunListWatch(RunObserver):
     """Reads the run lists at startup, when the cluster changes and when this node starts runs.
 
     The leader then polls until the runs that it found have ended. ``gate`` decides whether a job may start here now.
+    ``take_over`` is that of ``takeover/listed.py``, which handles the durable runs.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class RunListWatch(RunObserver):
         jobs: Callable[[], Mapping[str, Job]],
         view: Callable[[], ClusterView | None],
         gate: Callable[[Job], Decision],
+        take_over: Callable[[Sequence[OpenRun], Sequence[OpenRun]], Awaitable[Mapping[str, bool]]],
         log: logging.Logger,
     ) -> None:
         self._state = state
@@ -56,6 +58,8 @@ class RunListWatch(RunObserver):
         self._jobs = jobs
         self._view = view
         self._gate = gate
+        self._take_over = take_over
+        self._gone: dict[str, OpenRun] = {}
         self._log = log
         self._wake = anyio.Event()
         self._situation: object = None
@@ -69,6 +73,15 @@ class RunListWatch(RunObserver):
         """Check the cluster view now."""
         self._wake.set()
 
+    def rescan(self) -> None:
+        """Read the lists in the next round."""
+        self._scan_wanted = True
+
+    def settle_soon(self, run: OpenRun) -> None:
+        """Resolve a durable run that was taken over but cannot be followed."""
+        self._gone[run.key.run_id] = run
+        self.wake()
+
     def on_started(self, job: Job, run: LiveRun) -> None:
         # A lease does not show the death of a follower, which may have been running the same job.
         if self._state.shared and self._clock.now().boot >= self._scanned_at + RESCAN_AFTER:
@@ -76,9 +89,20 @@ class RunListWatch(RunObserver):
 
     async def restore(self) -> None:
         """Resolve the runs of this node's earlier daemons, so that survivors are known before the first start."""
-        for stored in await self._lists.read_others() or ():
+        lists = await self._lists.read_others() or []
+        inherited = [stored for stored in lists if any(map(self._lists.is_inherited, stored.runs))]
+        durable = await self._offer_orphans(lists, inherited)
+        for stored in inherited:
             for run in filter(self._lists.is_inherited, stored.runs):
-                await self._interruptions.resolve(run)
+                if run.key.run_id not in durable:
+                    await self._interruptions.resolve(run)
+
+    async def _offer_orphans(self, lists: Sequence[StoredList], dead: Sequence[StoredList]) -> Mapping[str, bool]:
+        orphans, followed, names = list[OpenRun](), list[OpenRun](), {stored.name for stored in dead}
+        for stored in lists:
+            for run in stored.runs:
+                (orphans if run.left or stored.name in names else followed).append(run)
+        return await self._take_over(orphans, followed)
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -101,7 +125,7 @@ class RunListWatch(RunObserver):
         members = (view.owners, [peer.status for peer in view.peers]) if view is not None and leads else None
         situation = (generation, view is not None and view.is_leader, members)
         is_new = situation != self._situation or (leads and self._scan_wanted)
-        if not is_new and not self._watched:
+        if not (is_new or self._watched or self._gone):
             return
         asked_at = self._clock.now().boot
         lists = await self._lists.read_others()
@@ -115,9 +139,15 @@ class RunListWatch(RunObserver):
         dead = [stored for stored in lists if self._is_dead(stored, asked_at)]
         alive = {run.key.run_id for stored in lists if stored not in dead for run in stored.runs}
         self._watched = set() if not leads else set(alive) if is_new else self._watched & alive
+        durable = await self._offer_orphans(lists, dead)
+        self._watched.update(run_id for run_id, is_done in durable.items() if not is_done)
+        for run_id, run in tuple(self._gone.items()):
+            if await self._settle(run) or run_id not in self._watched:
+                del self._gone[run_id]
         for stored in dead:
             # A run that is also in a live list has been adopted.
-            done = [await self._settle(run) for run in stored.runs if run.key.run_id not in alive]
+            runs = {run.key.run_id: run for run in stored.runs}
+            done = [durable[i] if i in durable else i in alive or await self._settle(run) for i, run in runs.items()]
             if all(done) and await self._lists.write():
                 await self._state.flush()
                 await self._state.delete(stored.name, stored.version)

@@ -16,6 +16,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.plugin.contract.state_store import Topology
 from cronstable.process.process_table import ProcessTable, is_alive
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored
@@ -77,6 +78,7 @@ class RunLists(RunObserver):
         self._name = PREFIX + me.token
         self._runs: dict[str, OpenRun] = {}
         self._version: str | None = None
+        self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
         self._writing = anyio.Lock()
         self._changed = anyio.Event()
@@ -91,7 +93,11 @@ class RunLists(RunObserver):
             self.add(OpenRun(run.key, self._node(), run.started_at, self._is_claimed(run.key.run_id), process))
 
     def on_recorded(self, record: RunRecord) -> None:
-        if self._runs.pop(record.key.run_id, None) is not None:
+        self.remove(record.key.run_id)
+
+    def remove(self, run_id: str) -> None:
+        """Stop listing a run, if it is listed."""
+        if self._runs.pop(run_id, None) is not None:
             self._changed.set()
 
     def add(self, run: OpenRun) -> None:
@@ -107,6 +113,13 @@ class RunLists(RunObserver):
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""
         return self._runs.get(run_id)
+
+    def is_durable(self, run_id: str) -> bool:
+        """Return True if the run's entry is stored or can be stored now, and will outlive this daemon."""
+        can_store = self._state.is_open and run_id in self._runs and len(self._runs) <= MAX_RUNS
+        info = self._state.info
+        is_lasting = info is not None and info.topology is not Topology.PROCESS
+        return is_lasting and (run_id in self._stored or can_store)
 
     async def run(self) -> None:
         """Keep the stored list up to date, until cancelled."""
@@ -139,7 +152,10 @@ class RunLists(RunObserver):
                 is_gone = version is None or isinstance(await self._state.delete(self._name, version), Absent)
                 self._may_exist = not is_gone
                 return is_gone
-            written = await self._state.put(self._name, to_builtins(await self._build()), version)
+            content = await self._build()
+            written = await self._state.put(self._name, to_builtins(content), version)
+            if isinstance(written, Stored):
+                self._stored = frozenset(run.key.run_id for run in content.runs)
             if isinstance(written, Conflict):
                 self._changed.set()
             self._version = written.version if isinstance(written, Stored) else None

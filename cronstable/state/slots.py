@@ -99,7 +99,7 @@ class Slots:
         self._log = log
         self._node = node
         self._slots: dict[str, Slot] = {}
-        self._standing: dict[str, ObservedRecord | None] = {}
+        self._observed: dict[str, ObservedRecord | None] = {}
         self._locks: dict[str, anyio.Lock] = {}
         self._job_by_run: dict[str, str] = {}
         self._adopted: set[str] = set()
@@ -185,7 +185,7 @@ class Slots:
             self._slots[name] = add_run(before, None)
             return Acquired(before.grant, before.until)
         operation = acquire_slot(
-            wait_policy, self._ttl, self._standing.get(name), self._leases.get_nonces(_get_lease_name(name)), now
+            wait_policy, self._ttl, self._observed.get(name), self._leases.get_nonces(_get_lease_name(name)), now
         )
         request: SlotRequest = next(operation)
         while True:
@@ -194,7 +194,7 @@ class Slots:
             try:
                 request = operation.send(Answer(observation, sent, self._clock.now()))
             except StopIteration as end:
-                entry, self._standing[name] = end.value
+                entry, self._observed[name] = end.value
                 return self._apply_result(job, before, entry)
 
     def _apply_result(self, job: Job, before: Slot, entry: AcquireResult) -> AcquireResult:
@@ -270,7 +270,7 @@ class Slots:
         match change:
             case Lost(holder):
                 whose = f"{holder} has it" if holder is not None else "the holder is unknown"
-                self._log.warning("job %s: its slot is lost, %s: the run here goes on and may overlap", name, whose)
+                self._log.warning("job %s: its slot is lost, %s: the local run continues and may overlap", name, whose)
             case Regained():
                 self._log.info("job %s: its slot was reacquired", name)
             case Unchanged():

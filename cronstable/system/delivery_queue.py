@@ -52,7 +52,7 @@ class DeliveryQueue:
         if self._waiting >= self._limit or self._bytes + size > MAX_QUEUED_BYTES:
             self.dropped += 1
             if self.dropped == 1 or self.dropped % QUEUE_LIMIT == 0:
-                self._log.warning("%s: %d dropped, %d wait already", self._label, self.dropped, self._waiting)
+                self._log.warning("%s: %d dropped, %d are already queued", self._label, self.dropped, self._waiting)
             return
         if self._waiting == 0:
             self._idle = anyio.Event()

@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 import ssl
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from importlib import import_module
 from importlib.util import find_spec
 from types import MappingProxyType, ModuleType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpResponse, HttpStream
@@ -24,6 +24,8 @@ LONGEST_LINE: Final = 1 << 20
 CONTEXTS_KEPT: Final = 16
 """The number of TLS contexts that keep a connection pool. The least recently used pool is closed first."""
 
+MAX_IDLE: Final[Seconds] = 1.0
+"""A ``SingleConnection`` reconnects after this idle time. Some servers close an idle socket after two seconds."""
 
 _COMMAND_LINE: Final = "httpx._main"
 _OPTIONAL_MODULE: Final = "sniffio"
@@ -48,7 +50,7 @@ def import_httpx() -> ModuleType:
 
 
 class HttpxClient:
-    """Implements ``cronstable.api.Http`` and ``HttpStreams``.
+    """Implements ``cronstable.api.Http``, ``HttpStreams`` and ``HttpConnections``.
 
     It verifies TLS, ignores proxy variables and does not follow redirects. Connections are pooled per TLS context.
     """
@@ -58,17 +60,12 @@ class HttpxClient:
         # Plain HTTP uses an empty TLS context, because loading the system's CAs is slow.
         self._empty_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
+    def _choose_context(self, url: str, tls: ssl.SSLContext | None) -> ssl.SSLContext | None:
+        return self._empty_context if tls is None and url.startswith("http://") else tls
+
     async def _client(self, url: str, tls: ssl.SSLContext | None) -> httpx.AsyncClient:
-        httpx = import_httpx()
-        if tls is None and url.startswith("http://"):
-            tls = self._empty_context
-        client = self._clients.pop(tls, None)
-        if client is None:
-            # These loggers record each request's URL, which may be a secret.
-            logging.getLogger("httpx").addFilter(_reject_record)
-            logging.getLogger("httpcore").setLevel(logging.INFO)
-            verify: ssl.SSLContext | bool = tls if tls is not None else True
-            client = httpx.AsyncClient(verify=verify, trust_env=False, follow_redirects=False)
+        tls = self._choose_context(url, tls)
+        client = self._clients.pop(tls) if tls in self._clients else _create_client(tls)
         self._clients[tls] = client
         if len(self._clients) > CONTEXTS_KEPT:
             await self._clients.pop(next(iter(self._clients))).aclose()
@@ -96,8 +93,7 @@ class HttpxClient:
             raise _to_os_error(error) from error
         return HttpResponse(response.status_code, dict(response.headers.items()), response.content)
 
-    @asynccontextmanager
-    async def stream(
+    def stream(
         self,
         method: str,
         url: str,
@@ -106,37 +102,129 @@ class HttpxClient:
         content: bytes = b"",
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
-    ) -> AsyncIterator[HttpStream]:
+    ) -> AbstractAsyncContextManager[HttpStream]:
         """Send a request and stream the response line by line. ``timeout`` limits the wait for the headers."""
-        import anyio
 
-        httpx = import_httpx()
-        try:
-            with anyio.fail_after(timeout):
-                client = await self._client(url, tls)
-                # The caller decides how long to wait for lines.
-                limits = httpx.Timeout(timeout, read=None)
-                request = client.build_request(method, url, headers=dict(headers), content=content, timeout=limits)
-                # httpx remembers cookies, and one job's session must not reach another job's request.
-                if "cookie" not in map(str.lower, headers):
-                    request.headers.pop("cookie", None)
-                response = await client.send(request, stream=True)
-        except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise _to_os_error(error) from error
-        lines = _read_lines(response)
-        try:
-            yield HttpStream(response.status_code, dict(response.headers.items()), lines)
-        finally:
-            # Closing drops the connection without reading the rest of the body.
-            with anyio.CancelScope(shield=True), anyio.move_on_after(timeout):
-                await lines.aclose()
-                await response.aclose()
+        async def send() -> httpx.Response:
+            client = await self._client(url, tls)
+            # The caller decides how long to wait for lines.
+            request = client.build_request(method, url, headers=dict(headers), content=content, timeout=None)
+            # httpx remembers cookies, and one job's session must not reach another job's request.
+            if "cookie" not in map(str.lower, headers):
+                request.headers.pop("cookie", None)
+            return await client.send(request, stream=True)
+
+        return _open_stream(send, timeout)
+
+    def create_connection(self) -> SingleConnection:
+        """Return a connection outside the pools."""
+        return SingleConnection(self._choose_context)
 
     async def close(self) -> None:
         """Close all connections."""
         clients, self._clients = list(self._clients.values()), {}
         for client in clients:
             await client.aclose()
+
+
+class SingleConnection:
+    """Implements ``cronstable.api.HttpConnection`` with an httpx transport, which is cheaper than a client."""
+
+    def __init__(self, choose_context: Callable[[str, ssl.SSLContext | None], ssl.SSLContext | None]) -> None:
+        self._choose_context = choose_context
+        self._tls: ssl.SSLContext | None = None
+        self._transport: httpx.AsyncHTTPTransport | None = None
+
+    def stream(
+        self,
+        method: str,
+        url: str,
+        *,
+        headers: Mapping[str, str] = MappingProxyType({}),
+        content: bytes = b"",
+        timeout: Seconds,
+        tls: ssl.SSLContext | None = None,
+    ) -> AbstractAsyncContextManager[HttpStream]:
+        """See ``HttpStreams.stream``."""
+
+        async def send() -> httpx.Response:
+            library = import_httpx()
+            request = library.Request(method, url, headers=dict(headers), content=content)
+            if request.url.userinfo:
+                request = next(library.BasicAuth(request.url.username, request.url.password).auth_flow(request))
+            await _guard_handshake(request)
+            transport = await self._get_transport(self._choose_context(url, tls))
+            return await transport.handle_async_request(request)
+
+        return _open_stream(send, timeout)
+
+    async def _get_transport(self, tls: ssl.SSLContext | None) -> httpx.AsyncHTTPTransport:
+        if tls is not self._tls:
+            await self.close()
+            self._tls = tls
+        if self._transport is None:
+            _silence_loggers()
+            library = import_httpx()
+            limits = library.Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
+            self._transport = library.AsyncHTTPTransport(verify=tls or True, trust_env=False, limits=limits)
+        return self._transport
+
+    async def close(self) -> None:
+        """See ``HttpConnection.close``. httpcore shields this call from cancellation."""
+        transport, self._transport = self._transport, None
+        if transport is not None:
+            await transport.aclose()
+
+
+@asynccontextmanager
+async def _open_stream(send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds) -> AsyncIterator[HttpStream]:
+    import anyio
+
+    httpx = import_httpx()
+    try:
+        with anyio.fail_after(timeout):
+            response = await send()
+    except (httpx.HTTPError, httpx.InvalidURL) as error:
+        raise _to_os_error(error) from error
+    lines = _read_lines(response)
+    try:
+        yield HttpStream(response.status_code, dict(response.headers.items()), lines)
+    finally:
+        if response.is_closed:
+            await lines.aclose()
+        else:
+            # Closing drops the connection without reading the rest of the body.
+            with anyio.move_on_after(timeout, shield=True):
+                await lines.aclose()
+                await response.aclose()
+
+
+def _silence_loggers() -> None:
+    """Keep httpx from logging each request's URL, which may be a secret."""
+    logging.getLogger("httpx").addFilter(_reject_record)
+    if (core := logging.getLogger("httpcore")).level != logging.INFO:
+        core.setLevel(logging.INFO)  # this empties the cache of every logger
+
+
+def _create_client(tls: ssl.SSLContext | None) -> httpx.AsyncClient:
+    _silence_loggers()
+    client: httpx.AsyncClient = import_httpx().AsyncClient(verify=tls or True, trust_env=False, follow_redirects=False)
+    client.event_hooks["request"].append(_guard_handshake)
+    return client
+
+
+async def _guard_handshake(request: httpx.Request) -> None:
+    """Close the socket if the TLS handshake is cancelled. httpcore leaves it to the garbage collector."""
+    opened = []
+
+    async def trace(event: str, info: Mapping[str, Any]) -> None:
+        if event == "connection.connect_tcp.complete":
+            opened.append(info["return_value"])
+        elif event == "connection.start_tls.failed":
+            await opened.pop().aclose()  # It closes before its first wait, so it needs no shield.
+
+    if request.url.scheme == "https":
+        request.extensions["trace"] = trace
 
 
 async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:

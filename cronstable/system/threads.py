@@ -163,7 +163,7 @@ def _deliver(
         if error is not None:
             future.set_exception(error)
         else:
-            future.set_result(result)  # type: ignore[arg-type]
+            future.set_result(result)  # type: ignore[arg-type]  # without an error, the result is a T
 
     try:
         loop.call_soon_threadsafe(settle)

@@ -1,13 +1,13 @@
 """The public test kit: virtual time, fault injection and the contract suites that a backend must pass.
 
-Install ``cronstable[testing]``, subclass a suite, and return a harness for your store from the fixture ``door``::
+Install ``cronstable[testing]``, subclass a suite, and return a harness for your store from the fixture ``harness``::
 
     import pytest
     from cronstable.testing.lease_contract import LeaseStoreContract
 
     class TestMyLease(LeaseStoreContract):
         @pytest.fixture
-        def door(self, tmp_path):
+        def harness(self, tmp_path):
             return MyHarness(tmp_path)    # five methods: store, record, delete, garble, outage
 
 Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_contract``, ``fault_contract``,

@@ -26,11 +26,14 @@ class Deadlock(AssertionError):
 class _SkippingSelector(selectors.DefaultSelector):
     """A selector that advances ``now`` by the timeout instead of blocking."""
 
-    now = 0.0
-    real_waits = 0  # open `real_time` blocks
+    def __init__(self) -> None:
+        super().__init__()
+        self.now = 0.0
+        self.slowdowns: list[float] = []  # one for each open `real_time` block
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        ready = super().select(timeout if self.real_waits else 0)
+        real_timeout = timeout and timeout * max(self.slowdowns, default=0)
+        ready = super().select(real_timeout if self.slowdowns else 0)
         if not ready:
             if timeout is None:
                 raise Deadlock("all tasks wait and no timer is set")
@@ -54,17 +57,20 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 @contextmanager
-def real_time() -> Iterator[None]:
-    """Keep a ``VirtualLoop`` from skipping its waits, so that a thread or a server has time to answer."""
+def real_time(slowdown: float = 1.0) -> Iterator[None]:
+    """Keep a ``VirtualLoop`` from skipping its waits, so that a thread or a server has time to answer.
+
+    A virtual second of waiting takes ``slowdown`` real seconds.
+    """
     loop = asyncio.get_running_loop()
     if not isinstance(loop, VirtualLoop):
         yield
         return
-    loop._skipping.real_waits += 1
+    loop._skipping.slowdowns.append(slowdown)
     try:
         yield
     finally:
-        loop._skipping.real_waits -= 1
+        loop._skipping.slowdowns.remove(slowdown)
 
 
 @contextmanager
@@ -160,7 +166,7 @@ async def until(
     end = loop.time() + within
     while not condition():
         if loop.time() >= end:
-            raise AssertionError(f"{what} did not come true within {within:g} s")
+            raise AssertionError(f"{what} did not become true within {within:g} s")
         await anyio.sleep(every)
 
 

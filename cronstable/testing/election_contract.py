@@ -36,6 +36,9 @@ from cronstable.testing.lease_contract import expect_no_expiry, stepped_clocks
 
 T = TypeVar("T")
 
+_SERVER_SLOWDOWN = 20.0
+"""Real seconds per virtual second during a call to a real server, so that a busy machine misses no election bound."""
+
 
 class ElectionWorld(Protocol):
     """The environment that the nodes of a test cluster share. It creates their elections and disconnects them."""
@@ -55,17 +58,17 @@ class ElectionWorld(Protocol):
 
 
 class _ServerStore(FaultyStore):
-    """A store on a real server. Virtual time does not skip ahead during its calls."""
+    """A store on a real server. Virtual time passes slowly during its calls."""
 
     async def _apply(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
         async def call_in_real_time() -> T:
-            with real_time():
+            with real_time(_SERVER_SLOWDOWN):
                 return await call()
 
         return await super()._apply(fault, call_in_real_time)
 
     async def aclose(self) -> None:
-        with real_time():
+        with real_time(_SERVER_SLOWDOWN):
             await super().aclose()
 
 

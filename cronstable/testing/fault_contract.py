@@ -1,4 +1,4 @@
-"""The contracts of a lease store and a claim log under faults. The fixture ``door`` must return a ``LeaseHarness``.
+"""The contracts of a lease store and a claim log under faults. The fixture ``harness`` must return a ``LeaseHarness``.
 
 The tests imitate network faults by ignoring an answer, repeating a call or making it late. The harness causes the
 store faults. Two class attributes of a suite declare the optional methods of its harness:
@@ -67,169 +67,173 @@ class LeaseFaultContract(_FaultContract, suite=True):
     # -- network faults -----------------------------------------------------------------------------------------------
 
     async def test_an_acquisition_whose_answer_was_lost_is_shown_with_its_nonce_and_can_be_renewed(
-        self, door: LeaseHarness
+        self, harness: LeaseHarness
     ) -> None:
         """After a lost answer, the holder can rebuild its grant from the record and renew it."""
-        await door.store().acquire(A, self.ttl, nonce="n1")
-        record = expect_seen(await door.store().observe())
+        await harness.store().acquire(A, self.ttl, nonce="n1")
+        record = expect_seen(await harness.store().observe())
         assert (record.holder, record.nonce) == (A, "n1")
-        from_record = expect_held(await door.store().renew(_rebuild_grant(record), nonce="n2"))
+        from_record = expect_held(await harness.store().renew(_rebuild_grant(record), nonce="n2"))
         assert from_record.fence == record.fence
 
-    async def test_a_repeated_acquisition_gives_no_second_term(self, door: LeaseHarness) -> None:
-        store = door.store()
+    async def test_a_repeated_acquisition_gives_no_second_term(self, harness: LeaseHarness) -> None:
+        store = harness.store()
         first = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         again = await store.acquire(A, self.ttl, nonce="n1")
         if isinstance(again, Held):
-            assert again.grant.fence == first.fence, "the same request made a second term"
+            assert again.grant.fence == first.fence, "the same request created a second term"
         else:
             assert expect_seen(again).fence == first.fence
 
-    async def test_a_renewal_whose_answer_was_lost_is_no_loss(self, door: LeaseHarness) -> None:
+    async def test_a_renewal_whose_answer_was_lost_is_no_loss(self, harness: LeaseHarness) -> None:
         """The holder keeps its term after the answer to a renewal was lost."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await store.renew(grant, nonce="n2")
         assert expect_held(await store.renew(replace(grant, tried=("n2",)), nonce="n3")).fence == grant.fence
 
-    async def test_a_renewal_that_arrives_twice_does_no_harm(self, door: LeaseHarness) -> None:
-        store = door.store()
+    async def test_a_renewal_that_arrives_twice_does_no_harm(self, harness: LeaseHarness) -> None:
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         expect_held(await store.renew(grant, nonce="n2"))
         await store.renew(grant, nonce="n2")
-        record = expect_seen(await door.store().observe())
+        record = expect_seen(await harness.store().observe())
         assert (record.holder, record.fence, record.nonce) == (A, grant.fence, "n2")
 
-    async def test_a_renewal_that_arrives_after_a_takeover_changes_nothing(self, door: LeaseHarness) -> None:
-        old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await observe_held(door.store())
-        new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
-        assert not isinstance(await door.store().renew(old, nonce="n3"), Held)
-        record = expect_seen(await door.store().observe())
+    async def test_a_renewal_that_arrives_after_a_takeover_changes_nothing(self, harness: LeaseHarness) -> None:
+        old = expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
+        seen = await observe_held(harness.store())
+        new = expect_held(await harness.store().acquire(B, self.ttl, nonce="n2", over=seen))
+        assert not isinstance(await harness.store().renew(old, nonce="n3"), Held)
+        record = expect_seen(await harness.store().observe())
         assert (record.holder, record.fence, record.nonce) == (B, new.fence, "n2")
 
-    async def test_a_renewal_after_the_release_does_not_bring_the_lease_back(self, door: LeaseHarness) -> None:
-        store = door.store()
+    async def test_a_renewal_after_the_release_does_not_bring_the_lease_back(self, harness: LeaseHarness) -> None:
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await store.release(grant, ())
         assert not isinstance(await store.renew(grant, nonce="n2"), Held)
-        assert await door.record() is None
+        assert await harness.record() is None
 
     async def test_a_release_that_arrives_after_a_takeover_leaves_the_new_holder_alone(
-        self, door: LeaseHarness
+        self, harness: LeaseHarness
     ) -> None:
-        old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        seen = await observe_held(door.store())
-        expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
-        await door.store().release(old, ("run-1",))
-        assert (await read_record(door)).holder == B
+        old = expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
+        seen = await observe_held(harness.store())
+        expect_held(await harness.store().acquire(B, self.ttl, nonce="n2", over=seen))
+        await harness.store().release(old, ("run-1",))
+        assert (await read_record(harness)).holder == B
 
-    async def test_a_release_that_arrives_twice_does_not_end_the_next_term(self, door: LeaseHarness) -> None:
-        store = door.store()
+    async def test_a_release_that_arrives_twice_does_not_end_the_next_term(self, harness: LeaseHarness) -> None:
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await store.release(grant, ())
-        expect_held(await door.store().acquire(B, self.ttl, nonce="n2"))
+        expect_held(await harness.store().acquire(B, self.ttl, nonce="n2"))
         await store.release(grant, ())
-        assert (await read_record(door)).holder == B
+        assert (await read_record(harness)).holder == B
 
-    async def test_a_takeover_by_a_stale_look_takes_nothing(self, door: LeaseHarness) -> None:
+    async def test_a_takeover_by_a_stale_look_takes_nothing(self, harness: LeaseHarness) -> None:
         """A takeover based on an outdated observation fails."""
-        grant = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        stale = await observe_held(door.store())
-        await door.store().release(grant, ())
-        newer = expect_held(await door.store().acquire(B, self.ttl, nonce="n2"))
-        assert not isinstance(await door.store().acquire(A, self.ttl, nonce="n3", over=stale), Held)
-        record = expect_seen(await door.store().observe())
+        grant = expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
+        stale = await observe_held(harness.store())
+        await harness.store().release(grant, ())
+        newer = expect_held(await harness.store().acquire(B, self.ttl, nonce="n2"))
+        assert not isinstance(await harness.store().acquire(A, self.ttl, nonce="n3", over=stale), Held)
+        record = expect_seen(await harness.store().observe())
         assert (record.holder, record.fence) == (B, newer.fence)
 
-    async def test_what_was_refused_during_an_outage_does_not_arrive_afterwards(self, door: LeaseHarness) -> None:
+    async def test_what_was_refused_during_an_outage_does_not_arrive_afterwards(self, harness: LeaseHarness) -> None:
         """An acquisition that failed unambiguously is not applied after the outage."""
-        store = door.store()
-        async with door.outage():
+        store = harness.store()
+        async with harness.outage():
             with pytest.raises(StoreUnavailable) as caught:
                 await store.acquire(A, self.ttl, nonce="n1")
         if not caught.value.ambiguous:
-            assert await door.record() is None
-            assert isinstance(await door.store().observe(), Vacant)
+            assert await harness.record() is None
+            assert isinstance(await harness.store().observe(), Vacant)
 
     # -- store faults -------------------------------------------------------------------------------------------------
 
-    async def test_a_deleted_lease_is_not_renewed_into_being(self, door: LeaseHarness) -> None:
+    async def test_a_deleted_lease_is_not_renewed_into_being(self, harness: LeaseHarness) -> None:
         """A renewal does not recreate a deleted lease."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        await door.delete()
+        await harness.delete()
         assert not isinstance(await store.renew(grant, nonce="n2"), Held)
-        assert await door.record() is None
+        assert await harness.record() is None
 
-    async def test_a_term_of_before_a_deletion_is_over_for_good(self, door: LeaseHarness) -> None:
+    async def test_a_term_of_before_a_deletion_is_over_for_good(self, harness: LeaseHarness) -> None:
         """A grant from before a deletion can neither renew nor release the next term."""
-        old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        await door.delete()
+        old = expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
+        await harness.delete()
         # A store may keep showing a deleted lease until it is taken over, because its holder may still act.
-        seen = await door.store().observe()
+        seen = await harness.store().observe()
         over = seen if isinstance(seen, Seen) else None
-        new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=over))
+        new = expect_held(await harness.store().acquire(B, self.ttl, nonce="n2", over=over))
         assert new.fence >= old.fence
-        assert not isinstance(await door.store().renew(old, nonce="n3"), Held)
-        await door.store().release(old, ())
-        record = await read_record(door)
+        assert not isinstance(await harness.store().renew(old, nonce="n3"), Held)
+        await harness.store().release(old, ())
+        record = await read_record(harness)
         assert (record.holder, record.nonce) == (B, "n2")
 
-    async def test_an_edited_lease_is_believed_by_nobody_who_does_not_know_the_edit(self, door: LeaseHarness) -> None:
+    async def test_an_edited_lease_is_believed_by_nobody_who_does_not_know_the_edit(
+        self, harness: LeaseHarness
+    ) -> None:
         """A corrupted lease cannot be renewed, released or acquired."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        await door.garble()
+        await harness.garble()
         assert not isinstance(await store.renew(grant, nonce="n2"), Held)
         await store.release(grant, ())
-        assert not isinstance(await door.store().acquire(B, self.ttl, nonce="n3"), Held), "a release made it free"
+        assert not isinstance(await harness.store().acquire(B, self.ttl, nonce="n3"), Held), "a release made it free"
 
-    async def test_a_lease_that_ran_out_early_is_lost_for_its_holder(self, door: LeaseHarness) -> None:
+    async def test_a_lease_that_ran_out_early_is_lost_for_its_holder(self, harness: LeaseHarness) -> None:
         """A lease that expired early cannot be renewed, and the next term has a higher fence."""
         if not self.expires_itself:
-            assert not isinstance(door, ExpiryHarness), "the harness can expire the lease: set expires_itself = True"
+            assert not isinstance(harness, ExpiryHarness), "the harness can expire the lease: set expires_itself = True"
             return
-        assert isinstance(door, ExpiryHarness), "expires_itself needs a harness with expire_now"
-        store = door.store()
+        assert isinstance(harness, ExpiryHarness), "expires_itself needs a harness with expire_now"
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        await door.expire_now()
+        await harness.expire_now()
         assert not isinstance(await store.renew(grant, nonce="n2"), Held)
-        new = expect_held(await door.store().acquire(B, self.ttl, nonce="n3"))
+        new = expect_held(await harness.store().acquire(B, self.ttl, nonce="n3"))
         assert new.fence > grant.fence
 
-    async def test_a_lease_that_is_kept_too_long_is_not_taken_without_being_judged(self, door: LeaseHarness) -> None:
+    async def test_a_lease_that_is_kept_too_long_is_not_taken_without_being_judged(self, harness: LeaseHarness) -> None:
         """Repeated acquisitions without ``over`` never win a lease that is still stored."""
-        expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
+        expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
         for number in range(3):
-            assert not isinstance(await door.store().acquire(B, self.ttl, nonce=f"b{number}"), Held)
+            assert not isinstance(await harness.store().acquire(B, self.ttl, nonce=f"b{number}"), Held)
 
-    async def test_a_lease_outlasts_its_ttl_in_real_time(self, door: LeaseHarness) -> None:
+    async def test_a_lease_outlasts_its_ttl_in_real_time(self, harness: LeaseHarness) -> None:
         """Without EXPIRES_ITSELF, only the host decides that a holder is dead."""
         if not self.expires_itself:
-            await expect_no_expiry(door.store(), door.store())
+            await expect_no_expiry(harness.store(), harness.store())
 
-    async def test_a_store_that_was_rolled_back_gives_the_term_of_then_to_nobody_else(self, door: LeaseHarness) -> None:
+    async def test_a_store_that_was_rolled_back_gives_the_term_of_then_to_nobody_else(
+        self, harness: LeaseHarness
+    ) -> None:
         """After a rollback, neither the undone term nor a grant with a wrong nonce can renew."""
         if not self.rolls_back:
-            assert not isinstance(door, RollbackHarness), "the harness can roll back: leave rolls_back at True"
+            assert not isinstance(harness, RollbackHarness), "the harness can roll back: leave rolls_back at True"
             return
-        assert isinstance(door, RollbackHarness), "rolls_back needs a harness with rollback, or to be set to False"
-        old = expect_held(await door.store().acquire(A, self.ttl, nonce="n1"))
-        async with door.rollback():
-            seen = await observe_held(door.store())
-            new = expect_held(await door.store().acquire(B, self.ttl, nonce="n2", over=seen))
-        assert not isinstance(await door.store().renew(new, nonce="n3"), Held), "a rolled-back term was renewed"
+        assert isinstance(harness, RollbackHarness), "rolls_back needs a harness with rollback, or to be set to False"
+        old = expect_held(await harness.store().acquire(A, self.ttl, nonce="n1"))
+        async with harness.rollback():
+            seen = await observe_held(harness.store())
+            new = expect_held(await harness.store().acquire(B, self.ttl, nonce="n2", over=seen))
+        assert not isinstance(await harness.store().renew(new, nonce="n3"), Held), "a rolled-back term was renewed"
         stranger = replace(old, nonce="n9", data=None)
-        assert not isinstance(await door.store().renew(stranger, nonce="n4"), Held)
+        assert not isinstance(await harness.store().renew(stranger, nonce="n4"), Held)
 
 
 class ClaimFaultContract(_FaultContract, suite=True):
     """The tests of a claim log under lost, late and repeated appends and outside changes to the lease."""
 
-    async def test_an_append_that_arrives_twice_lands_once(self, door: LeaseHarness) -> None:
+    async def test_an_append_that_arrives_twice_lands_once(self, harness: LeaseHarness) -> None:
         """A repeated append writes one record."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         log = log_of(store)
         assert isinstance(await log.append(grant, 1, RECORD), Won)
@@ -238,59 +242,59 @@ class ClaimFaultContract(_FaultContract, suite=True):
         assert isinstance(await log.append(grant, 2, OTHER), Won)
         assert [await log.read(number) for number in (1, 2)] == [RECORD, OTHER]
 
-    async def test_an_append_that_arrives_after_a_takeover_does_not_land(self, door: LeaseHarness) -> None:
+    async def test_an_append_that_arrives_after_a_takeover_does_not_land(self, harness: LeaseHarness) -> None:
         """A late append of a replaced leader returns ``Fenced``."""
-        store = door.store()
+        store = harness.store()
         old = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        seen = await observe_held(door.store())
-        other = door.store()
+        seen = await observe_held(harness.store())
+        other = harness.store()
         new = expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await log_of(store).append(old, 1, RECORD) == Fenced()
         assert isinstance(await log_of(other).append(new, 1, OTHER), Won)
         assert await log_of(store).read(1) == OTHER
 
-    async def test_an_append_that_arrives_after_the_release_does_not_land(self, door: LeaseHarness) -> None:
+    async def test_an_append_that_arrives_after_the_release_does_not_land(self, harness: LeaseHarness) -> None:
         """A late append after a release returns ``Fenced``."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await log_of(store).append(grant, 1, RECORD)
         await store.release(grant, ())
         assert await log_of(store).append(grant, 2, OTHER) == Fenced()
-        assert await log_of(door.store()).read(2) is None
+        assert await log_of(harness.store()).read(2) is None
 
-    async def test_an_append_under_a_deleted_or_edited_lease_does_not_land(self, door: LeaseHarness) -> None:
+    async def test_an_append_under_a_deleted_or_edited_lease_does_not_land(self, harness: LeaseHarness) -> None:
         """An append fails if the lease is corrupted or deleted."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        await door.garble()
+        await harness.garble()
         try:
             answer = await log_of(store).append(grant, 1, RECORD)
         except StoreUnavailable:
             answer = None
         assert not isinstance(answer, Won)
-        await door.delete()
+        await harness.delete()
         assert await log_of(store).append(grant, 1, RECORD) == Fenced()
-        assert await log_of(door.store()).read(1) is None
+        assert await log_of(harness.store()).read(1) is None
 
-    async def test_an_append_that_was_refused_does_not_arrive_afterwards(self, door: LeaseHarness) -> None:
+    async def test_an_append_that_was_refused_does_not_arrive_afterwards(self, harness: LeaseHarness) -> None:
         """An append that failed unambiguously is not applied after the outage, and can be retried."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
-        async with door.outage():
+        async with harness.outage():
             with pytest.raises(StoreUnavailable) as caught:
                 await log_of(store).append(grant, 1, RECORD)
         if not caught.value.ambiguous:
-            assert await log_of(door.store()).read(1) is None
+            assert await log_of(harness.store()).read(1) is None
         settled = await log_of(store).append(grant, 1, RECORD)
         assert isinstance(settled, Won) or settled == Taken(RECORD)
 
-    async def test_the_record_of_a_lost_answer_is_found_by_whoever_leads_next(self, door: LeaseHarness) -> None:
+    async def test_the_record_of_a_lost_answer_is_found_by_whoever_leads_next(self, harness: LeaseHarness) -> None:
         """The next leader reads a record even if its writer never got the answer."""
-        store = door.store()
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await log_of(store).append(grant, 1, RECORD)
-        seen = await observe_held(door.store())
-        other = door.store()
+        seen = await observe_held(harness.store())
+        other = harness.store()
         new = expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await log_of(other).read(1) == RECORD
         assert await log_of(other).append(new, 1, OTHER) == Taken(RECORD)

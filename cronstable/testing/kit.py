@@ -10,6 +10,7 @@ from typing import ClassVar
 import pytest
 
 from cronstable.testing.clock import run_virtual
+from cronstable.testing.fixtures import request_as_door
 from cronstable.testing.history import explain_failures
 
 SKIP_MARKS = frozenset({"skip", "skipif", "xfail"})
@@ -23,7 +24,11 @@ class ContractKit:
     def __init_subclass__(cls, *, suite: bool = False, **kwargs: object) -> None:
         super().__init_subclass__(**kwargs)
         if suite:
-            own = {name: explain_failures(test) for name, test in vars(cls).items() if name.startswith("test_")}
+            own = {
+                name: explain_failures(request_as_door(test))
+                for name, test in vars(cls).items()
+                if name.startswith("test_")
+            }
             for name, test in own.items():
                 setattr(cls, name, test)
             cls._kit_tests = {**cls._kit_tests, **own}

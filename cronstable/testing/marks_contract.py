@@ -20,7 +20,7 @@ def marks_of(store: LeaseStore) -> RebootMarks:
 
 
 class RebootMarksContract(AsyncContractKit, suite=True):
-    """The tests that every store of @reboot marks must pass. The fixture ``door`` must return a ``LeaseHarness``."""
+    """The tests that every store of @reboot marks must pass. The fixture ``harness`` must return a ``LeaseHarness``."""
 
     ttl: Seconds = TTL
 
@@ -29,62 +29,62 @@ class RebootMarksContract(AsyncContractKit, suite=True):
         store = door.store()
         return marks_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
-    async def test_nothing_is_marked_at_first(self, door: LeaseHarness) -> None:
-        assert await marks_of(door.store()).reboot_marks("set") == frozenset()
+    async def test_nothing_is_marked_at_first(self, harness: LeaseHarness) -> None:
+        assert await marks_of(harness.store()).reboot_marks("set") == frozenset()
 
-    async def test_a_mark_is_made_once_and_seen_by_all(self, door: LeaseHarness) -> None:
+    async def test_a_mark_is_made_once_and_seen_by_all(self, harness: LeaseHarness) -> None:
         """Only the first mark of a job succeeds, and other handles see it."""
-        store, grant = await self.leading(door)
+        store, grant = await self.leading(harness)
         assert await store.mark_reboot(grant, "set", "job", nonce="m1") is True
         assert await store.mark_reboot(grant, "set", "job", nonce="m2") is False
-        assert await marks_of(door.store()).reboot_marks("set") == {"job"}
+        assert await marks_of(harness.store()).reboot_marks("set") == {"job"}
 
-    async def test_a_mark_whose_answer_was_lost_is_known_by_its_nonce(self, door: LeaseHarness) -> None:
+    async def test_a_mark_whose_answer_was_lost_is_known_by_its_nonce(self, harness: LeaseHarness) -> None:
         """Repeating a mark with the same nonce succeeds again."""
-        store, grant = await self.leading(door)
+        store, grant = await self.leading(harness)
         await store.mark_reboot(grant, "set", "job", nonce="m1")
         assert await store.mark_reboot(grant, "set", "job", nonce="m1") is True
 
-    async def test_job_set_ids_do_not_mix(self, door: LeaseHarness) -> None:
+    async def test_job_set_ids_do_not_mix(self, harness: LeaseHarness) -> None:
         """Each job-set id has its own marks."""
-        store, grant = await self.leading(door)
+        store, grant = await self.leading(harness)
         assert await store.mark_reboot(grant, "old", "job", nonce="m1")
         assert await store.reboot_marks("new") == frozenset()
         assert await store.mark_reboot(grant, "new", "job", nonce="m2")
 
-    async def test_a_job_may_have_any_name(self, door: LeaseHarness) -> None:
-        store, grant = await self.leading(door)
+    async def test_a_job_may_have_any_name(self, harness: LeaseHarness) -> None:
+        store, grant = await self.leading(harness)
         names = {"a/b", "..", "spaced out", "日本", 'q"uo\\te', "x" * 200}
         for name in sorted(names):
             assert await store.mark_reboot(grant, "set", name, nonce=f"m-{len(name)}-{name[:1]}")
         assert await store.reboot_marks("set") == names
 
-    async def test_a_term_that_is_over_marks_nothing(self, door: LeaseHarness) -> None:
+    async def test_a_term_that_is_over_marks_nothing(self, harness: LeaseHarness) -> None:
         """A replaced leader cannot create a mark."""
-        store, old = await self.leading(door)
-        other = door.store()
+        store, old = await self.leading(harness)
+        other = harness.store()
         seen = await observe_held(other)
         expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await store.mark_reboot(old, "set", "job", nonce="m1") is False
         assert await store.reboot_marks("set") == frozenset()
 
-    async def test_marks_outlive_the_term_that_made_them(self, door: LeaseHarness) -> None:
-        store, grant = await self.leading(door)
+    async def test_marks_outlive_the_term_that_made_them(self, harness: LeaseHarness) -> None:
+        store, grant = await self.leading(harness)
         await store.mark_reboot(grant, "set", "job", nonce="m1")
-        other = door.store()
+        other = harness.store()
         await other.release(grant, ())
         expect_held(await other.acquire(B, self.ttl, nonce="n2"))
         assert await marks_of(other).reboot_marks("set") == {"job"}
 
-    async def test_marking_does_not_disturb_the_lease(self, door: LeaseHarness) -> None:
-        store = door.store()
+    async def test_marking_does_not_disturb_the_lease(self, harness: LeaseHarness) -> None:
+        store = harness.store()
         grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
         await marks_of(store).mark_reboot(grant, "set", "job", nonce="m1")
         expect_held(await store.renew(grant, nonce="n2"))
 
-    async def test_of_many_marks_at_once_exactly_one_is_made(self, door: LeaseHarness) -> None:
+    async def test_of_many_marks_at_once_exactly_one_is_made(self, harness: LeaseHarness) -> None:
         """Exactly one of several concurrent marks of a job succeeds."""
-        store, grant = await self.leading(door)
+        store, grant = await self.leading(harness)
         results: list[bool] = []
 
         async def mark(number: int) -> None:
@@ -95,21 +95,21 @@ class RebootMarksContract(AsyncContractKit, suite=True):
                 tasks.start_soon(mark, number)
         assert results.count(True) == 1
 
-    async def test_marks_in_two_threads_never_both_win(self, door: LeaseHarness) -> None:
+    async def test_marks_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """A mark is checked and written in one atomic step."""
-        store, grant = await self.leading(door)
-        clone = marks_of(door.store())
+        store, grant = await self.leading(harness)
+        clone = marks_of(harness.store())
         for turn in (races := Races(store)):
             job = f"job-{turn}"
-            made = await races.run(
+            results = await races.run(
                 store.mark_reboot(grant, "set", job, nonce="m1"), clone.mark_reboot(grant, "set", job, nonce="m2")
             )
-            assert not all(made), "one job was marked twice"
+            assert not all(results), "one job was marked twice"
 
-    async def test_an_outage_is_unavailable_and_nothing_else(self, door: LeaseHarness) -> None:
+    async def test_an_outage_is_unavailable_and_nothing_else(self, harness: LeaseHarness) -> None:
         """Calls during an outage raise ``StoreUnavailable``."""
-        store, grant = await self.leading(door)
-        async with door.outage():
+        store, grant = await self.leading(harness)
+        async with harness.outage():
             with pytest.raises(StoreUnavailable):
                 await store.reboot_marks("set")
             with pytest.raises(StoreUnavailable):

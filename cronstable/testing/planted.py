@@ -33,14 +33,14 @@ def _collect_bugs(*known: str) -> Mapping[str, type[MemoryLeaseStore]]:
 
 
 class RenewsAnything(MemoryLeaseStore):
-    """A renewal overwrites the record without checking its holder."""
+    """Deliberate bug: a renewal overwrites the record without checking its holder."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         return self._hold(grant.holder, grant.fence, grant.ttl, nonce)
 
 
 class RenewsByName(MemoryLeaseStore):
-    """A renewal checks only the holder's name."""
+    """Deliberate bug: a renewal checks only the holder's name."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         current = self.lease.look()
@@ -50,7 +50,7 @@ class RenewsByName(MemoryLeaseStore):
 
 
 class RenewsWithoutNonce(MemoryLeaseStore):
-    """A renewal ignores the nonce, so a cloned machine goes unnoticed."""
+    """Deliberate bug: a renewal ignores the nonce, so a cloned machine goes unnoticed."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         current = self.lease.look()
@@ -64,14 +64,14 @@ class RenewsWithoutNonce(MemoryLeaseStore):
 
 
 class ForgetsTriedNonces(MemoryLeaseStore):
-    """A renewal whose answer was lost makes the next one fail."""
+    """Deliberate bug: a renewal whose answer was lost makes the next one fail."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         return super().commit_renew(replace(grant, tried=()), nonce)
 
 
 class RenewsAfterRelease(MemoryLeaseStore):
-    """A late renewal revives a released lease."""
+    """Deliberate bug: a late renewal revives a released lease."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         record = self.lease.record
@@ -81,7 +81,7 @@ class RenewsAfterRelease(MemoryLeaseStore):
 
 
 class RecreatesADeletedLease(MemoryLeaseStore):
-    """A renewal recreates a deleted lease."""
+    """Deliberate bug: a renewal recreates a deleted lease."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         if self.lease.record is None and self.lease.garbage is None:
@@ -90,7 +90,7 @@ class RecreatesADeletedLease(MemoryLeaseStore):
 
 
 class NeedsItsOwnMemory(MemoryLeaseStore):
-    """A grant that was rebuilt from the record, after a lost answer, cannot be renewed."""
+    """Deliberate bug: a grant that was rebuilt from the record, after a lost answer, cannot be renewed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         answer = super().commit_acquire(me, ttl, nonce, over)
@@ -104,7 +104,7 @@ class NeedsItsOwnMemory(MemoryLeaseStore):
 
 
 class KeepsTheOldNonce(MemoryLeaseStore):
-    """A renewal extends the lease but does not store the new nonce."""
+    """Deliberate bug: a renewal extends the lease but does not store the new nonce."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         answer = super().commit_renew(grant, nonce)
@@ -114,14 +114,14 @@ class KeepsTheOldNonce(MemoryLeaseStore):
 
 
 class FenceStandsStill(MemoryLeaseStore):
-    """Every term has the same fence."""
+    """Deliberate bug: every term has the same fence."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         return super()._hold(holder, 1, ttl, nonce)
 
 
 class FenceStartsOverAfterDeletion(MemoryLeaseStore):
-    """The fence counter is lost when the record is deleted."""
+    """Deliberate bug: the fence counter is lost when the record is deleted."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         self.lease.last_fence = self.lease.record.fence if self.lease.record is not None else 0
@@ -129,7 +129,7 @@ class FenceStartsOverAfterDeletion(MemoryLeaseStore):
 
 
 class ReleasesByDeletion(MemoryLeaseStore):
-    """A release removes the record, and its fence with it."""
+    """Deliberate bug: a release removes the record, and its fence with it."""
 
     def commit_release(self, grant: Grant, returned: tuple[str, ...]) -> None:
         if self.lease.record is not None and grant.owns(self.lease.record):
@@ -137,21 +137,21 @@ class ReleasesByDeletion(MemoryLeaseStore):
 
 
 class ReleasesAnybodysLease(MemoryLeaseStore):
-    """A release is not checked against the record."""
+    """Deliberate bug: a release is not checked against the record."""
 
     def commit_release(self, grant: Grant, returned: tuple[str, ...]) -> None:
         self.lease.released, self.lease.returned = True, returned
 
 
 class LosesReturnedRuns(MemoryLeaseStore):
-    """Run ids handed back with a release are dropped."""
+    """Deliberate bug: run ids handed back with a release are dropped."""
 
     def commit_release(self, grant: Grant, returned: tuple[str, ...]) -> None:
         super().commit_release(grant, ())
 
 
 class TakesOverBlindly(MemoryLeaseStore):
-    """A takeover succeeds even if the record was renewed after it was observed."""
+    """Deliberate bug: a takeover succeeds even if the record was renewed after it was observed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         if over is not None and isinstance(self.lease.look(), Seen):
@@ -160,14 +160,14 @@ class TakesOverBlindly(MemoryLeaseStore):
 
 
 class TakesOverWhatIsGone(MemoryLeaseStore):
-    """A takeover succeeds even if the lease was released after it was observed."""
+    """Deliberate bug: a takeover succeeds even if the lease was released after it was observed."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         return super().commit_acquire(me, ttl, nonce, None if isinstance(self.lease.look(), Vacant) else over)
 
 
 class GivesAHeldLeaseAway(MemoryLeaseStore):
-    """An acquisition succeeds even if another node holds the lease."""
+    """Deliberate bug: an acquisition succeeds even if another node holds the lease."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         current = self.lease.look()
@@ -175,7 +175,7 @@ class GivesAHeldLeaseAway(MemoryLeaseStore):
 
 
 class GrantsTheHolderAgain(MemoryLeaseStore):
-    """A repeated acquisition gives the holder a second term."""
+    """Deliberate bug: a repeated acquisition gives the holder a second term."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         current = self.lease.look()
@@ -184,7 +184,7 @@ class GrantsTheHolderAgain(MemoryLeaseStore):
 
 
 class TreatsGarbageAsFree(MemoryLeaseStore):
-    """An acquisition overwrites an unreadable lease."""
+    """Deliberate bug: an acquisition overwrites an unreadable lease."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         if isinstance(self.lease.look(), Unreadable):
@@ -193,7 +193,7 @@ class TreatsGarbageAsFree(MemoryLeaseStore):
 
 
 class ChecksThenWrites(MemoryLeaseStore):
-    """An acquisition is not atomic, so concurrent ones all succeed."""
+    """Deliberate bug: an acquisition is not atomic, so concurrent ones all succeed."""
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
         if over is None and isinstance(self.lease.look(), Vacant):
@@ -203,7 +203,7 @@ class ChecksThenWrites(MemoryLeaseStore):
 
 
 class GrantsMoreThanItStores(MemoryLeaseStore):
-    """The grant has a longer ttl than the stored record."""
+    """Deliberate bug: the grant has a longer ttl than the stored record."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         held = super()._hold(holder, fence, ttl / 2, nonce)
@@ -211,7 +211,7 @@ class GrantsMoreThanItStores(MemoryLeaseStore):
 
 
 class SplitsNamesWrongly(MemoryLeaseStore):
-    """A holder's name is truncated at the first ``#``."""
+    """Deliberate bug: a holder's name is truncated at the first ``#``."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         name, _, token = str(holder).partition("#")
@@ -220,7 +220,7 @@ class SplitsNamesWrongly(MemoryLeaseStore):
 
 
 class ObservesFromMemory(MemoryLeaseStore):
-    """``observe`` caches its first answer forever."""
+    """Deliberate bug: ``observe`` caches its first answer forever."""
 
     _cached: Observation | None = None
 
@@ -231,7 +231,7 @@ class ObservesFromMemory(MemoryLeaseStore):
 
 
 class ObservingGrants(MemoryLeaseStore):
-    """``observe`` returns ``Held`` instead of ``Seen``."""
+    """Deliberate bug: ``observe`` returns ``Held`` instead of ``Seen``."""
 
     async def observe(self) -> Observation:
         answer = await super().observe()
@@ -242,7 +242,7 @@ class ObservingGrants(MemoryLeaseStore):
 
 
 class MarkStandsStill(MemoryLeaseStore):
-    """The version mark never changes, so a takeover cannot detect a renewal."""
+    """Deliberate bug: the version mark never changes, so a takeover cannot detect a renewal."""
 
     def _hold(self, holder: Holder, fence: int, ttl: Seconds, nonce: str) -> Held:
         held = super()._hold(holder, fence, ttl, nonce)
@@ -252,7 +252,7 @@ class MarkStandsStill(MemoryLeaseStore):
 
 
 class OutageLooksVacant(MemoryLeaseStore):
-    """A store that cannot be read is reported as free."""
+    """Deliberate bug: a store that cannot be read is reported as free."""
 
     async def observe(self) -> Observation:
         try:
@@ -262,7 +262,7 @@ class OutageLooksVacant(MemoryLeaseStore):
 
 
 class RaisesItsOwnErrors(MemoryLeaseStore):
-    """A renewal during an outage raises ``ConnectionError`` instead of ``StoreUnavailable``."""
+    """Deliberate bug: a renewal during an outage raises ``ConnectionError`` instead of ``StoreUnavailable``."""
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
         try:
@@ -272,7 +272,7 @@ class RaisesItsOwnErrors(MemoryLeaseStore):
 
 
 class ReleaseHidesAnOutage(MemoryLeaseStore):
-    """A release that did not happen is reported as done."""
+    """Deliberate bug: a release that did not happen is reported as done."""
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:
         try:
@@ -282,7 +282,7 @@ class ReleaseHidesAnOutage(MemoryLeaseStore):
 
 
 class ChangesTheFenceOnRenewal(MemoryLeaseStore):
-    """A renewal counts as a new term."""
+    """Deliberate bug: a renewal counts as a new term."""
 
     def commit_renew(self, grant: Grant, nonce: str) -> Observation:
         answer = super().commit_renew(grant, nonce)
@@ -296,7 +296,7 @@ PLANTED_BUGS: Final = _collect_bugs()
 
 
 class MarksEverythingAgain(MemoryLeaseStore):
-    """``mark_reboot`` succeeds even if the job is already marked."""
+    """Deliberate bug: ``mark_reboot`` succeeds even if the job is already marked."""
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         await super().mark_reboot(grant, job_set_id, job, nonce=nonce)
@@ -304,7 +304,7 @@ class MarksEverythingAgain(MemoryLeaseStore):
 
 
 class MarksWithoutScope(MemoryLeaseStore):
-    """The job-set id is ignored."""
+    """Deliberate bug: @reboot marks ignore the job-set ID."""
 
     async def reboot_marks(self, job_set_id: str) -> frozenset[str]:
         await super().reboot_marks(job_set_id)
@@ -312,7 +312,7 @@ class MarksWithoutScope(MemoryLeaseStore):
 
 
 class MarksAfterItsTerm(MemoryLeaseStore):
-    """A leader that was replaced can still mark."""
+    """Deliberate bug: a leader that was replaced can still mark an @reboot job as run."""
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         await super().mark_reboot(grant, job_set_id, job, nonce=nonce)
@@ -320,7 +320,7 @@ class MarksAfterItsTerm(MemoryLeaseStore):
 
 
 class MarksByPresence(MemoryLeaseStore):
-    """``mark_reboot`` fails when it is repeated with the same nonce."""
+    """Deliberate bug: ``mark_reboot`` fails when it is repeated with the same nonce."""
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         exists = (job_set_id, job) in self.lease.marks
@@ -332,7 +332,7 @@ PLANTED_MARK_BUGS: Final = _collect_bugs(*PLANTED_BUGS)
 
 
 class AppendsOverOthers(MemoryLeaseStore):
-    """An append overwrites an existing record with the same number."""
+    """Deliberate bug: an append overwrites an existing record with the same number."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         if self.holds(grant):
@@ -341,14 +341,14 @@ class AppendsOverOthers(MemoryLeaseStore):
 
 
 class AppendsWithoutTheTerm(MemoryLeaseStore):
-    """An append succeeds even after its term has ended."""
+    """Deliberate bug: an append succeeds even after its term has ended."""
 
     def holds(self, grant: Grant) -> bool:
         return True
 
 
 class AppendsByToken(MemoryLeaseStore):
-    """An append with an old grant succeeds if the same process holds the lease again."""
+    """Deliberate bug: an append with an old grant succeeds if the same process holds the lease again."""
 
     def holds(self, grant: Grant) -> bool:
         current = self.lease.look()
@@ -356,7 +356,7 @@ class AppendsByToken(MemoryLeaseStore):
 
 
 class AppendsByNonce(MemoryLeaseStore):
-    """An append is fenced if the lease was renewed since its grant."""
+    """Deliberate bug: an append is fenced if the lease was renewed since its grant."""
 
     def holds(self, grant: Grant) -> bool:
         current = self.lease.look()
@@ -364,14 +364,14 @@ class AppendsByNonce(MemoryLeaseStore):
 
 
 class AppendsAtTheEnd(MemoryLeaseStore):
-    """An append ignores the requested record number."""
+    """Deliberate bug: an append ignores the requested record number."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         return super().commit_append(grant, max(self.lease.records, default=0) + 1, record)
 
 
 class SaysWonForTaken(MemoryLeaseStore):
-    """An append to a used number returns ``Won``."""
+    """Deliberate bug: an append to a used number returns ``Won``."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -379,7 +379,7 @@ class SaysWonForTaken(MemoryLeaseStore):
 
 
 class AnswersWithItsOwnRecord(MemoryLeaseStore):
-    """``Taken`` carries the rejected record instead of the stored one."""
+    """Deliberate bug: ``Taken`` carries the rejected record instead of the stored one."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -387,7 +387,7 @@ class AnswersWithItsOwnRecord(MemoryLeaseStore):
 
 
 class FreesTrimmedNumbers(MemoryLeaseStore):
-    """A trimmed record number can be written again."""
+    """Deliberate bug: a trimmed record number can be written again."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         super().commit_trim(grant, first)
@@ -395,21 +395,21 @@ class FreesTrimmedNumbers(MemoryLeaseStore):
 
 
 class TrimsForAnybody(MemoryLeaseStore):
-    """A replaced leader can still trim the log."""
+    """Deliberate bug: a replaced leader can still trim the log."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         self.lease.records = {n: record for n, record in self.lease.records.items() if n >= first}
 
 
 class TrimsTooMuch(MemoryLeaseStore):
-    """``trim`` removes one record too many."""
+    """Deliberate bug: ``trim`` removes one record too many."""
 
     def commit_trim(self, grant: Grant, first: int) -> None:
         super().commit_trim(grant, first + 1)
 
 
 class KeepsClaimsInTheLease(MemoryLeaseStore):
-    """Every acquisition empties the claim log."""
+    """Deliberate bug: every acquisition empties the claim log."""
 
     def commit_acquire(self, me: Holder, ttl: Seconds, nonce: str, over: Seen | None) -> Observation:
         self.lease.records = {}
@@ -417,7 +417,7 @@ class KeepsClaimsInTheLease(MemoryLeaseStore):
 
 
 class KnowsNoTime(MemoryLeaseStore):
-    """An append does not report the store's time."""
+    """Deliberate bug: an append does not report the store's time."""
 
     def commit_append(self, grant: Grant, number: int, record: bytes) -> Appended:
         answer = super().commit_append(grant, number, record)
@@ -425,7 +425,7 @@ class KnowsNoTime(MemoryLeaseStore):
 
 
 class SharesOneEntry(MemoryLeaseStore):
-    """The processes overwrite each other's entry."""
+    """Deliberate bug: all processes store their handover notes in the same entry."""
 
     async def put_entry(self, entry: bytes) -> None:
         self.lease.entries.clear()

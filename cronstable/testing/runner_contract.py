@@ -1,10 +1,11 @@
-"""The contract suite for a durable ``Runner``. Return a ``RunnerHarness`` from the fixture ``door``."""
+"""The contract suite for a ``Runner``. Return a ``RunnerHarness`` from the fixture ``harness``."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from functools import wraps
 from typing import Final, Protocol, TypeVar
 
 import anyio
@@ -14,6 +15,7 @@ from cronstable.api import Occurrence, RunEnd, Runner, RunnerBackend, StartRefus
 from cronstable.testing.kit import AsyncContractKit
 
 _T = TypeVar("_T")
+_Test = Callable[["RunnerContract", "RunnerHarness"], Awaitable[None]]
 _FIRST: Final = Occurrence("Nightly report/ü", "0123456789abcdef" * 2, 0, 1_800_000_000)
 _TIMEOUT: Final = 30.0
 
@@ -39,7 +41,7 @@ class RunnerHarness(Protocol):
         ...
 
     def outage(self) -> AbstractContextManager[object]:
-        """Make the engine unreachable inside the block."""
+        """Make the engine unreachable inside the block. Only a durable runner needs this."""
         ...
 
 
@@ -49,82 +51,127 @@ async def _in_time(call: Awaitable[_T]) -> _T:
     raise AssertionError(f"the call did not return within {_TIMEOUT:g} s")
 
 
-async def _start(door: RunnerHarness, occurrence: Occurrence = _FIRST) -> str:
-    return await _in_time(door.runner().start(StartRequest(occurrence)))
+async def _start(harness: RunnerHarness, occurrence: Occurrence = _FIRST) -> str:
+    return await _in_time(harness.runner().start(StartRequest(occurrence)))
 
 
-async def _follow(door: RunnerHarness, handle: str) -> tuple[RunEnd, bytes]:
+async def _follow(harness: RunnerHarness, handle: str, runner: Runner | None = None) -> tuple[RunEnd, bytes]:
     output = bytearray()
 
     async def write(stream: str, data: bytes) -> None:
         output.extend(data)
 
-    return await _in_time(door.runner().follow(handle, write)), bytes(output)
+    return await _in_time((runner or harness.runner()).follow(handle, write)), bytes(output)
+
+
+async def _run(harness: RunnerHarness, end: Callable[[Runner, str], Awaitable[None]]) -> tuple[RunEnd, bytes]:
+    """Start and follow a run with one runner, and call ``end`` while it is being followed."""
+    runner, results = harness.runner(), []
+    handle = await _in_time(runner.start(StartRequest(_FIRST)))
+
+    async def follow() -> None:
+        results.append(await _follow(harness, handle, runner))
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(follow)
+        with anyio.move_on_after(0.3):
+            await anyio.sleep_forever()
+        assert not results, "follow returned before the run ended"
+        await _in_time(end(runner, handle))
+    return results[0]
+
+
+def _if_durable(test: _Test) -> _Test:
+    @wraps(test)
+    async def run(self: RunnerContract, harness: RunnerHarness) -> None:
+        if harness.backend.durable:
+            await test(self, harness)
+
+    return run
 
 
 class RunnerContract(AsyncContractKit, suite=True):
-    """What the host relies on. Every call goes to a new runner, because a handle must outlive its daemon."""
+    """The tests that every runner must pass. Durable runners get a new instance per call, as on other daemons."""
 
-    async def test_every_follower_gets_the_end_and_all_output(self, door: RunnerHarness) -> None:
-        """A daemon may die after it saw the end and before it recorded it."""
-        handle = await _start(door)
-        await door.finish(handle, 0, b"one\ntwo\n")
-        for _ in range(2):
-            assert await _follow(door, handle) == (RunEnd(), b"one\ntwo\n")
+    async def test_a_follower_waits_for_the_end_and_gets_the_output(self, harness: RunnerHarness) -> None:
+        """The history and the log tail depend on it."""
+        assert await _run(harness, lambda _, handle: harness.finish(handle, 0, b"one\n")) == (RunEnd(), b"one\n")
 
-    async def test_a_failed_run_has_a_nonzero_exit_code(self, door: RunnerHarness) -> None:
+    async def test_a_failed_run_has_a_nonzero_exit_code(self, harness: RunnerHarness) -> None:
         """Reports and retries depend on it."""
-        handle = await _start(door)
-        await door.finish(handle, 3, b"")
-        assert (await _follow(door, handle))[0].exit_code != 0
+        end, _ = await _run(harness, lambda _, handle: harness.finish(handle, 3, b""))
+        assert end.exit_code != 0
 
-    async def test_a_run_outlives_its_follower(self, door: RunnerHarness) -> None:
+    async def test_cancel_makes_a_waiting_follower_return(self, harness: RunnerHarness) -> None:
+        """A second request may shorten the grace period."""
+
+        async def cancel(runner: Runner, handle: str) -> None:
+            await runner.cancel(handle, 10 * _TIMEOUT)
+            await runner.cancel(handle, 0)
+
+        if harness.backend.cancellable:
+            assert (await _run(harness, cancel))[0] != RunEnd()
+
+    @_if_durable
+    async def test_every_follower_gets_the_end_and_all_output(self, harness: RunnerHarness) -> None:
+        """A daemon may die after it saw the end and before it recorded it."""
+        handle = await _start(harness)
+        await harness.finish(handle, 0, b"one\ntwo\n")
+        for _ in range(2):
+            assert await _follow(harness, handle) == (RunEnd(), b"one\ntwo\n")
+
+    @_if_durable
+    async def test_a_run_outlives_its_follower(self, harness: RunnerHarness) -> None:
         """``follow`` waits for the end, and cancelling it leaves the run alone."""
-        handle = await _start(door)
+        handle = await _start(harness)
         with anyio.move_on_after(0.3):
-            await _follow(door, handle)
+            await _follow(harness, handle)
             pytest.fail("follow returned before the run ended")
-        assert await door.count_running() == 1
+        assert await harness.count_running() == 1
 
-    async def test_a_run_is_found_from_its_start_until_after_its_end(self, door: RunnerHarness) -> None:
+    @_if_durable
+    async def test_a_run_is_found_from_its_start_until_after_its_end(self, harness: RunnerHarness) -> None:
         """The next leader may know only the occurrence, and may come late."""
-        assert await _in_time(door.runner().find(_FIRST)) is None
-        handle = await _start(door)
-        assert await _in_time(door.runner().find(_FIRST)) == handle
-        await door.finish(handle, 0, b"")
-        assert await _in_time(door.runner().find(_FIRST)) == handle
+        assert await _in_time(harness.runner().find(_FIRST)) is None
+        handle = await _start(harness)
+        assert await _in_time(harness.runner().find(_FIRST)) == handle
+        await harness.finish(handle, 0, b"")
+        assert await _in_time(harness.runner().find(_FIRST)) == handle
 
-    async def test_each_attempt_and_occurrence_is_its_own_run(self, door: RunnerHarness) -> None:
+    @_if_durable
+    async def test_each_attempt_and_occurrence_is_its_own_run(self, harness: RunnerHarness) -> None:
         """Manual runs differ only in their id."""
         manual = [replace(_FIRST, id=digit * 32, scheduled_at=None) for digit in "ab"]
-        handles = {await _start(door, one) for one in (_FIRST, replace(_FIRST, attempt=1), *manual)}
-        assert len(handles) == await door.count_running() == 4
+        handles = {await _start(harness, one) for one in (_FIRST, replace(_FIRST, attempt=1), *manual)}
+        assert len(handles) == await harness.count_running() == 4
 
-    async def test_a_start_is_idempotent_if_declared(self, door: RunnerHarness) -> None:
+    async def test_a_start_is_idempotent_if_declared(self, harness: RunnerHarness) -> None:
         """A repeated start returns the same run, also after its end."""
-        if door.backend.idempotent:
-            handle = await _start(door)
-            assert (await _start(door), await door.count_running()) == (handle, 1)
-            await door.finish(handle, 0, b"")
-            assert (await _start(door), await door.count_running()) == (handle, 0)
+        if harness.backend.idempotent:
+            handle = await _start(harness)
+            assert (await _start(harness), await harness.count_running()) == (handle, 1)
+            await harness.finish(handle, 0, b"")
+            assert (await _start(harness), await harness.count_running()) == (handle, 0)
 
-    async def test_cancel_ends_only_its_run_and_may_be_repeated(self, door: RunnerHarness) -> None:
+    @_if_durable
+    async def test_cancel_ends_only_its_run_and_may_be_repeated(self, harness: RunnerHarness) -> None:
         """This applies to a runner that is declared cancellable."""
-        if door.backend.cancellable:
-            handle = await _start(door)
-            await _start(door, replace(_FIRST, attempt=1))
+        if harness.backend.cancellable:
+            handle = await _start(harness)
+            await _start(harness, replace(_FIRST, attempt=1))
             for _ in range(2):
-                await _in_time(door.runner().cancel(handle, 0))
-                assert (await _follow(door, handle))[0] != RunEnd()
-            assert await door.count_running() == 1
+                await _in_time(harness.runner().cancel(handle, 0))
+                assert (await _follow(harness, handle))[0] != RunEnd()
+            assert await harness.count_running() == 1
 
-    async def test_an_outage_is_not_an_answer(self, door: RunnerHarness) -> None:
+    @_if_durable
+    async def test_an_outage_is_not_an_answer(self, harness: RunnerHarness) -> None:
         """A run that wrongly counts as missing or failed may be started again while it is still going."""
-        handle = await _start(door)
-        with door.outage():
+        handle = await _start(harness)
+        with harness.outage():
             with pytest.raises(OSError):
-                await _in_time(door.runner().find(_FIRST))
+                await _in_time(harness.runner().find(_FIRST))
             with pytest.raises(OSError):
-                await _follow(door, handle)
+                await _follow(harness, handle)
             with pytest.raises((OSError, StartRefused)):
-                await _start(door, replace(_FIRST, attempt=1))
+                await _start(harness, replace(_FIRST, attempt=1))

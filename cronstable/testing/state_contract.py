@@ -2,7 +2,7 @@
 
     class TestMyState(StateStoreContract):
         @pytest.fixture
-        def door(self, tmp_path):
+        def harness(self, tmp_path):
             return MyHarness(tmp_path)          # a StateHarness, see below
 
 Each test runs on a new, empty store and on the real event loop. The store's leases must also pass
@@ -108,74 +108,74 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     # -- streams ------------------------------------------------------------------------------------------------------
 
-    async def test_a_store_says_who_and_where_it_is(self, door: StateHarness) -> None:
+    async def test_a_store_says_who_and_where_it_is(self, harness: StateHarness) -> None:
         """``open`` reports the backend, the location and the topology."""
-        info = await door.store().open()
+        info = await harness.store().open()
         assert info.backend
         assert info.location
         assert info.topology in Topology
 
-    async def test_an_empty_store_has_nothing(self, door: StateHarness) -> None:
-        store = await open_store(door)
+    async def test_an_empty_store_has_nothing(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
         assert list(await store.streams()) == list(await store.documents()) == []
         assert list(await store.read("s")) == []
         assert await store.get("d") is None
 
-    async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, door: StateHarness) -> None:
+    async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, harness: StateHarness) -> None:
         """Other handles can read a record as soon as ``append`` returns."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         assert list(await two.read("s")) == []
         for number in range(3):
             name = await one.append("s", b"%d" % number)
             assert (await two.read("s"))[-1] == StoredRecord(name, b"%d" % number)
         assert data_of(await two.read("s")) == [b"0", b"1", b"2"]
 
-    async def test_records_outlive_the_handle_that_wrote_them(self, door: StateHarness) -> None:
-        store = await open_store(door)
+    async def test_records_outlive_the_handle_that_wrote_them(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
         await store.append("s", b"1")
         await store.put("d", b"2", None)
         await store.aclose()
         await store.aclose()
-        other = await open_store(door)
+        other = await open_store(harness)
         assert data_of(await other.read("s")) == [b"1"]
         assert expect_document(await other.get("d")).data == b"2"
 
-    async def test_names_rise_by_text_whoever_appends(self, door: StateHarness) -> None:
+    async def test_names_rise_by_text_whoever_appends(self, harness: StateHarness) -> None:
         """Record names sort as strings in the order of the appends, across handles."""
-        stores = [await open_store(door) for _ in range(3)]
+        stores = [await open_store(harness) for _ in range(3)]
         names = [await stores[number % 3].append("s", b"%d" % number) for number in range(12)]
         assert sorted(set(names)) == names
         assert [record.name for record in await stores[0].read("s")] == names
         assert data_of(await stores[0].read("s")) == [b"%d" % number for number in range(12)]
 
-    async def test_names_rise_when_the_clock_is_set_back(self, door: StateHarness) -> None:
+    async def test_names_rise_when_the_clock_is_set_back(self, harness: StateHarness) -> None:
         """Record names keep increasing after the wall clock steps back."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         names = [await one.append("s", b"1"), await two.append("s", b"2")]
-        door.step_clock(-3600.0)
+        harness.step_clock(-3600.0)
         names += [await two.append("s", b"3"), await one.append("s", b"4")]
-        late = await open_store(door)
+        late = await open_store(harness)
         names.append(await late.append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await late.read("s")) == [b"1", b"2", b"3", b"4", b"5"]
 
-    async def test_a_name_is_never_used_again(self, door: StateHarness) -> None:
+    async def test_a_name_is_never_used_again(self, harness: StateHarness) -> None:
         """A record name is not reused after ``put_aside`` or ``trim``."""
-        store = await open_store(door)
+        store = await open_store(harness)
         names = [await store.append("s", b"1"), await store.append("s", b"2")]
         await store.put_aside("s", names[-1])
         names.append(await store.append("s", b"3"))
-        door.step_clock(-3600.0)
+        harness.step_clock(-3600.0)
         await store.trim("s", 0)
-        names.append(await (await open_store(door)).append("s", b"4"))
+        names.append(await (await open_store(harness)).append("s", b"4"))
         await store.put_aside("s", names[-1])
-        names.append(await (await open_store(door)).append("s", b"5"))
+        names.append(await (await open_store(harness)).append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await store.read("s")) == [b"5"]
 
-    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, door: StateHarness) -> None:
+    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, harness: StateHarness) -> None:
         """``limit`` selects the newest records, and ``after`` selects those with a higher name."""
-        store = await open_store(door)
+        store = await open_store(harness)
         names = [await store.append("s", b"%d" % number) for number in range(5)]
         assert data_of(await store.read("s", limit=2)) == [b"3", b"4"]
         assert data_of(await store.read("s", limit=9)) == [b"0", b"1", b"2", b"3", b"4"]
@@ -187,8 +187,8 @@ class StateStoreContract(AsyncContractKit, suite=True):
         await store.trim("s", 2)
         assert data_of(await store.read("s", after=names[0])) == [b"3", b"4"]
 
-    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, door: StateHarness) -> None:
-        store = await open_store(door)
+    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
         for stream in ("s", "s/t", "st", "S"):
             for number in range(4):
                 await store.append(stream, b"%d" % number)
@@ -205,47 +205,47 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert list(await store.streams()) == ["S", "s/t", "st"]
         assert [len(await store.read(stream)) for stream in ("S", "s/t", "st")] == [4, 4, 4]
 
-    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, door: StateHarness) -> None:
-        store = await open_store(door)
+    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
         names = [await store.append("s", b"%d" % number) for number in range(3)]
         other = await store.append("t", b"other")
         await store.put_aside("s", names[1])
         await store.put_aside("s", names[1])
         await store.put_aside("s", "nothing")
         await store.put_aside("nothing", names[0])
-        assert data_of(await (await open_store(door)).read("s")) == [b"0", b"2"]
-        assert list(await door.aside()) == [b"1"]
+        assert data_of(await (await open_store(harness)).read("s")) == [b"0", b"2"]
+        assert list(await harness.aside()) == [b"1"]
         await store.put_aside("t", other)
         assert list(await store.streams()) == ["s"]
-        assert sorted(await door.aside()) == [b"1", b"other"]
+        assert sorted(await harness.aside()) == [b"1", b"other"]
 
     # -- names and data -----------------------------------------------------------------------------------------------
 
-    async def test_two_names_that_differ_anywhere_are_two_streams(self, door: StateHarness) -> None:
+    async def test_two_names_that_differ_anywhere_are_two_streams(self, harness: StateHarness) -> None:
         """Similar or unusual stream names do not collide."""
-        store = await open_store(door)
+        store = await open_store(harness)
         for name in ODD_NAMES:
             await store.append(name, name.encode())
-        other = await open_store(door)
+        other = await open_store(harness)
         for name in ODD_NAMES:
             assert data_of(await other.read(name)) == [name.encode()], name
         assert list(await other.streams()) == sorted(ODD_NAMES)
         assert list(await other.documents()) == []
 
-    async def test_two_names_that_differ_anywhere_are_two_documents(self, door: StateHarness) -> None:
+    async def test_two_names_that_differ_anywhere_are_two_documents(self, harness: StateHarness) -> None:
         """Similar or unusual document names do not collide."""
-        store = await open_store(door)
+        store = await open_store(harness)
         for name in ODD_NAMES:
             assert await store.put(name, name.encode(), None) is not None, name
-        other = await open_store(door)
+        other = await open_store(harness)
         for name in ODD_NAMES:
             assert expect_document(await other.get(name)).data == name.encode(), name
         assert list(await other.documents()) == sorted(ODD_NAMES)
         assert list(await other.streams()) == []
 
-    async def test_a_prefix_is_text_and_not_a_folder(self, door: StateHarness) -> None:
+    async def test_a_prefix_is_text_and_not_a_folder(self, harness: StateHarness) -> None:
         """Listings are sorted and match the prefix as a plain string."""
-        store = await open_store(door)
+        store = await open_store(harness)
         for name in ("runs/b", "runs/a", "runs", "run", "Runs/a", "runs/é", "x"):
             await store.append(name, b"1")
             await store.put(name, b"2", None)
@@ -256,11 +256,11 @@ class StateStoreContract(AsyncContractKit, suite=True):
             assert list(await listing("runs/a")) == ["runs/a"]
             assert list(await listing("y")) == []
 
-    async def test_data_come_back_byte_for_byte(self, door: StateHarness) -> None:
-        store = await open_store(door)
+    async def test_data_come_back_byte_for_byte(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
         for data in ODD_DATA:
             await store.append("s", data)
-        other = await open_store(door)
+        other = await open_store(harness)
         assert data_of(await other.read("s")) == list(ODD_DATA)
         version = None
         for data in ODD_DATA:
@@ -269,9 +269,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     # -- documents ----------------------------------------------------------------------------------------------------
 
-    async def test_a_document_is_written_only_over_the_version_that_was_named(self, door: StateHarness) -> None:
+    async def test_a_document_is_written_only_over_the_version_that_was_named(self, harness: StateHarness) -> None:
         """``put`` succeeds only if the expected version is the current one."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         assert await one.put("d", b"x", "nothing") is None
         first = expect_document(await one.put("d", b"1", None))
         assert await two.get("d") == first
@@ -280,9 +280,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert await one.put("d", b"x", first.version) is None
         assert await one.get("d") == second == Document(b"2", second.version)
 
-    async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, door: StateHarness) -> None:
+    async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, harness: StateHarness) -> None:
         """Every write gets a new version, even if it restores earlier data."""
-        store = await open_store(door)
+        store = await open_store(harness)
         first = expect_document(await store.put("d", b"1", None))
         second = expect_document(await store.put("d", b"2", first.version))
         third = expect_document(await store.put("d", b"1", second.version))
@@ -290,9 +290,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert await store.put("d", b"x", first.version) is None
         assert expect_document(await store.put("d", b"1", third.version)).version != third.version
 
-    async def test_a_document_is_deleted_only_in_the_version_that_was_named(self, door: StateHarness) -> None:
+    async def test_a_document_is_deleted_only_in_the_version_that_was_named(self, harness: StateHarness) -> None:
         """``delete`` succeeds only with the current version, and versions are not reused afterwards."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         assert await one.delete("d", "nothing") is False
         first = expect_document(await one.put("d", b"1", None))
         second = expect_document(await one.put("d", b"2", first.version))
@@ -306,9 +306,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
         again = expect_document(await one.put("d", b"2", None))
         assert again.version not in (first.version, second.version)
 
-    async def test_of_many_that_write_one_version_exactly_one_does(self, door: StateHarness) -> None:
+    async def test_of_many_that_write_one_version_exactly_one_does(self, harness: StateHarness) -> None:
         """Exactly one of several concurrent writes over the same version succeeds."""
-        stores = [await open_store(door) for _ in range(self.crowd)]
+        stores = [await open_store(harness) for _ in range(self.crowd)]
         version: str | None = None
         for number in range(3):
             done: list[Document] = []
@@ -327,9 +327,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
             assert await stores[0].get("d") == done[0]
             version = done[0].version
 
-    async def test_writes_in_two_threads_never_both_replace_one_version(self, door: StateHarness) -> None:
+    async def test_writes_in_two_threads_never_both_replace_one_version(self, harness: StateHarness) -> None:
         """``put`` checks the version and writes the document in one atomic step."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         await one.put("d", b"first", None)
         for turn in (races := Races(one)):
             current = await one.get("d")
@@ -339,12 +339,12 @@ class StateStoreContract(AsyncContractKit, suite=True):
             )
             assert None in written, "two writes replaced the same version"
 
-    async def test_a_counter_that_many_raise_loses_nothing(self, door: StateHarness) -> None:
+    async def test_a_counter_that_many_raise_loses_nothing(self, harness: StateHarness) -> None:
         """Concurrent compare-and-swap increments lose no update."""
         rounds = 3
 
         async def increment() -> None:
-            store = await open_store(door)
+            store = await open_store(harness)
             left = rounds
             while left:
                 current = await store.get("d")
@@ -355,24 +355,24 @@ class StateStoreContract(AsyncContractKit, suite=True):
         async with anyio.create_task_group() as tasks:
             for _ in range(self.crowd):
                 tasks.start_soon(increment)
-        assert expect_document(await (await open_store(door)).get("d")).data == b"%d" % (rounds * self.crowd)
+        assert expect_document(await (await open_store(harness)).get("d")).data == b"%d" % (rounds * self.crowd)
 
     # -- concurrency --------------------------------------------------------------------------------------------------
 
-    async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, door: StateHarness) -> None:
+    async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, harness: StateHarness) -> None:
         """A reader that resumes with ``after`` misses no record of concurrent writers."""
         each = 6
         seen: list[bytes] = []
         ended: list[int] = []
 
         async def write(writer: int) -> None:
-            store = await open_store(door)
+            store = await open_store(harness)
             for number in range(each):
                 await store.append("s", b"%d-%d" % (writer, number))
             ended.append(writer)
 
         async def follow() -> None:
-            store = await open_store(door)
+            store = await open_store(harness)
             after = ""
             while True:
                 over = len(ended) == self.crowd
@@ -390,24 +390,24 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert sorted(seen) == sorted(
             b"%d-%d" % (writer, number) for writer in range(self.crowd) for number in range(each)
         )
-        assert data_of(await (await open_store(door)).read("s")) == seen
+        assert data_of(await (await open_store(harness)).read("s")) == seen
         for writer in range(self.crowd):
             own = [data for data in seen if data.startswith(b"%d-" % writer)]
             assert own == [b"%d-%d" % (writer, number) for number in range(each)]
 
-    async def test_trimming_never_takes_what_is_being_written(self, door: StateHarness) -> None:
+    async def test_trimming_never_takes_what_is_being_written(self, harness: StateHarness) -> None:
         """A concurrent ``trim`` never removes the newest record."""
         ended = False
 
         async def trim() -> None:
-            store = await open_store(door)
+            store = await open_store(harness)
             while not ended:
                 await store.trim("s", 1)
                 await anyio.lowlevel.checkpoint()
 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(trim)
-            store = await open_store(door)
+            store = await open_store(harness)
             names = []
             for number in range(8):
                 names.append(await store.append("s", b"%d" % number))
@@ -416,9 +416,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
             ended = True
         assert sorted(set(names)) == names
 
-    async def test_a_call_may_be_cancelled_anywhere_and_the_handle_goes_on(self, door: StateHarness) -> None:
+    async def test_a_call_may_be_cancelled_anywhere_and_the_handle_goes_on(self, harness: StateHarness) -> None:
         """A handle stays usable after any call is cancelled."""
-        store = await open_store(door)
+        store = await open_store(harness)
         version = expect_document(await store.put("d", b"0", None)).version
         first = await store.append("s", b"0")
         calls: tuple[Callable[[], Coroutine[Any, Any, object]], ...] = (
@@ -448,9 +448,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     # -- failures -----------------------------------------------------------------------------------------------------
 
-    async def test_an_outage_is_unavailable_and_nothing_else(self, door: StateHarness) -> None:
+    async def test_an_outage_is_unavailable_and_nothing_else(self, harness: StateHarness) -> None:
         """Calls during an outage raise ``StoreUnavailable``, except ``aclose``."""
-        store = await open_store(door)
+        store = await open_store(harness)
         name = await store.append("s", b"1")
         version = expect_document(await store.put("d", b"1", None)).version
         calls: tuple[Callable[[], Coroutine[Any, Any, object]], ...] = (
@@ -465,9 +465,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
             lambda: store.documents(),
             lambda: store.lease("l").acquire(A, TTL, nonce="n1"),
             lambda: store.lease("l").observe(),
-            lambda: door.store().open(),
+            lambda: harness.store().open(),
         )
-        async with door.outage():
+        async with harness.outage():
             for number, call in enumerate(calls):
                 try:
                     await call()
@@ -476,12 +476,12 @@ class StateStoreContract(AsyncContractKit, suite=True):
                 pytest.fail(f"call number {number} worked during an outage")
             await store.aclose()
 
-    async def test_what_was_acknowledged_is_there_after_an_outage(self, door: StateHarness) -> None:
+    async def test_what_was_acknowledged_is_there_after_an_outage(self, harness: StateHarness) -> None:
         """Acknowledged writes survive an outage."""
-        store = await open_store(door)
+        store = await open_store(harness)
         names = [await store.append("s", b"1")]
         version = expect_document(await store.put("d", b"1", None)).version
-        async with door.outage():
+        async with harness.outage():
             with pytest.raises(StoreUnavailable):
                 await store.append("s", b"lost")
         await store.open()
@@ -492,9 +492,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert expect_document(await store.get("d")).data == b"1"
         assert await store.put("d", b"2", version) is not None
 
-    async def test_a_store_that_is_well_has_no_damage(self, door: StateHarness) -> None:
+    async def test_a_store_that_is_well_has_no_damage(self, harness: StateHarness) -> None:
         """``inspect`` reports no damage after normal use."""
-        store = await open_store(door)
+        store = await open_store(harness)
         names = [await store.append("runs/A b", b"%d" % number) for number in range(3)]
         await store.put_aside("runs/A b", names[0])
         await store.trim("runs/A b", 1)
@@ -511,17 +511,17 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     # -- leases -------------------------------------------------------------------------------------------------------
 
-    async def test_a_lease_of_a_name_is_one_lease_for_all_handles(self, door: StateHarness) -> None:
+    async def test_a_lease_of_a_name_is_one_lease_for_all_handles(self, harness: StateHarness) -> None:
         """All handles share the lease of a given name."""
-        one, two = await open_store(door), await open_store(door)
+        one, two = await open_store(harness), await open_store(harness)
         grant = expect_held(await one.lease("slots/a").acquire(A, TTL, nonce="n1"))
         assert not isinstance(await two.lease("slots/a").acquire(B, TTL, nonce="n2"), Held)
         await one.lease("slots/a").release(grant, ())
         assert expect_held(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence
 
-    async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, door: StateHarness) -> None:
+    async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, harness: StateHarness) -> None:
         """Leases with different names are independent, and are not listed as streams or documents."""
-        store = await open_store(door)
+        store = await open_store(harness)
         names = (".", "..", "a", "A", "a/b", "a.lock", "a%2Fb", "x" * 512, "x" * 511 + "y")
         for number, name in enumerate(names):
             expect_held(await store.lease(name).acquire(A, TTL, nonce=f"n{number}"))
@@ -531,15 +531,15 @@ class StateStoreContract(AsyncContractKit, suite=True):
         seen = await store.lease("b").observe()
         assert isinstance(seen, Vacant)
 
-    async def test_a_fence_grows_over_every_term_of_its_lease(self, door: StateHarness) -> None:
+    async def test_a_fence_grows_over_every_term_of_its_lease(self, harness: StateHarness) -> None:
         """The fence increases with each term, even if the wall clock steps back."""
         fences = []
         for number in range(4):
-            store = await open_store(door)
+            store = await open_store(harness)
             grant = expect_held(await store.lease("l").acquire(A if number % 2 else B, TTL, nonce=f"n{number}"))
             fences.append(grant.fence)
             await store.lease("l").release(grant, ())
-            door.step_clock(-3600.0)
+            harness.step_clock(-3600.0)
         assert sorted(set(fences)) == fences
 
 

@@ -83,7 +83,7 @@ def test_old_names_are_aliases(old, new):
 
 def test_the_api_has_no_other_name() -> None:
     with pytest.raises(AttributeError, match=r"module 'cronstable.api' has no attribute 'Daemon'"):
-        getattr(cronstable.api, "Daemon")  # noqa: B009  # mypy knows that it is not there
+        getattr(cronstable.api, "Daemon")  # noqa: B009
 
 
 def read_example(hook: str) -> str:

@@ -27,7 +27,8 @@ def run_suite(directory, edits, *options):
             text = text.replace(old, new)
         file.write_text(text, encoding="utf-8")
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-Werror", "--basetemp=tmp", *options]
-    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=300, check=False)
+    # The suite needs about 7 s of CPU, but has taken 156 s next to the live and browser tests.
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=900, check=False)
 
 
 def test_the_released_suite_passes_unedited(tmp_path):

@@ -35,3 +35,8 @@ def test_a_failure_of_the_measured_program_fails_the_command():
 def test_missed_and_duplicate_runs_are_counted_separately(monkeypatch, runs, missed, duplicates):
     monkeypatch.syspath_prepend(BENCHMARKS)
     assert importlib.import_module("failover").count_errors(runs, range(1, 4)) == (missed, duplicates)
+
+
+def test_a_runner_is_compared_with_a_bare_loop():
+    done = run_bench("http", "--bursts", "1")
+    assert re.search(r"^\| 3( \| [\d.,]+){8} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.integration
 
 REPO = Path(__file__).parents[2]
 DEMO = [sys.executable, str(REPO / "example" / "demo" / "demo.py")]
+RUNNERS_DEMO = [sys.executable, str(REPO / "example" / "demo" / "runners.py")]
 TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
@@ -40,9 +41,9 @@ def build_env(**more: str) -> dict[str, str]:
     return {**kept, "DEMO_PORT": "0", **more}
 
 
-def run_script(script: str, *options: str) -> subprocess.CompletedProcess[str]:
+def run_script(script: str, *options: str, demo: list[str] = DEMO) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*DEMO, *options],
+        [*demo, *options],
         env=build_env(DEMO_SCRIPT=script),
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -376,3 +377,16 @@ def test_an_interrupt_ends_all_daemons_and_no_color_is_respected() -> None:
         assert process.wait(timeout=TIMEOUT) == 130
     assert "\x1b[" not in text
     assert_nothing_is_left(text)
+
+
+def test_the_runners_demo_shows_a_takeover_on_each_durable_runner():
+    done = run_script("wait run; kill; wait takeover; quit", demo=RUNNERS_DEMO)
+    assert done.returncode == 0, done.stdout + done.stderr
+    durable = {"kubernetesJob", "celery"} if shutil.which("redis-server") else {"kubernetesJob"}
+    takeovers = set(re.findall(r"TAKEOVER \S+ -> (\S+): (\S+) (\S+)", done.stdout))
+    successes = set(re.findall(r"(node-.)  success +(\S+) +\S+ *(.*)", done.stdout))
+    assert {runner for _, runner, _ in takeovers & successes} == durable, done.stdout
+    assert {runner for _, runner, _ in successes} == {"command", "http", *durable}
+    assert ("apt-get install redis-server" in done.stdout) == ("celery" not in durable)
+    assert "STAND-IN" in done.stdout
+    assert_nothing_is_left(done.stdout)

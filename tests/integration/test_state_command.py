@@ -178,13 +178,13 @@ def test_a_backup_restores_completely_into_another_store(
     file = tmp_path / "b.jsonl"
     result = run("backup", "-c", place.config, file)
     assert result.exit_code == 0, result.output
-    assert "5 streams and 1 documents, read back and found whole" in result.output
+    assert "5 streams and 1 documents, read back and verified" in result.output
     assert oct(file.stat().st_mode & 0o777) == "0o600"
     assert run("backup", "-c", place.config, file).exit_code == 1
     assert run("backup", "--force", "-c", place.config, file).exit_code == 0
     result = run("restore", "-c", other.config, file)
     assert result.exit_code == 0, result.output
-    assert "found whole" in result.output
+    assert "and verified" in result.output
     assert other.contents() == place.contents()
     again = run("restore", "-c", other.config, file)
     assert "0 records written, 15 were there" in again.output
@@ -220,8 +220,8 @@ def test_a_damaged_or_unfinished_archive_is_refused_before_anything_is_written(
         (b"".join(lines[:-1]), "the end is missing"),
         (whole[:-5], "line 7: it was cut off"),
         (whole.replace(b"finishedAt", b"finishedat", 1), "line 3: the stream 'runs/Job 0' does not match its checksum"),
-        (b"".join([*lines[:2], *lines[3:]]), "the end does not agree"),
-        (whole + lines[1], "something follows the end"),
+        (b"".join([*lines[:2], *lines[3:]]), "the end marker does not match the contents"),
+        (whole + lines[1], "unexpected data after the end marker"),
         (lines[0] + b'{"stream": "a", "data": [1]}\n', "line 2: invalid entry"),
         (lines[0] + b'{"stream": "a", "data": [{"base64": "!"}]}\n', "line 2: invalid entry"),
         (lines[0] + b'{"data": []}\n', "line 2: neither a stream nor a document"),
@@ -235,7 +235,7 @@ def test_a_damaged_or_unfinished_archive_is_refused_before_anything_is_written(
     assert other.contents() == {}
     file.with_name("b.jsonl.partial").write_text("my own notes\n")
     result = run("backup", "--force", "-c", place.config, file)
-    assert (result.exit_code, "does not begin as a backup" in result.output) == (1, True)
+    assert (result.exit_code, "is not that of a supported backup" in result.output) == (1, True)
     assert file.with_name("b.jsonl.partial").read_text() == "my own notes\n"
 
 

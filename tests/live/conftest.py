@@ -97,6 +97,16 @@ class Node:
     def alive(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
+    def is_ready(self) -> bool:
+        """Return whether startup is complete. The API and the election start before the state store is open."""
+        answer = get(self.port, "/readyz")
+        return answer is not None and answer[0] == 200
+
+    def fetch_reasons(self, job: str) -> set[str]:
+        """Return the reasons of this node's recent decisions on ``job``."""
+        answer = get(self.port, f"/jobs/{job}/decisions")
+        return set() if answer is None else {row["reason"] for row in json.loads(answer[1])["decisions"]}
+
     def cluster(self) -> dict[str, Any] | None:
         answer = get(self.port, "/cluster")
         return json.loads(answer[1]) if answer is not None and answer[0] == 200 else None
@@ -124,6 +134,9 @@ class Fleet:
     def start(self) -> None:
         for node in self.nodes:
             node.start()
+        self.start_polling()
+
+    def start_polling(self) -> None:
         for thread in self._threads:
             thread.start()
 
@@ -151,13 +164,14 @@ class Fleet:
         return found[0]
 
     def wait_until_whole(self, within: float = 30.0) -> None:
-        """Wait until every node has quorum and exactly one leads."""
+        """Wait until every node is ready and has quorum, and exactly one leads."""
 
         def is_healthy() -> bool:
             views = [n.cluster() for n in self.nodes]
             return (
                 all(v is not None and v.get("quorate") for v in views)
                 and sum(bool(v and v["is_leader"]) for v in views) == 1
+                and all(n.is_ready() for n in self.nodes)
             )
 
         wait_until(is_healthy, within, "a healthy cluster")
@@ -165,6 +179,7 @@ class Fleet:
     def two_leaders_at(self) -> list[tuple[float, float, str, str]]:
         """Return the intervals in which two nodes both reported that they lead."""
         spans = [(n.name, span) for n in self.nodes for span in _find_leading_spans(n.answers)]
+        assert spans, "no poll has seen a leader"
         return [
             (max(a[0], b[0]), min(a[1], b[1]), x, y)
             for i, (x, a) in enumerate(spans)
@@ -178,6 +193,31 @@ class Fleet:
             return []
         rows = [line.split() for line in self.stamps.read_text().splitlines()]
         return [(r[0], r[1], float(r[2])) for r in rows if len(r) == 3]
+
+    def wait_for_next_run(self) -> tuple[str, str]:
+        """Wait for a run that is not due yet, and return its node and scheduled time."""
+        now = _format_time(datetime.now(UTC))
+
+        def list_runs() -> list[tuple[str, str]]:
+            return [(node, scheduled) for node, scheduled, _ in self.occurrences() if scheduled > now]
+
+        wait_until(list_runs, 60, "the next run")
+        return list_runs()[0]
+
+    def freeze_between_runs(self, *nodes: Node) -> None:
+        """Freeze the nodes after the current second's run has started, when no claim or spawn is under way."""
+
+        def has_run() -> bool:
+            return _format_time(datetime.now(UTC)) in {scheduled for _, scheduled, _ in self.occurrences()}
+
+        while True:
+            wait_until(has_run, 30, "a run within its second")
+            for node in nodes:
+                node.freeze()
+            if has_run():
+                return
+            for node in nodes:
+                node.send(signal.SIGCONT)
 
     def heal(self) -> None:
         """Restart dead nodes and resume frozen ones."""
@@ -194,6 +234,19 @@ class Fleet:
         times = sorted(datetime.fromisoformat(text) for text in starts)
         seconds = int((times[-1] - times[0]).total_seconds())
         return {_format_time(times[0] + timedelta(seconds=n)) for n in range(seconds)}, starts
+
+    def expect_each_second_once(self, excused: Callable[[], set[str]] = set) -> None:
+        """Wait until each second so far has a start or is ``excused``, and check that none has two.
+
+        Late starts follow on-time starts, and a new leader gives up a claim only after one ttl.
+        """
+        due, _ = self.count_starts()
+
+        def find_missing() -> set[str]:
+            return due - set(self.count_starts()[1]) - excused()
+
+        wait_until(lambda: not find_missing(), 60, f"the starts of {sorted(find_missing())}")
+        assert [at for at, count in self.count_starts()[1].items() if count > 1] == []
 
     def stop(self) -> None:
         self._stop.set()
@@ -474,17 +527,6 @@ def rounds() -> int:
 
 
 @pytest.fixture(name="find_abandoned")
-def find_abandoned_fixture(waiting):
-    """Provide ``find_abandoned``. Given a fleet, it first waits until the log explains each missing start."""
-
-    def find(store, fleet=None):
-        def is_explained():
-            due, starts = fleet.count_starts()
-            return due - set(starts) <= find_abandoned(store)
-
-        if fleet is not None:
-            # A new leader gives up a claim only after one ttl without a sign of life from its owner.
-            waiting(is_explained, 30, "each missing start to be logged as abandoned")
-        return find_abandoned(store)
-
-    return find
+def find_abandoned_fixture() -> Callable[[Store], set[str]]:
+    """Provide ``find_abandoned`` to test modules."""
+    return find_abandoned

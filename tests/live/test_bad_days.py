@@ -149,10 +149,11 @@ def test_half_open_connections_do_not_affect_runs_or_existing_clients(
         old.close()
         waiting(is_serving, 40, "a new connection after the request head timeout")
         assert log.read_text().count("refused a connection, the limit of 128 is reached") == 1
-        seconds = [datetime.fromisoformat(text).timestamp() for text in read_runs()]
-        assert seconds == [seconds[0] + n for n in range(len(seconds))], "every second, once"
         daemon.terminate()
         assert daemon.wait(30) == 0
+        # After a stall, several runs start together and write in any order.
+        seconds = sorted(datetime.fromisoformat(text).timestamp() for text in read_runs())
+        assert seconds == [seconds[0] + n for n in range(len(seconds))], "every second, once"
         assert "failed" not in log.read_text()
     finally:
         for client in clients:

@@ -46,7 +46,9 @@ def count_claim_records(store: Store) -> int | None:
 def test_a_thousand_simultaneous_jobs_are_claimed_in_eighteen_writes(
     make_fleet: Callable[..., Fleet], fresh_store: Store, waiting: Wait, unfinished: str
 ) -> None:
-    fleet = make_fleet(1, backend_of=fresh_store.section, jobs=jobs(unfinished))
+    # On a busy machine the last starts are late, and the default limit would split them into sweeps of 100.
+    catch_up = f"  catchUp:\n    limit: {JOBS}\n"
+    fleet = make_fleet(1, backend_of=lambda i: fresh_store.section(i) + catch_up, jobs=jobs(unfinished))
     fleet.start()
     waiting(lambda: count_claim_records(fresh_store), 150, "all claims and starts to be logged")
     # The number of writes that only log starts depends on the machine's speed. The driver's unit test counts those.

@@ -24,7 +24,7 @@ LONG = """\
     command: |
       say() { echo "$NODE-$1 $CRONSTABLE_SCHEDULED_AT $(date +%s.%N)" >> STAMPS; }
       say begin; while [ ! -e STAMPS.gate ]; do sleep 0.1; done; say end
-    schedule: "*/2 * * * * * *"
+    schedule: "* * * * * * *"
     clusterPolicy: Leader
     concurrencyPolicy: Forbid
 """
@@ -38,7 +38,8 @@ def test_forbid_respects_a_run_on_a_stopping_node(make_fleet: Callable[..., Flee
     old = fleet.wait_for_leader(30)
     before = old.log.stat().st_size
     old.send(signal.SIGTERM)
-    fleet.wait_for_leader(TAKEOVER_BOUND + SLACK, other_than=old)
+    new = fleet.wait_for_leader(TAKEOVER_BOUND + SLACK, other_than=old)
+    waiting(lambda: "concurrency-forbid" in new.fetch_reasons("long"), 20, "the new leader to skip an occurrence")
     # Another node leads while the old leader still waits for its run.
     assert old.alive
     fleet.stamps.with_name("stamps.gate").touch()

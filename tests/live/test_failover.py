@@ -10,7 +10,6 @@ import http.client
 import json
 import signal
 from collections.abc import Callable
-from collections.abc import Set as AbstractSet
 from datetime import UTC, datetime
 from typing import Any
 
@@ -47,11 +46,9 @@ def expect_more_starts(fleet: Fleet, by: int) -> Callable[[], object]:
     return lambda: len(fleet.occurrences()) >= count + by
 
 
-def assert_each_second_once(fleet: Fleet, unstarted: AbstractSet[str] = frozenset()) -> None:
+def assert_each_second_once(fleet: Fleet, unstarted: Callable[[], set[str]] = set) -> None:
     """Assert one start per second except for ``unstarted``, fences that never decrease, and one leader at a time."""
-    due, starts = fleet.count_starts()
-    assert [at for at, count in starts.items() if count > 1] == []
-    assert due - set(starts) <= unstarted
+    fleet.expect_each_second_once(unstarted)
     fences = [fence for _, fence, _, _ in list_runs(fleet)]
     assert fences == sorted(fences)
     assert fleet.two_leaders_at() == []
@@ -69,7 +66,7 @@ def test_a_killed_leader_is_replaced_and_its_occurrences_are_caught_up(
         waiting(expect_more_starts(fleet, 8), 30, "the new leader to catch up")
         old.start()
         fleet.wait_until_whole()
-    assert_each_second_once(fleet, find_abandoned(store, fleet))
+    assert_each_second_once(fleet, lambda: find_abandoned(store))
     assert any(late for _, _, late, _ in list_runs(fleet)), "no occurrence was caught up"
     assert len({fence for _, fence, _, _ in list_runs(fleet)}) >= rounds
 
@@ -95,7 +92,8 @@ def test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes(
     fleet: Fleet, store: Store, waiting: Wait, find_abandoned: FindAbandoned
 ) -> None:
     old = fleet.wait_for_leader(30)
-    old.freeze()
+    # A daemon that freezes between its last check of the lease and the spawn does start that run.
+    fleet.freeze_between_runs(old)
     new = fleet.wait_for_leader(store.bound + SLACK, other_than=old)
     waiting(expect_more_starts(fleet, 8), 30, "the new leader to catch up")
     woken = datetime.now(UTC).timestamp()
@@ -103,7 +101,7 @@ def test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes(
     waiting(expect_more_starts(fleet, 3), 30, "the new leader to go on")
     assert [at for node, _, _, at in list_runs(fleet) if node == old.name and at > woken] == []
     assert fleet.leaders() == [new]
-    assert_each_second_once(fleet, find_abandoned(store, fleet))
+    assert_each_second_once(fleet, lambda: find_abandoned(store))
 
 
 def test_a_leader_frozen_for_less_than_its_ttl_catches_up_by_itself(
@@ -116,7 +114,7 @@ def test_a_leader_frozen_for_less_than_its_ttl_catches_up_by_itself(
     old.send(signal.SIGCONT)
     waiting(expect_more_starts(fleet, 6), 30, "the occurrences of the freeze and some more")
     # On a very busy machine the lease can expire anyway. Abandoned claims are then allowed.
-    assert_each_second_once(fleet, set() if fleet.leaders() == [old] else find_abandoned(store, fleet))
+    assert_each_second_once(fleet, set if fleet.leaders() == [old] else lambda: find_abandoned(store))
 
 
 def test_a_store_outage_stops_leader_jobs_and_they_are_caught_up_afterwards(
@@ -134,7 +132,7 @@ def test_a_store_outage_stops_leader_jobs_and_they_are_caught_up_afterwards(
     store.bring_up()
     fleet.wait_until_whole(store.bound + 2 * SLACK)
     waiting(lambda: len(fleet.occurrences()) >= count + 12, 30, "the missed occurrences and a few more")
-    assert_each_second_once(fleet, find_abandoned(store, fleet))
+    assert_each_second_once(fleet, lambda: find_abandoned(store))
 
 
 # -- etcd only ------------------------------------------------------------------------------------------------------
@@ -155,7 +153,7 @@ def test_a_quick_etcd_restart_keeps_the_leader_and_loses_nothing(
     waiting(expect_more_starts(fleet, int(TTL) + 1), 30, "a ttl's worth of occurrences")
     if "leadership lost" in read_log_since(old, before):
         # On a very busy machine etcd can miss the deadline. Abandoned claims are then allowed.
-        assert_each_second_once(fleet, find_abandoned(store, fleet))
+        assert_each_second_once(fleet, lambda: find_abandoned(store))
         return
     assert fleet.leaders() == [old]
     # All nodes name the same leader, and only that node ran jobs.
@@ -177,7 +175,7 @@ def test_deleting_the_leader_key_starts_a_term_with_a_higher_fence(
     waiting(lambda: list_runs(fleet)[-1][1] > before, 30, "an occurrence of the new term")
     # On-time starts come first, so the occurrence missed during the deletion may start after later ones.
     waiting(expect_more_starts(fleet, 4), 30, "the new term to catch up")
-    assert_each_second_once(fleet, find_abandoned(store, fleet))
+    assert_each_second_once(fleet, lambda: find_abandoned(store))
 
 
 # -- independent of the store ----------------------------------------------------------------------------------------

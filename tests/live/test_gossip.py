@@ -27,6 +27,8 @@ pytestmark = pytest.mark.integration
 INTERVAL, TIMEOUT = 1.0, 2.0
 BOUND = 2 * INTERVAL + TIMEOUT
 """The documented failover time, in seconds."""
+LONG_TIMEOUT = 10.0
+"""The ``connectTimeout`` of tests that never wait for it, so that a stall of a busy machine moves no leadership."""
 SLACK = 15.0
 """Extra seconds for a busy machine. These tests do not measure speed."""
 
@@ -116,7 +118,8 @@ class Certificates:
 class Mesh:
     """Ports, certificates and one link for each ordered pair of nodes."""
 
-    def __init__(self, directory: Path, ports: list[int], *, links: bool) -> None:
+    def __init__(self, directory: Path, ports: list[int], *, links: bool, timeout: float = LONG_TIMEOUT) -> None:
+        self.timeout = timeout
         self.certificates = Certificates(directory)
         self.ports = ports
         self.names = [f"node-{chr(97 + i)}" for i in range(len(ports))]
@@ -131,7 +134,7 @@ class Mesh:
         hosts = "".join(f"    - host: 127.0.0.1:{self._port(i, j)}\n" for j in others)
         return (
             f"  listen: 127.0.0.1:{self.ports[i]}\n  tls: {{{tls}}}\n  peers:\n{hosts}"
-            f"  interval: {INTERVAL:g}\n  connectTimeout: {TIMEOUT:g}\n  electLeader: true\n"
+            f"  interval: {INTERVAL:g}\n  connectTimeout: {self.timeout:g}\n  electLeader: true\n"
         )
 
     def _port(self, i: int, j: int) -> int:
@@ -153,8 +156,8 @@ class Mesh:
 def make_mesh(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[Callable[..., Mesh]]:
     meshes: list[Mesh] = []
 
-    def make(count: int = 3, *, links: bool = False) -> Mesh:
-        meshes.append(Mesh(tmp_path, free_ports(count), links=links))
+    def make(count: int = 3, *, links: bool = False, timeout: float = LONG_TIMEOUT) -> Mesh:
+        meshes.append(Mesh(tmp_path, free_ports(count), links=links, timeout=timeout))
         return meshes[-1]
 
     yield make
@@ -163,18 +166,35 @@ def make_mesh(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterato
 
 
 def settle(fleet: Fleet, waiting: Wait) -> None:
-    """Wait until all nodes agree that the lowest name leads."""
+    """Wait until all nodes agree that the lowest name leads. Another node may lead briefly after a start."""
     fleet.wait_until_whole()
     waiting(lambda: fleet.leaders() == [fleet.nodes[0]], BOUND + SLACK, "the lowest name to lead")
     fleet.wait_until_whole()
+    waiting(lambda: fleet.wait_for_leader(30) is fleet.nodes[0], 30, "the fleet's own polls to show it")
 
 
 @pytest.fixture
-def fleet(make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait) -> Fleet:
-    fleet = make_fleet(backend_of=make_mesh().cluster_of)
+def fleet(
+    make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, request: pytest.FixtureRequest
+) -> Fleet:
+    fleet = make_fleet(backend_of=make_mesh(timeout=getattr(request, "param", LONG_TIMEOUT)).cluster_of)
     fleet.start()
     settle(fleet, waiting)
     return fleet
+
+
+short_timeout = pytest.mark.parametrize("fleet", [TIMEOUT], indirect=True)
+
+
+def expect_first_leads(fleet: Fleet, waiting: Wait) -> None:
+    """Check that only the first node leads. After a stall, it says so only when it has polled its peers again."""
+
+    def leads() -> bool:
+        leaders = fleet.leaders()
+        assert leaders in ([], [fleet.nodes[0]])
+        return bool(leaders)
+
+    waiting(leads, SLACK, "the leader to confirm its term")
 
 
 def duplicates(fleet: Fleet) -> list[str]:
@@ -207,6 +227,7 @@ def test_a_stopped_leader_is_replaced_and_returns_without_overlap(
     assert duplicates(fleet) == []
 
 
+@short_timeout
 def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(fleet: Fleet, waiting: Wait) -> None:
     old = fleet.wait_for_leader(30)
     waiting(lambda: any(o[0] == old.name for o in fleet.occurrences()), 10, "the leader to run something")
@@ -223,6 +244,7 @@ def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(
     assert duplicates(fleet) == []
 
 
+@short_timeout
 def test_short_stalls_cause_no_duplicate_runs(fleet: Fleet, waiting: Wait, rounds: int) -> None:
     pause = threading.Event()
     for turn in range(4 * rounds):
@@ -241,7 +263,7 @@ def test_short_stalls_cause_no_duplicate_runs(fleet: Fleet, waiting: Wait, round
 def test_a_cut_off_leader_steps_down_and_the_majority_goes_on(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
-    mesh = make_mesh(links=True)
+    mesh = make_mesh(links=True, timeout=TIMEOUT)
     fleet = make_fleet(backend_of=mesh.cluster_of)
     fleet.start()
     settle(fleet, waiting)
@@ -263,9 +285,9 @@ def test_the_fleet_shows_what_every_node_runs_in_the_documented_form(fleet: Flee
 
     def ran() -> bool:
         of = {node["node_name"]: node["jobs"] for node in query()["nodes"]}
-        return bool(of.get("node-a") and of["node-a"]["tick"]["last"])
+        return bool(of.get("node-b") and of.get("node-a") and of["node-a"]["tick"]["last"])
 
-    waiting(ran, BOUND + SLACK, "the runs of the leader to be known")
+    waiting(ran, BOUND + SLACK, "both peers and the runs of the leader to be known")
     document = query()
     page = (repo / "docs" / "http-api.md").read_text(encoding="utf-8")
     example = json.loads(page.partition("### GET /fleet")[2].partition("```json\n")[2].partition("```")[0])
@@ -289,6 +311,7 @@ def test_a_duplicate_name_stops_leader_jobs_until_it_leaves(fleet: Fleet, tmp_pa
     twin.start()
     first = fleet.nodes[0]
     waiting(lambda: (first.cluster() or {}).get("conflict_names") == ["node-b"], BOUND + SLACK, "the conflict")
+    waiting(lambda: "conflict" in first.fetch_reasons("tick"), BOUND + SLACK, "a skipped occurrence")
     count = len(fleet.occurrences())
     twin.send(signal.SIGKILL)
     twin.wait(10)
@@ -339,9 +362,9 @@ def test_validation_names_missing_gossip_keys(tmp_path: Path) -> None:
     config.write_text("jobs: []\ncluster: {electLeader: true}\n")
     command = [sys.executable, "-m", "cronstable", "-c", str(config), "--validate-config"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
-    said = done.stdout + done.stderr
+    output = done.stdout + done.stderr
     assert done.returncode != 0
-    assert [key for key in ("listen", "tls", "peers") if f"needs `{key}`" not in said] == []
+    assert [key for key in ("listen", "tls", "peers") if f"needs `{key}`" not in output] == []
 
 
 def test_a_mesh_beside_a_lease_shows_the_fleet_and_its_edit_keeps_the_leader(
@@ -388,7 +411,7 @@ def test_an_edit_with_a_half_written_certificate_applies_once_it_is_complete(
     fleet = make_fleet(backend_of=mesh.cluster_of)
     fleet.start()
     settle(fleet, waiting)
-    leader = fleet.nodes[0]
+    leader, losses = fleet.nodes[0], count_losses(fleet, waiting)
     certificate = mesh.certificates.directory / f"{leader.name}-cert.pem"
 
     def reload() -> Any:
@@ -402,7 +425,8 @@ def test_an_edit_with_a_half_written_certificate_applies_once_it_is_complete(
     leader.send(signal.SIGHUP)
     waiting(lambda: not reload()["ok"], 60, "the edit to be refused")
     assert certificate.name in reload()["error"]
-    assert leader.cluster()["is_leader"]
+    expect_first_leads(fleet, waiting)
+    assert count_losses(fleet, waiting) == losses
     assert "leadership lost" not in leader.log.read_text()
     certificate.write_bytes(whole)
     leader.send(signal.SIGHUP)
@@ -420,8 +444,7 @@ def fetch_fleet_decisions(node: Any) -> dict[str, Any]:
 
 def check_fleet_decisions(fleet: Any, channel: str, waiting: Wait) -> None:
     """Check that a node returns all nodes' decisions on one occurrence, and names a killed node."""
-    waiting(lambda: len(fleet.occurrences()) >= 3, 60, "three occurrences")
-    name, due, _ = fleet.occurrences()[-1]
+    name, due = fleet.wait_for_next_run()
     wanted = {node.name: "run" if node.name == name else "skip" for node in fleet.nodes}
 
     def query(node: Any) -> dict[str, str]:
@@ -432,9 +455,9 @@ def check_fleet_decisions(fleet: Any, channel: str, waiting: Wait) -> None:
     waiting(lambda: [query(node) for node in fleet.nodes] == [wanted] * len(fleet.nodes), 30, "each to tell for all")
     first, *_, last = [node for node in fleet.nodes if node.name != name]
     command = [sys.executable, "-m", "cronstable", "why", "tick", due, "--url", f"http://127.0.0.1:{first.port}"]
-    said = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
-    lines = said.stdout.splitlines()
-    assert (said.returncode, said.stderr, lines[0]) == (0, "", f"tick, due {due}")
+    output = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
+    lines = output.stdout.splitlines()
+    assert (output.returncode, output.stderr, lines[0]) == (0, "", f"tick, due {due}")
     assert f"  ran on {name}: this node leads (leader)" in lines
     assert {f"  skipped on {node}: another node leads (not-leader)" for node in wanted if node != name} <= set(lines)
     last.send(signal.SIGKILL)
@@ -447,8 +470,8 @@ def check_fleet_decisions(fleet: Any, channel: str, waiting: Wait) -> None:
     (problem,) = [node["problem"] for node in found["nodes"] if not node["answered"]]
     assert problem
     assert {row["node"] for row in found["decisions"]} == {node.name for node in fleet.nodes if node is not last}
-    said = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
-    assert [line for line in said.stdout.splitlines() if line.startswith(f"no answer from {last.name}: ")]
+    output = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
+    assert [line for line in output.stdout.splitlines() if line.startswith(f"no answer from {last.name}: ")]
 
 
 def test_one_gossip_node_returns_the_decisions_of_all(
@@ -568,7 +591,7 @@ def test_one_node_becomes_a_cluster_and_one_node_again_and_no_occurrence_is_lost
 def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_has_one(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
-    mesh = make_mesh(links=True)
+    mesh = make_mesh(links=True, timeout=TIMEOUT)
     fleet = make_fleet(backend_of=mesh.cluster_of)
     fleet.start()
     settle(fleet, waiting)
@@ -583,7 +606,7 @@ def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_
             mesh.links[pair].up = False
         # The leader must belong to a majority with links in both directions.
         waiting(lambda: noticed(fleet), 60, f"{what}: the break to be noticed")
-        waiting(lambda leader=leader: fleet.leaders() == [leader], 60, f"{what}: {leader.name} to lead")  # type: ignore[misc]
+        waiting(lambda leader=leader: fleet.leaders() == [leader], 60, f"{what}: {leader.name} to lead")
         for pair in pairs:
             mesh.links[pair].up = True
         settle(fleet, waiting)
@@ -591,9 +614,19 @@ def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_
     assert duplicates(fleet) == []
 
 
-def count_losses(fleet: Fleet) -> int:
-    """Count the losses of leadership. A node that starts early may lead until a lower name joins."""
-    return sum(node.log.read_text().count("leadership lost") for node in fleet.nodes)
+def count_losses(fleet: Fleet, waiting: Wait) -> int:
+    """Count the logged losses of leadership. A node that starts early may lead until a lower name joins."""
+
+    def count(text: str) -> list[int]:
+        return [node.log.read_text().count(text) for node in fleet.nodes]
+
+    def is_logged() -> bool:
+        terms = zip(count("this node is the leader"), count("leadership lost"), strict=True)
+        return [begun - ended for begun, ended in terms] == [1, 0, 0]
+
+    # GET /cluster shows a change before the log does.
+    waiting(is_logged, 30, "the logs to show that only the lowest name leads")
+    return sum(count("leadership lost"))
 
 
 def noticed(fleet: Fleet) -> bool:
@@ -608,15 +641,15 @@ def test_certificate_rotation_keeps_the_leader(
     fleet = make_fleet(backend_of=mesh.cluster_of)
     fleet.start()
     settle(fleet, waiting)
-    losses = count_losses(fleet)
+    losses = count_losses(fleet, waiting)
     for name in mesh.names:
         mesh.certificates.issue(name)
     changed = "the certificates changed and are in use"
     waiting(lambda: all(changed in node.log.read_text() for node in fleet.nodes), 150, "the rotation")
     fleet.wait_until_whole()
-    assert fleet.leaders() == [fleet.nodes[0]]
+    expect_first_leads(fleet, waiting)
     assert fleet.two_leaders_at() == []
-    assert count_losses(fleet) == losses
+    assert count_losses(fleet, waiting) == losses
 
 
 class Members:
@@ -634,6 +667,13 @@ class Members:
         if node.alive:
             node.send(signal.SIGHUP)
 
+    def start_three(self, waiting: Wait) -> None:
+        """Start the first three nodes. Two can elect while the third is still starting and ignores SIGHUP."""
+        for i in range(3):
+            self.edit(i, range(3))
+            self.fleet.nodes[i].start()
+        waiting(lambda: [self.shown(i, "leader") for i in range(3)] == ["node-a"] * 3, 60, "three to elect")
+
     def shown(self, i: int, key: str) -> Any:
         return (self.fleet.nodes[i].cluster() or {}).get(key)
 
@@ -647,10 +687,7 @@ def test_three_grow_to_five_without_duplicates_and_an_expired_node_is_excluded(
     mesh = make_mesh(5)
     fleet = make_fleet(5, backend_of=mesh.cluster_of)
     of = Members(fleet, mesh)
-    for i in range(3):
-        of.edit(i, range(3))
-        fleet.nodes[i].start()
-    waiting(lambda: fleet.leaders() == [fleet.nodes[0]], 60, "three to elect")
+    of.start_three(waiting)
     waiting(lambda: fleet.occurrences(), 60, "the job to run")
     for i in (3, 4):
         fleet.nodes[i].start()
@@ -671,7 +708,7 @@ def test_three_grow_to_five_without_duplicates_and_an_expired_node_is_excluded(
     waiting(lambda: of.statuses(0) == ["agreed", "agreed", "agreed", "untrusted"], 60, "it to be untrusted")
     assert "expired" in of.shown(0, "peers")[3]["last_error"]
     assert not of.shown(4, "quorate")
-    assert fleet.leaders() == [fleet.nodes[0]]
+    expect_first_leads(fleet, waiting)
     assert duplicates(fleet) == []
 
 
@@ -746,7 +783,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, rounds: int
 ) -> None:
     """Restart ten times, or a hundred times (eight minutes) with ``CRONSTABLE_ENDURANCE_ROUNDS=10``."""
-    mesh = make_mesh()
+    mesh = make_mesh(timeout=TIMEOUT)
 
     def spread(i: int) -> str:
         keys = mesh.cluster_of(i).replace(f"interval: {INTERVAL:g}\n", f"interval: {SLOW:g}\n")
@@ -804,10 +841,10 @@ def test_a_replacement_node_at_a_members_address_never_leads_beside_another(
         mesh.certificates.issue("node-c")
         place.config.write_text(text)
         place.start()
-        waiting(lambda leader=leader: fleet.leaders() == [leader], 60, "the first name to lead")  # type: ignore[misc]
+        waiting(lambda leader=leader: fleet.leaders() == [leader], 60, "the first name to lead")
         fleet.wait_until_whole()
         count = len(fleet.occurrences())
-        waiting(lambda count=count: len(fleet.occurrences()) > count + 1, 30, "the job to go on")  # type: ignore[misc]
+        waiting(lambda count=count: len(fleet.occurrences()) > count + 1, 30, "the job to go on")
     assert fleet.two_leaders_at() == []
     assert duplicates(fleet) == []
 
@@ -822,7 +859,7 @@ def test_a_thin_bridge_gives_two_leaders_until_the_network_heals(
     assert THIN in (repo / "plugins" / "cronstable-gossip" / "thin-bridges.txt").read_text().splitlines()
     leaders, _, links = THIN.partition(": ")
     whole = {frozenset("abcde".index(end) for end in link) for link in links.split()}
-    mesh = make_mesh(5, links=True)
+    mesh = make_mesh(5, links=True, timeout=TIMEOUT)
     fleet = make_fleet(5, backend_of=mesh.cluster_of)
     fleet.start()
     fleet.wait_until_whole()
@@ -845,18 +882,16 @@ def test_one_differing_member_is_logged_and_jobs_continue(
     mesh = make_mesh(4)
     fleet = make_fleet(4, backend_of=mesh.cluster_of)
     of = Members(fleet, mesh)
-    for i in range(3):
-        of.edit(i, range(3))
-        fleet.nodes[i].start()
-    waiting(lambda: fleet.leaders() == [fleet.nodes[0]], 60, "three to elect")
+    of.start_three(waiting)
+    fleet.start_polling()
     # Another node may have led while node-a was still starting.
     waiting(lambda: any(node == "node-a" for node, _, _ in fleet.occurrences()), 30, "node-a to run the job")
     before = set(fleet.occurrences())
     of.edit(3, (0, 1, 3))
     fleet.nodes[3].start()
     of.edit(1, (0, 1, 3))
-    said = "nodes list different members of the same number: members 'node-"
-    waiting(lambda: all(said in node.log.read_text() for node in fleet.nodes[:2]), 60, "the difference to be said")
+    output = "the member lists have the same size but different nodes: members 'node-"
+    waiting(lambda: all(output in node.log.read_text() for node in fleet.nodes[:2]), 60, "the difference to be said")
     waiting(lambda: [of.shown(i, "leader") for i in range(4)] == ["node-a"] * 4, 60, "all to follow one leader")
     assert [of.shown(i, "conflict") for i in range(4)] == [False] * 4
     count = len(fleet.occurrences())

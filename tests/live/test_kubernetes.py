@@ -199,9 +199,7 @@ def test_each_occurrence_starts_once_across_failovers_and_an_apiserver_outage(
         fleet.wait_until_whole(store.bound + 3 * SLACK)
         waiting(expect_more_starts(fleet, 10), 30, "the missed occurrences and a few more")
 
-    due, starts = fleet.count_starts()
-    assert [at for at, count in starts.items() if count > 1] == []
-    assert due - set(starts) <= find_abandoned(store, fleet)
+    fleet.expect_each_second_once(lambda: find_abandoned(store))
     rows = [
         (int(stamp.split("/")[1]), stamp.split("/")[2]) for stamp, _, at in fleet.occurrences() if at >= fleet.since
     ]

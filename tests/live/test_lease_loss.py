@@ -110,6 +110,8 @@ def test_a_cancelled_run_with_a_long_kill_timeout_ends_with_the_lease(
         request = urllib.request.Request(f"http://127.0.0.1:{node.port}/jobs/{mode}/cancel", method="POST")
         with urllib.request.urlopen(request, timeout=10) as answer:
             assert answer.status < 300
+    assert node.cluster()["is_leader"]
+    assert all(is_job_alive(tmp_path, mode) for mode in modes)
     (tmp_path / "shared").rename(tmp_path / "away")
     seen: list[tuple[bool, dict[str, bool]]] = []
 
@@ -121,7 +123,6 @@ def test_a_cancelled_run_with_a_long_kill_timeout_ends_with_the_lease(
         return not view["is_leader"]
 
     waiting(is_deposed, 60, "a leader without a lease")
-    assert seen[0][1] == {"continue": True, "term": True, "kill": True}
     assert seen[-1] == (False, {"continue": True, "term": False, "kill": False})
 
 

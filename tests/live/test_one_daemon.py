@@ -159,6 +159,7 @@ def test_a_stop_signal_lets_the_run_end_starts_nothing_more_and_exits_with_0(
     waiting(lambda: "stopping: no new runs" in daemon.read_log(), 15, "the daemon to stop starting")
     assert daemon.process is not None
     assert daemon.process.poll() is None
+    assert b"stopping" in daemon.request("POST", "/jobs/tick/start")[1]
     gate.write_text("")
     assert daemon.exit_code() == 0
     assert out.read_text() == "bye\n"

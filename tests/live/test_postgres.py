@@ -53,13 +53,11 @@ def start_fleet(make_fleet, wait_for_runs):
 
 
 @pytest.fixture
-def expect_exact(waiting, find_abandoned):
+def expect_exact(find_abandoned):
     def expect(fleet, server):
         statement = "SELECT value FROM cronstable_keys WHERE starts_with(key, 'log/')"
         log = SimpleNamespace(records=lambda: [value for (value,) in server.query(statement)])
-        due, _ = fleet.count_starts()
-        waiting(lambda: due <= {*fleet.count_starts()[1], *find_abandoned(log)}, 30, "each occurrence")
-        assert max(fleet.count_starts()[1].values()) == 1
+        fleet.expect_each_second_once(lambda: find_abandoned(log))
         assert not fleet.two_leaders_at()
         assert not any("Traceback" in node.log.read_text() for node in fleet.nodes)
 

@@ -25,7 +25,10 @@ def deliver(node):
 
 def interrupt(server, fault, fleet, waiting):
     """Take the server away until no node leads, bring it back, and wait for a punctual run."""
+    # A claim that the server stores but never confirms would be abandoned instead of caught up.
+    fleet.freeze_between_runs(*fleet.nodes)
     server.process.send_signal(fault)
+    fleet.heal()
     end = time.monotonic() + OUTAGE
     waiting(lambda: time.monotonic() > end and not fleet.leaders(), 60, "the leader to step down")
     if fault == signal.SIGSTOP:
@@ -56,8 +59,7 @@ def test_nothing_starts_twice_when_the_server_fails(backend, durable, make_fleet
         for fault in FAULTS:
             interrupt(server, fault, fleet, waiting)
         if durable:
-            due, _ = fleet.count_starts()
-            waiting(lambda: due <= set(fleet.count_starts()[1]), 60, "the catch-up")
+            fleet.expect_each_second_once()
             assert deliver(fleet.nodes[0])["run_id"] == answers[0]["run_id"]
         assert set(fleet.count_starts()[1].values()) == {1}
         assert not any("Traceback" in node.log.read_text() for node in fleet.nodes)

@@ -307,7 +307,7 @@ def test_a_restarted_daemon_does_not_repeat_reboot_jobs(
     node.send(signal.SIGKILL)
     node.wait(10)
     node.start()
-    waiting(expect_logged("job once: @reboot ran in this boot already"), 30, "the first job's log line")
+    waiting(expect_logged("job once: @reboot already ran since this boot"), 30, "the first job's log line")
     waiting(expect_logged("job stays: @reboot"), 30, "the second job's log line")
     assert sorted(read_rows(fleet.stamps)) == [["once", "node-a"], ["stays", "node-a"]]
     send_request(node.port, "POST", "/jobs/stays/cancel")

@@ -131,7 +131,7 @@ def test_the_next_leader_follows_a_run_and_reports_its_end(
     def list_running():
         return [name for name, run in list(server.runs.items()) if run["exit"] is None]
 
-    def kill_once():
+    def fail_over(number):
         fleet.heal()
         fleet.wait_until_whole(60)
         waiting(list_running, 60, "a run")
@@ -139,15 +139,16 @@ def test_the_next_leader_follows_a_run_and_reports_its_end(
         run_id = json.loads(server.seen[name][0][1])["CRONSTABLE_RUN_ID"]
         (old,) = fleet.leaders()
         (new,) = [node for node in fleet.nodes if node is not old]
-        old.send(signal.SIGKILL)
-        old.wait(10)
+        old.send(number)
+        old.wait(30)
         waiting(lambda: f"following run {run_id}" in new.log.read_text(), 60, "the takeover")
+        assert list_running() == [name]
         server.runs[name] = {"exit": 3, "log": "begun\nended\n"}
         waiting(lambda: any(run_id.encode() in body for _, body in server.seen["200"]), 60, "the report")
         assert [row["exit_code"] for row in read_rows(new, "job") if row["run_id"] == run_id] == [3]
         assert len(server.seen[name]) == 1
         return [run_id, "begun\nended\n"]
 
-    expected = [kill_once() for _ in range(KILLS)]
+    expected = [fail_over(number) for number in [signal.SIGKILL, signal.SIGTERM] * KILLS]
     reports = [json.loads(body) for _, body in server.seen["200"]]
     assert [report for report in reports if report[0] in dict(expected)] == expected

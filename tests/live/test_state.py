@@ -237,11 +237,16 @@ def simulate_outage(daemon: Daemon, stamps: Path) -> None:
     daemon.start(EACH_SECOND)
 
     def is_settled() -> bool:
-        # Wait for the watermark. A kill between a spawn and its watermark would repeat that occurrence.
         found = read_scheduled_times(stamps)
-        return len(found) >= before + 3 and daemon.read_watermark("tick") == found[-1]
+        return len(found) >= before + 3 and daemon.read_watermark("tick") == found[-1] == int(time.time())
 
-    daemon.wait_until(is_settled, "three runs and their watermark")
+    # A kill between a spawn and its watermark would repeat that occurrence, so check again on the frozen daemon.
+    while True:
+        daemon.wait_until(is_settled, "three runs and their watermark")
+        daemon.process.send_signal(signal.SIGSTOP)
+        if is_settled():
+            break
+        daemon.process.send_signal(signal.SIGCONT)
     daemon.kill()
     end = time.time() + 4
     daemon.wait_until(lambda: time.time() > end, "four seconds without a daemon")

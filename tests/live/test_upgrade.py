@@ -10,7 +10,7 @@ import pytest
 
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
-from tests.live.test_gossip import Mesh
+from tests.live.test_gossip import Mesh, settle
 from tests.live.test_kubernetes import start_stand_in
 
 pytestmark = pytest.mark.integration
@@ -41,7 +41,7 @@ def builds(released_wheels, tmp_path_factory):
 
 @pytest.fixture
 def roll(builds, monkeypatch, tmp_path, waiting):
-    """A function that starts a fleet on the release, restarts its nodes in turn, and returns the missed seconds."""
+    """A function that starts a fleet on the release and restarts its nodes in turn."""
     # In the checkout, ``python -m`` would import the current host.
     monkeypatch.chdir(tmp_path)
 
@@ -55,9 +55,14 @@ def roll(builds, monkeypatch, tmp_path, waiting):
         now = time.time()
         waiting(lambda: any(at > now for _, _, at in fleet.occurrences()), 60, "a run")
 
-    def roll(fleet):
+    def roll(fleet, *, gossip=False):
+        def wait_until_settled():
+            fleet.wait_until_whole(60)
+            if gossip:
+                settle(fleet, waiting)
+
         start(fleet, "old")
-        fleet.wait_until_whole(60)
+        wait_until_settled()
         wait_for_run(fleet)
         first = fleet.wait_for_leader(30)
         nodes = sorted(fleet.nodes, key=lambda node: node is not first)
@@ -66,15 +71,14 @@ def roll(builds, monkeypatch, tmp_path, waiting):
             assert node.wait(30) == 0
             fleet.wait_for_leader(30, other_than=node)
             start(node, build)
-            fleet.wait_until_whole(60)
+            wait_until_settled()
             wait_for_run(fleet)
             assert fetch(node, "/version").text == ("2.0.0" if build == "old" else __version__)
             assert len({other.cluster()["job_set_id"] for other in nodes}) == 1
         assert {build for build, _, _ in fleet.occurrences()} == set(builds)
         assert [node.name for node in nodes if "Traceback" in node.log.read_text()] == []
-        due, starts = fleet.count_starts()
+        _, starts = fleet.count_starts()
         assert [at for at, count in starts.items() if count > 1] == []
-        return due - set(starts)
 
     return roll
 
@@ -87,7 +91,8 @@ def test_a_store_loses_no_run_and_keeps_the_history(roll, fresh_store, make_flee
     url = getattr(fresh_store, "url", None)
     state = f"backend: etcd, etcd: {{endpoints: ['{url}']}}" if url else f"path: {tmp_path}/state"
     fleet = make_fleet(2, backend_of=fresh_store.section, jobs=f"{JOB}state: {{{state}}}\n")
-    assert roll(fleet) == set()
+    roll(fleet)
+    fleet.expect_each_second_once()
     assert fleet.two_leaders_at() == []
     _, first, _ = fleet.occurrences()[0]
     for node in fleet.nodes:
@@ -99,7 +104,8 @@ def test_kubernetes_loses_no_run(roll, make_fleet, tmp_path, free_ports):
     server = start_stand_in(tmp_path, *free_ports(1))
     try:
         fleet = make_fleet(2, backend_of=server.section, jobs=JOB)
-        assert roll(fleet) == set()
+        roll(fleet)
+        fleet.expect_each_second_once()
         assert fleet.two_leaders_at() == []
     finally:
         server.process.kill()
@@ -108,5 +114,5 @@ def test_kubernetes_loses_no_run(roll, make_fleet, tmp_path, free_ports):
 
 def test_gossip_nodes_of_both_versions_agree(roll, make_fleet, tmp_path, free_ports):
     fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3), links=False).cluster_of, jobs=JOB)
-    roll(fleet)  # Gossip has no catch-up, so a handover may skip a run.
+    roll(fleet, gossip=True)  # Gossip has no catch-up, so a handover may skip a run.
     assert fleet.wait_for_leader(30) is fleet.nodes[0]

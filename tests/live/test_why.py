@@ -40,8 +40,8 @@ def test_why_explains_a_run_on_the_leader_and_a_skip_on_the_follower(
     fleet = make_fleet(2, jobs=STAMP + yearly)
     fleet.start()
     fleet.wait_until_whole()
+    name, scheduled_at = fleet.wait_for_next_run()
     waiting(lambda: len(fleet.occurrences()) >= 3, 30, "three occurrences")
-    name, scheduled_at, _ = fleet.occurrences()[-2]
     leader = next(node for node in fleet.nodes if node.name == name)
     follower = next(node for node in fleet.nodes if node.name != name)
 

@@ -124,6 +124,17 @@ def test_roles_follow_the_lease_and_the_extra_rules():
 
 
 @needs_helm
+def test_each_namespace_with_kubernetes_jobs_gets_the_shipped_role():
+    sections = [{"image": "a"}, {"namespace": "a"}, {"manifest": {"metadata": {"namespace": "b"}}}]
+    sections += [{"namespace": "${X}"}, {"namespace": "remote", "kubeconfig": "/k"}]
+    jobs = [JOB, *({"name": "k", "kubernetesJob": section} for section in sections)]
+    objects = render({"jobs": jobs, "rbac": {"jobNamespaces": ["a", "c"]}})
+    role, _ = yaml.safe_load_all((REPO / "example/kubernetes/rbac-jobs.yaml").read_text())
+    found = [item["metadata"]["namespace"] for item in objects if item.get("rules") == role["rules"]]
+    assert sorted(found) == ["a", "b", "batch", "c"]
+
+
+@needs_helm
 @pytest.mark.parametrize(
     ("values", "message"),
     [

@@ -45,6 +45,11 @@ def test_installed_dependencies_are_consistent(run: Run) -> None:
     assert done.returncode == 0, done.stdout
 
 
+def test_the_drivers_that_celery_loads_on_demand_are_installed(run: Run) -> None:
+    done = run("python", "-c", "import kombu.transport.pyamqp, kombu.transport.redis, cronstable_celery.client.session")
+    assert done.returncode == 0, done.stderr
+
+
 def test_the_version_is_printed_without_a_plugin_or_a_framework(
     run: Run, environment: Path, projects: Mapping[str, Path]
 ) -> None:

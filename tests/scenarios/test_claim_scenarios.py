@@ -6,7 +6,7 @@ file exactly. ``wall NODE +S`` offsets a node's wall clock. ``lease NODE`` sets 
 - ``load JOB=DEFINITION``, ``begin [RUN]``, ``end``, ``clone NODE``, ``crash``, ``stop``.
 - ``open``: run until the term is open or cannot open.
 - ``want JOB@T[+ATTEMPT] JOB@T:REASON``: append these starts and skips. ``lost``, ``dropped``, ``late`` or ``full``
-  injects a fault. ``rerun=JOB``, ``begun=RUN``, ``waiting=T`` and ``unsettled`` set the other fields of the sweep
+  injects a fault. ``rerun=JOB``, ``spawned=RUN``, ``waiting=T`` and ``unsettled`` set the other fields of the sweep
   result.
 - ``again``: take one step with no new starts. ``arrive``: deliver the delayed append.
 - ``spawn JOB@T``, ``refuse JOB@T:REASON``: start or drop a claim.
@@ -122,14 +122,14 @@ class ScenarioRunner:
 
     def on_want(self, at: float, node: str, words: list[str]) -> None:
         starts, skips, options = [], [], []
-        waiting, rerun, begun, settled = None, frozenset[str](), frozenset[str](), True
+        waiting, rerun, spawned, settled = None, frozenset[str](), frozenset[str](), True
         for word in words:
             if word.startswith("waiting="):
                 waiting = int(word.removeprefix("waiting="))
             elif word.startswith("rerun="):
                 rerun = frozenset(word.removeprefix("rerun=").split(","))
-            elif word.startswith("begun="):
-                begun = frozenset(word.removeprefix("begun=").split(","))
+            elif word.startswith("spawned="):
+                spawned = frozenset(word.removeprefix("spawned=").split(","))
             elif word == "unsettled":
                 settled = False
             elif ":" in word:
@@ -140,7 +140,7 @@ class ScenarioRunner:
                 starts.append(Start(job, int(rest.partition("+")[0]), int(rest.partition("+")[2] or 0)))
             else:
                 options.append(word)
-        self.send_ready(at, node, SweepResult(tuple(starts), tuple(skips), waiting, rerun, begun, settled), options)
+        self.send_ready(at, node, SweepResult(tuple(starts), tuple(skips), waiting, rerun, spawned, settled), options)
 
     def on_again(self, at: float, node: str, words: list[str]) -> None:
         self.send_ready(at, node, SweepResult(), words)
@@ -268,7 +268,7 @@ def format_record(data: bytes) -> str:
     words = [f"open fence={head.fence} floor={head.floor}" if head.is_opening else f"floor={head.floor}"]
     words += [f"claim {format_start(start)}" for start in record.starts]
     words += [f"skip {skip.job}@{skip.at}:{skip.reason}" for skip in record.skips]
-    words += [f"started {run_id[:4]}" for run_id in record.begun]
+    words += [f"started {run_id[:4]}" for run_id in record.spawned]
     words += [f"gives back {run_id[:4]}" for run_id in record.returned]
     if head.is_opening and (head.known.since or head.known.changed):
         words.append(f"known since {head.known.since} {dict(head.known.changed) or ''}".rstrip())

@@ -17,31 +17,37 @@ SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-alert.enabled alert.repeatAfter archiveOutput captureStderr captureStdout catchupJitterSeconds clusterPolicy command
-concurrencyPolicy concurrencyScope enabled env_file executionTimeout failsWhen.always failsWhen.nonzeroReturn
+alert.enabled alert.repeatAfter archiveOutput captureStderr captureStdout catchupJitterSeconds celery.app celery.args
+celery.broker celery.broker.fromEnvVar celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend
+celery.resultBackend.fromEnvVar celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy
+command concurrencyPolicy concurrencyScope enabled env_file executionTimeout failsWhen.always failsWhen.nonzeroReturn
 failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar
-http.headers.*.fromFile http.method http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.url.fromEnvVar
-http.url.fromFile killTimeout maxLineLength monitor.fail monitor.log monitor.method monitor.start monitor.success
-monitor.url.fromEnvVar monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history
-monitorResources.interval name onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter
-onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded
-priority redactArchivedSecrets report.mail.from report.mail.html report.mail.password.fromEnvVar
-report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
-report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.sentry.dsn.fromEnvVar
-report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
-report.sentry.maxStringLength report.shell.command report.shell.shell report.shell.timeout report.webhook.contentType
-report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.method
-report.webhook.signature.header report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile
-report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.dayMatch
-schedule.dayOfMonth schedule.dayOfWeek schedule.hour schedule.minute schedule.month schedule.second schedule.year shell
-sla.lateAfterSeconds sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds
-statsd.host statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
+http.headers.*.fromFile http.keepAlive http.method http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout
+http.tls.ca http.tls.cert http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command
+kubernetesJob.deploymentId kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
+kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
+monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar monitor.url.fromFile
+monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
+onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
+onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded priority redactArchivedSecrets
+report.mail.from report.mail.html report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost
+report.mail.smtpPort report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username
+report.mail.validate_certs report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile report.sentry.environment
+report.sentry.fingerprint report.sentry.level report.sentry.maxStringLength report.shell.command report.shell.shell
+report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
+report.webhook.method report.webhook.signature.header report.webhook.signature.secret.fromEnvVar
+report.webhook.signature.secret.fromFile report.webhook.timeout report.webhook.url.fromEnvVar
+report.webhook.url.fromFile saveLimit schedule schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.hour
+schedule.minute schedule.month schedule.second schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
+sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds statsd.host statsd.port statsd.prefix
+streamPrefix timezone user utc workingDirectory
 """
 HIDDEN: Final = """
-environment http.body http.headers.* http.headers.*.value http.secrets.*.value http.url http.url.value monitor.url.value
-report.mail.body report.mail.password.value report.sentry.body report.sentry.dsn.value report.sentry.extra.*
-report.webhook.body report.webhook.headers.* report.webhook.headers.*.value report.webhook.signature.secret.value
-report.webhook.url.value
+celery.broker.value celery.resultBackend.value celery.tls.key environment http.body http.headers.* http.headers.*.value
+http.secrets.*.value http.tls.key http.url http.url.value kubernetesJob.env kubernetesJob.env.*
+kubernetesJob.env.*.value monitor.url.value report.mail.body report.mail.password.value report.sentry.body
+report.sentry.dsn.value report.sentry.extra.* report.webhook.body report.webhook.headers.*
+report.webhook.headers.*.value report.webhook.signature.secret.value report.webhook.url.value
 """
 """``report`` is the same under each hook; ``*`` stands for any key."""
 
@@ -86,7 +92,7 @@ def masked(path: tuple[str, ...], value: Json) -> bool:
 
 
 def test_every_key_of_a_job_is_listed_as_shown_or_as_masked() -> None:
-    job: Any = compose_schema(load_plugins({}))["properties"]["jobs"]["items"]  # type: ignore[call-overload,index]
+    job: Any = compose_schema(load_plugins({}))["properties"]["jobs"]["items"]
     found: dict[str, set[bool]] = {}
     for path, value in leaves(job, ()):
         key = path[1:] if path[0] in HOOKS and path[1] == "report" else path
@@ -94,3 +100,8 @@ def test_every_key_of_a_job_is_listed_as_shown_or_as_masked() -> None:
     assert sorted(key for key, ways in found.items() if ways == {False}) == SHOWN.split()
     assert sorted(key for key, ways in found.items() if ways == {True}) == HIDDEN.split()
     assert [key for key, ways in found.items() if len(ways) > 1] == []
+
+
+def test_a_broker_url_with_a_password_is_masked() -> None:
+    assert masked(("celery", "broker"), "amqp://user:hunter2@rabbit")
+    assert masked(("celery", "resultBackend"), "redis://redis?password=hunter2")

@@ -41,6 +41,11 @@ def read_page(name: str) -> str:
     return (DOCS / name).read_text(encoding="utf-8")
 
 
+def read_plugin_guide() -> str:
+    pages = [DOCS / "plugin-author-guide.md", *sorted(DOCS.glob("plugins/*.md"))]
+    return "\n".join(page.read_text(encoding="utf-8") for page in pages)
+
+
 def parse_table_rows(text: str) -> Iterator[list[str]]:
     for line in text.splitlines():
         if line.startswith("| "):
@@ -76,7 +81,7 @@ def test_the_configuration_page_has_every_key_of_the_schema_and_no_other(render:
 
 
 def test_the_plugin_guide_shows_the_current_example_code(render: Callable[[str], str]) -> None:
-    text = read_page("plugin-author-guide.md")
+    text = read_plugin_guide()
     assert text.count("<!-- file: ") == len(list((REPO / "example").glob("plugin-*/src/*/*.py"))) + 1
     assert text == render(text), "run: make docs"
 
@@ -111,7 +116,7 @@ def test_messages_in_the_failure_table_exist_in_the_code() -> None:
 
 
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
-    text = read_page("plugin-author-guide.md")
+    text = read_plugin_guide()
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
     assert len(hooks) == 8
     for name, hook in hooks.items():
@@ -120,7 +125,7 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
 
 
 def test_every_name_of_the_api_appears_in_the_plugin_guide() -> None:
-    text = read_page("plugin-author-guide.md")
+    text = read_plugin_guide()
     missing = [name for name in api.__all__ if not re.search(rf"\b{name}s?\b", text)]
     assert missing == []
 

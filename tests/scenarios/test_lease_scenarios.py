@@ -97,11 +97,13 @@ class ScenarioRunner:
                 nonce = options["nonce"]
                 return Seen(LeaseRecord(holder, fence or 0, nonce, ttl, expires, mark=nonce))
             case "held":
-                flight = self.state.in_flight
-                assert flight is not None, "held needs a request in flight"
-                assert isinstance(flight.request, Acquire | Renew), "held answers acquire and renew"
-                known = flight.request.grant.fence if isinstance(flight.request, Renew) and fence is None else fence
-                return Held(Grant(self.state.me, known or 0, options.get("nonce", flight.request.nonce), ttl))
+                in_flight = self.state.in_flight
+                assert in_flight is not None, "held needs a request in flight"
+                assert isinstance(in_flight.request, Acquire | Renew), "held answers acquire and renew"
+                known = (
+                    in_flight.request.grant.fence if isinstance(in_flight.request, Renew) and fence is None else fence
+                )
+                return Held(Grant(self.state.me, known or 0, options.get("nonce", in_flight.request.nonce), ttl))
             case _:
                 raise ValueError(f"unknown event {name}")
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
-from functools import lru_cache
-from typing import Final
+from functools import cache, lru_cache
+from typing import Final, Literal, TypeAlias
+from urllib.parse import quote_plus
 
-from jinja2 import StrictUndefined, Template, Undefined, UndefinedError, meta
+from jinja2 import StrictUndefined, Template, Undefined, UndefinedError, meta, nodes
+from jinja2.filters import do_forceescape, do_mark_safe, do_urlencode
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Problem, StartRefused, StartRequest
@@ -15,21 +18,37 @@ from cronstable.builtin.templating import check_syntax
 
 VARIABLES: Final = ("name", "occurrence_id", "scheduled_at", "attempt", "run_id", "environment", "secrets")
 
+_SECRETS: Final = nodes.Name("secrets", "load")
+_TEMPLATE_TAG: Final = re.compile(r"\{[{%#]")
+_Syntax: TypeAlias = Literal["json", "form", "xml", "text"]
+
 
 @lru_cache(maxsize=256)
-def check_body(text: str) -> tuple[Problem, ...]:
-    """Return the syntax errors and unknown variables of a template."""
-    if problems := check_syntax({"body": text}, ["body"]):
+def check_body(text: str, content_type: str, secrets: tuple[str, ...]) -> tuple[Problem, ...]:
+    """Return the mistakes that show without a run: bad syntax, unknown names, and fixed text that is not JSON."""
+    if problems := list(check_syntax({"body": text}, ["body"])):
         return tuple(problems)
-    unknown = meta.find_undeclared_variables(ImmutableSandboxedEnvironment().parse(text)).difference(VARIABLES)
-    return tuple(Problem(("body",), f"unknown variable `{name}`", allowed=VARIABLES) for name in sorted(unknown))
+    tree = _create_environment("text").parse(text)
+    for name in sorted(meta.find_undeclared_variables(tree).difference(VARIABLES)):
+        problems.append(Problem(("body",), f"unknown variable `{name}`", allowed=VARIABLES))
+    # Only a secret that is always inserted counts, because a template may test whether one exists.
+    inserted = (node for part in tree.body if isinstance(part, nodes.Output) for node in part.nodes)
+    used = {node.attr for node in inserted if isinstance(node, nodes.Getattr) and node.node == _SECRETS}
+    for name in sorted(used.difference(secrets)):
+        problems.append(Problem(("body",), f"unknown secret `{name}`", hint="add it to `secrets`"))
+    if _find_syntax(content_type) == "json" and text.strip() and not _TEMPLATE_TAG.search(text):
+        try:
+            json.loads(text)
+        except (ValueError, RecursionError) as error:
+            problems.append(Problem(("body",), f"is not valid JSON ({error})", hint="correct it, or set `contentType`"))
+    return tuple(problems)
 
 
 def render_body(text: str, content_type: str, request: StartRequest, secrets: Mapping[str, str]) -> bytes:
-    """Return the body, or raise ``StartRefused``. For a JSON type, values are escaped and the result is checked."""
-    as_json = content_type.partition(";")[0].strip().lower().endswith(("/json", "+json"))
+    """Return the body, or raise ``StartRefused``. Values are escaped for JSON, forms and XML, and JSON is checked."""
+    syntax = _find_syntax(content_type)
     try:
-        body = _compile(text, as_json).render(
+        body = _compile(text, syntax).render(
             name=request.occurrence.job,
             occurrence_id=request.occurrence.id,
             scheduled_at=request.variables.get("CRONSTABLE_SCHEDULED_AT", ""),
@@ -38,7 +57,7 @@ def render_body(text: str, content_type: str, request: StartRequest, secrets: Ma
             environment=request.variables,
             secrets=secrets,
         )
-        if as_json and body.strip():
+        if syntax == "json" and body.strip():
             json.loads(body)
         return body.encode()
     except json.JSONDecodeError as error:
@@ -48,15 +67,45 @@ def render_body(text: str, content_type: str, request: StartRequest, secrets: Ma
         raise StartRefused(f"the template `body` failed: {cause}") from None
 
 
-@lru_cache(maxsize=256)
-def _compile(text: str, as_json: bool) -> Template:
-    return ImmutableSandboxedEnvironment(
-        undefined=StrictUndefined, finalize=_escape if as_json else None, keep_trailing_newline=True
-    ).from_string(text)
+def list_escaped_forms(value: str) -> list[str]:
+    """Return each form that ``value`` can have in a body."""
+    return [value, json.dumps(value)[1:-1], quote_plus(value, errors="replace"), str(do_forceescape(value))]
 
 
-def _escape(value: object) -> object:
-    # The output of ``tojson`` has ``__html__``, and is JSON already.
+def _find_syntax(content_type: str) -> _Syntax:
+    media_type = content_type.partition(";")[0].strip().lower()
+    if media_type.endswith(("/json", "+json")):
+        return "json"
+    if media_type.endswith(("/xml", "+xml")):
+        return "xml"
+    return "form" if media_type == "application/x-www-form-urlencoded" else "text"
+
+
+@lru_cache(maxsize=2048)
+def _compile(text: str, syntax: _Syntax) -> Template:
+    return _create_environment(syntax).from_string(text)
+
+
+@cache
+def _create_environment(syntax: _Syntax) -> ImmutableSandboxedEnvironment:
+    environment = ImmutableSandboxedEnvironment(
+        undefined=StrictUndefined,
+        finalize={"json": _escape_json, "form": _escape_form}.get(syntax),
+        autoescape=syntax == "xml",
+        keep_trailing_newline=True,
+    )
+    if syntax == "form":
+        environment.filters["urlencode"] = lambda value: do_mark_safe(do_urlencode(value))
+        environment.filters["tojson"] = json.dumps
+    return environment
+
+
+def _escape_json(value: object) -> object:
+    # The output of ``tojson`` and ``safe`` has ``__html__``.
     if isinstance(value, Undefined) or hasattr(value, "__html__"):
         return value
     return json.dumps(value)[1:-1] if isinstance(value, str) else json.dumps(value)
+
+
+def _escape_form(value: object) -> object:
+    return value if hasattr(value, "__html__") else quote_plus(str(value))

@@ -1,23 +1,23 @@
-"""Runs a job as one HTTP request. The run lasts as long as its connection, so no other daemon can follow it."""
+"""Runs a job as one HTTP request. The run lasts as long as its request, so no other daemon can follow it."""
 
 from __future__ import annotations
 
 import os
 import socket
 import ssl
+from base64 import b64encode
 from http.client import responses
-from typing import Final, Literal, cast
-from urllib.parse import urlsplit
+from typing import Final, Literal
+from urllib.parse import unquote, urlsplit
 
 import anyio
-from anyio.lowlevel import RunVar
 
 from cronstable.api import (
     Host,
     HttpStream,
-    HttpStreams,
     InvalidSettings,
     Occurrence,
+    PluginError,
     RunEnd,
     Seconds,
     SecretSource,
@@ -25,46 +25,53 @@ from cronstable.api import (
     StartRequest,
     WriteOutput,
 )
-from cronstable.builtin.http.body import render_body
-from cronstable.builtin.http.settings import HEADER_VALUE, NOT_A_URL, HttpSettings, find_server
+from cronstable.builtin.http.body import list_escaped_forms, render_body
+from cronstable.builtin.http.connections import Connections
+from cronstable.builtin.http.settings import HEADER_VALUE, NEEDS_HTTPS, NOT_A_URL, HttpSettings, find_server
 
-MAX_REQUESTS: Final = 100
-"""The size of the client's connection pool. Further requests wait here, because the pool's own queue is slow."""
 MIN_SECRET_LENGTH: Final = 4
-
-_TLS: Final = ssl.create_default_context()
-"""The host keeps a connection pool per context. With their own, hanging jobs cannot delay a lease renewal."""
-_SLOTS: Final = RunVar[anyio.Semaphore]("http_slots")
-
-
-def _get_slots() -> anyio.Semaphore:
-    if _SLOTS.get(None) is None:
-        _SLOTS.set(anyio.Semaphore(MAX_REQUESTS))
-    return _SLOTS.get()
 
 
 class HttpRunner:
     """One request, which ``start`` builds and ``follow`` sends. Reasons show only the host and port of the URL."""
 
-    def __init__(self, settings: HttpSettings, host: Host) -> None:
+    def __init__(self, settings: HttpSettings, host: Host, connections: Connections) -> None:
         self._settings = settings
         self._host = host
+        self._connections = connections
         self._url = ""
-        # A kept connection may be closed by the server just as the next run uses it.
-        self._headers = {"user-agent": "cronstable", "connection": "close"}
+        self._server = ""
+        self._tls: ssl.SSLContext | None = None
+        self._headers = {
+            "user-agent": "cronstable",
+            "accept": "*/*",
+            "connection": "keep-alive" if settings.keep_alive else "close",
+            "accept-encoding": "identity",  # One piece of a compressed answer can unpack to 64 MiB.
+        }
         self._content = b""
         self._hidden: list[bytes] = []
         self._sending = anyio.CancelScope()
 
     async def start(self, request: StartRequest) -> str:
-        """Read the secrets and render the body."""
+        """Read the secrets and certificates, and render the body. The handle is the request's ``Idempotency-Key``."""
         settings = self._settings
-        self._url = await self._reveal("url", settings.url)
-        if find_server(self._url) is None:
+        self._url = (await self._reveal("url", settings.url)).strip()
+        self._server = settings.public_server or find_server(self._url) or ""
+        if not self._server:
             raise StartRefused(f"`url` {NOT_A_URL}")
         secrets = {name: await self._reveal(f"secrets.{name}", source) for name, source in settings.secrets.items()}
         parts = urlsplit(self._url)
-        hidden = [*secrets.values(), parts.path, parts.query, parts.password or ""]
+        if parts.scheme == "https":
+            self._tls = await self._load_tls()
+        elif settings.tls:
+            raise StartRefused(f"`tls` {NEEDS_HTTPS}")
+        hidden = [parts.path, parts.query]
+        if parts.username is not None:
+            password = parts.password or ""
+            basic_auth = b64encode(unquote(f"{parts.username}:{password}").encode()).decode()
+            hidden += [password, unquote(password), basic_auth]
+        for secret in secrets.values():
+            hidden += list_escaped_forms(secret)
         for name, source in settings.headers.items():
             value = self._headers[name.lower()] = (await self._reveal(f"headers.{name}", source)).strip()
             if not HEADER_VALUE.fullmatch(value):
@@ -76,7 +83,15 @@ class HttpRunner:
         if settings.body is not None:
             self._headers["content-type"] = settings.content_type
             self._content = render_body(settings.body, settings.content_type, request, secrets)
-        return f"{request.occurrence.id}-{request.occurrence.attempt}"
+        return request.occurrence.id
+
+    async def _load_tls(self) -> ssl.SSLContext | None:
+        try:
+            return await self._connections.load_tls(self._settings.tls)
+        except PluginError as error:
+            raise StartRefused(str(error)) from None
+        except TimeoutError:
+            raise StartRefused("the system's certificates could not be read in time") from None
 
     async def _reveal(self, key: str, source: SecretSource) -> str:
         try:
@@ -89,29 +104,33 @@ class HttpRunner:
         failure: str | None = "the request was cancelled"
         with self._sending:
             failure = await self._send(write)
-        return RunEnd() if failure is None else RunEnd(1, f"{find_server(self._url)} {failure}")
+        return RunEnd() if failure is None else RunEnd(1, f"{self._server} {failure}")
 
     async def _send(self, write: WriteOutput) -> str | None:
-        settings, http = self._settings, cast(HttpStreams, self._host.http)
-        missing = f"was not called: none of {MAX_REQUESTS} connections became free"
+        settings = self._settings
+        missing = "was not called: too many requests are open, and no connection became free"
         broken = "closed the connection without an answer"
         try:
-            with anyio.fail_after(settings.timeout):
-                async with _get_slots():
+            with anyio.fail_after(settings.timeout) as limit:
+                async with self._connections.reserve(self._server, reuse=settings.keep_alive) as connection:
+                    # The wait for a connection must not shorten the server's time.
+                    limit.deadline = anyio.current_time() + settings.timeout
                     missing = "did not answer"
-                    async with http.stream(
+                    async with connection.stream(
                         settings.method,
                         self._url,
                         headers=self._headers,
                         content=self._content,
                         timeout=settings.timeout,
-                        tls=_TLS,
+                        tls=self._tls,
                     ) as response:
                         missing = f"answered {response.status}, but did not finish the answer"
                         broken = f"answered {response.status}, but the answer broke off"
                         failure = _check_status(response.status, settings.expected)
                         await self._copy(response, "stdout" if failure is None else "stderr", write)
-                        return failure
+                    if response.status >= 400:
+                        await connection.close()  # After an error, some servers close it without notice.
+                    return failure
         except TimeoutError:
             return f"{missing} within {settings.timeout:g} s"
         except ConnectionResetError:
@@ -153,7 +172,7 @@ def _explain(error: BaseException) -> str:
     """Name the cause of a failed connection. The client's own message may contain the URL."""
     match error:
         case ssl.SSLCertVerificationError():
-            return f"its certificate is not trusted ({error.verify_message})"
+            return f"its certificate is not trusted ({error.verify_message}); for a private CA, set `tls.ca`"
         case ssl.SSLError():
             return f"the TLS handshake failed ({error.reason})"
         case socket.gaierror():

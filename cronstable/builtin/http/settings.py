@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource
+from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, TlsFiles
 
 HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e]+")
 NOT_A_URL: Final = "must be a URL that begins with http:// or https:// and has no spaces"
+NEEDS_HTTPS: Final = "needs a URL that begins with https://"
 
 _HEADER_NAME: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
-_OWN_HEADERS: Final = frozenset({"content-type", "content-length", "transfer-encoding", "idempotency-key"})
+_PLACEHOLDER: Final = re.compile(r"\{\{.*\}\}")
+_NOT_A_TEMPLATE: Final = "has a {{ placeholder }}, but only `body` is a template"
+_OWN_HEADERS: Final = {
+    "connection": "set `keepAlive`",
+    "content-type": "set `contentType`",
+    **dict.fromkeys(("content-length", "transfer-encoding", "idempotency-key"), "leave it out"),
+}
+"""The headers that a job cannot set, each with its remedy."""
 
 
 class HttpSettings(Struct, frozen=True):
@@ -30,6 +39,8 @@ class HttpSettings(Struct, frozen=True):
     body: str | None
     timeout: Seconds
     expected: tuple[int, ...]
+    tls: TlsFiles
+    keep_alive: bool
 
     def __str__(self) -> str:
         return f"HTTP {self.method} {self.public_server or '(secret URL)'}"
@@ -37,30 +48,33 @@ class HttpSettings(Struct, frozen=True):
 
 def find_server(url: str) -> str | None:
     """Return the host and port of an HTTP URL, or None if it is invalid. The other parts may be secret."""
-    try:
+    with suppress(ValueError):  # The URL is invalid.
         parts = urlsplit(url)
         if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0:
+            parts.hostname.encode("idna")  # raises for an empty or overlong label
             return parts.netloc.rpartition("@")[2] if url.isprintable() and " " not in url else None
-    except ValueError:
-        pass
     return None
 
 
 def parse(section: Mapping[str, Any]) -> HttpSettings:
     """Parse a validated section, or raise ``InvalidSettings``."""
     url, expected = section["url"], section.get("expectedStatus", [])
+    problems: list[Problem] = []
     settings = HttpSettings(
         method=section["method"],
         url=SecretSource.of(url) or SecretSource(),
-        public_server=find_server(url) if isinstance(url, str) else None,
+        public_server=find_server(url.strip()) if isinstance(url, str) else None,
         headers=_parse_sources(section.get("headers", {})),
         secrets=_parse_sources(section.get("secrets", {})),
         content_type=section["contentType"].strip(),
         body=section.get("body"),
         timeout=section["timeout"],
         expected=tuple(expected) if isinstance(expected, list) else (expected,),
+        tls=TlsFiles.parse(section.get("tls"), problems),
+        keep_alive=section["keepAlive"],
     )
-    if problems := list(_check(settings)):
+    problems += _check(settings)
+    if problems:
         raise InvalidSettings(problems)
     return settings
 
@@ -70,19 +84,31 @@ def _parse_sources(section: Mapping[str, Any]) -> dict[str, SecretSource]:
 
 
 def _check(settings: HttpSettings) -> Iterator[Problem]:
-    if settings.url.value is not None and find_server(settings.url.value) is None:
-        yield Problem(("url",), NOT_A_URL)
+    names = [name.lower() for name in settings.headers]
+    if settings.url.value is not None:
+        url = settings.url.value.strip()
+        if _PLACEHOLDER.search(url):
+            yield Problem(("url",), _NOT_A_TEMPLATE, hint="send the value in the body")
+        elif find_server(url) is None:
+            yield Problem(("url",), NOT_A_URL)
+        elif settings.tls and urlsplit(url).scheme != "https":
+            yield Problem(("tls",), NEEDS_HTTPS)
+        elif "authorization" in names and "@" in urlsplit(url).netloc:
+            yield Problem(("url",), "has a login, which would replace the header Authorization", hint="remove one")
     if not HEADER_VALUE.fullmatch(settings.content_type):
         yield Problem(("contentType",), "is not a media type", hint="for example application/json")
-    for name, source in settings.headers.items():
+    for index, (name, source) in enumerate(settings.headers.items()):
         if not _HEADER_NAME.fullmatch(name):
             yield Problem(("headers", name), "is not a valid header name")
-        elif name.lower() in _OWN_HEADERS:
-            hint = "set `contentType`" if name.lower() == "content-type" else "leave it out"
+        elif name.lower() in names[:index]:
+            yield Problem(("headers", name), "is given twice, because case does not matter", hint="remove one")
+        elif hint := _OWN_HEADERS.get(name.lower()):
             yield Problem(("headers", name), "this header is set by cronstable", hint=hint)
         elif source.value is not None and not HEADER_VALUE.fullmatch(source.value.strip()):
             yield Problem(("headers", name), "must be one non-empty line of printable ASCII")
+        elif _PLACEHOLDER.search(source.value or ""):
+            yield Problem(("headers", name), _NOT_A_TEMPLATE, hint="for a secret, use `fromFile` or `fromEnvVar`")
     if settings.body is not None:
         from cronstable.builtin.http.body import check_body
 
-        yield from check_body(settings.body)
+        yield from check_body(settings.body, settings.content_type, tuple(settings.secrets))

@@ -264,7 +264,7 @@ def _add_token(
         return
     secret = result.encode("utf-8", "surrogateescape")
     if any(hmac.compare_digest(secret, other.secret) for other in tokens):
-        problems.append(Problem(path=source.path, message=f"token {label!r} is the same as one before it"))
+        problems.append(Problem(path=source.path, message=f"token {label!r} is the same as an earlier token"))
     tokens.append(Token(label, scopes, secret))
 
 

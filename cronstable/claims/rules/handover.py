@@ -34,6 +34,7 @@ class Handover:
         self._refreshed_at: float | None = None
         self._has_note = False
         self._listed_at: dict[str, float] = {}  # by run id: when a note that lists the run as active last changed
+        self._active: set[str] = set()  # run ids, from the notes last read
         self.results: dict[str, RunResult] = {}  # by run id, from the notes last read
 
     def encode_note(
@@ -41,13 +42,13 @@ class Handover:
         nonce: str,
         runs: Mapping[str, str],
         cancel: tuple[str, ...] = (),
-        begun: tuple[str, ...] = (),
+        spawned: tuple[str, ...] = (),
         active: tuple[str, ...] = (),
         results: Mapping[str, RunResult] | None = None,
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
-        self._has_note = bool(runs or cancel or begun or active or results)
-        note = UnfinishedRuns(self._token, nonce, dict(runs), cancel, begun, active, dict(results or {}))
+        self._has_note = bool(runs or cancel or spawned or active or results)
+        note = UnfinishedRuns(self._token, nonce, dict(runs), cancel, spawned, active, dict(results or {}))
         return unfinished_runs.encode(note) if self._has_note else b""
 
     def is_quiet(self, boot: float) -> bool:
@@ -100,6 +101,7 @@ class Handover:
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
         self._read_at = asked
         self.results = {run: end for observed in self._notes.values() for run, end in observed.note.results.items()}
+        self._active = {run for observed in self._notes.values() for run in observed.note.active}
         for observed in sorted(self._notes.values(), key=lambda observed: observed.since):
             self._listed_at.update(dict.fromkeys(observed.note.active, observed.since))
         remote_runs = self._find_remote_runs(boot)
@@ -113,6 +115,10 @@ class Handover:
     def has_listed(self, run_id: str) -> bool:
         """Return True if a note has listed the run as active."""
         return run_id in self._listed_at
+
+    def is_kept(self, run_id: str) -> bool:
+        """Return True if a live process still lists the run as active."""
+        return run_id in self._active and not self.is_abandoned(run_id)
 
     def is_abandoned(self, run_id: str) -> bool:
         """Return True if no live process has listed the run for one ttl of this term."""

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cronstable.claims.rules import records as claim_records
 from cronstable.claims.rules.known_jobs import load_job_set, merge_known_times
-from cronstable.claims.rules.open_claims import keep_readable, pack
+from cronstable.claims.rules.open_claims import describe_changes, keep_readable
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
@@ -96,10 +96,14 @@ def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
 
     The run ids of an unanswered append are included. If that append was never written, the next leader ignores them.
     """
-    flight = state.flight
-    unknown = tuple(flight.record.derive_run_id(index) for index in range(len(flight.record.starts))) if flight else ()
+    pending_append = state.pending_append
+    unknown = (
+        tuple(pending_append.record.derive_run_id(index) for index in range(len(pending_append.record.starts)))
+        if pending_append
+        else ()
+    )
     ids = _collect_unspawned(state) + unknown
-    return replace(state, term=None, flight=None, pending=(), returning=()), ids
+    return replace(state, term=None, pending_append=None, pending=(), returning=()), ids
 
 
 def _collect_unspawned(state: ClaimState) -> tuple[str, ...]:
@@ -118,10 +122,10 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
             return load_job_set(state, definitions, now), ()
         case TermBegan(returned, fence):
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
-            return replace(state, term=Term(returned=frozenset(returned)), flight=None, fence=highest), ()
+            return replace(state, term=Term(returned=frozenset(returned)), pending_append=None, fence=highest), ()
         case TermEnded():
             # The claims of an unanswered append end with the term. Claims that were won stay pending.
-            return replace(state, term=None, flight=None), ()
+            return replace(state, term=None, pending_append=None), ()
         case Ready():
             return _handle_ready(state, event, now)
         case SpanReceived():
@@ -130,8 +134,8 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
             return _handle_read(state, number, data, now)
         case AppendAnswered():
             return _handle_answer(state, event, now)
-        case Spawned(run_id, lives):
-            return _record_spawn(_remove_pending(state, run_id), run_id, lives, now), ()
+        case Spawned(run_id, created):
+            return _record_spawn(_remove_pending(state, run_id), run_id, created, now), ()
         case WaitingInLauncher(run_id, waits):
             pending = tuple(replace(c, queued=waits) if c.run_id == run_id else c for c in state.pending)
             return replace(state, pending=pending), ()
@@ -143,12 +147,12 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
             assert_never(event)
 
 
-def _record_spawn(state: ClaimState, run_id: str, lives: bool, now: Instant) -> ClaimState:
-    if not lives:
+def _record_spawn(state: ClaimState, run_id: str, created: bool, now: Instant) -> ClaimState:
+    if not created:
         return replace(state, spawning=(*state.spawning, run_id))
     spawning = tuple(run for run in state.spawning if run != run_id)
-    begun_at = now.boot if state.begun_at is None else state.begun_at
-    return replace(state, spawning=spawning, begun=(*state.begun, run_id), begun_at=begun_at)
+    spawned_at = now.boot if state.spawned_at is None else state.spawned_at
+    return replace(state, spawning=spawning, spawned=(*state.spawned, run_id), spawned_at=spawned_at)
 
 
 def _remove_pending(state: ClaimState, run_id: str) -> ClaimState:
@@ -162,10 +166,10 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
     term = state.term
     if term is None:
         return state, ()
-    if (flight := state.flight) is not None:
-        if flight.unanswered_at is None:
-            state = replace(state, flight=replace(flight, unanswered_at=now.boot))
-        return state, (Append(flight.number, flight.data),)
+    if (pending_append := state.pending_append) is not None:
+        if pending_append.unanswered_at is None:
+            state = replace(state, pending_append=replace(pending_append, unanswered_at=now.boot))
+        return state, (Append(pending_append.number, pending_append.data),)
     match term.phase:
         case Phase.OVER:
             return state, ()
@@ -204,8 +208,10 @@ def _handle_read(state: ClaimState, number: int, data: bytes | None, now: Instan
         return state, ()
     if data is None and number <= term.last and not _is_surely_missing(term, number, now):
         # A network file system can hide a new file for a while, so a record that must exist is read again.
-        doubt = term.doubt if term.doubt is not None and term.doubt[0] == number else (number, now.boot)
-        return replace(state, term=replace(term, phase=Phase.READ_SPAN, peek=None, doubt=doubt)), ()
+        first_miss = (
+            term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
+        )
+        return replace(state, term=replace(term, phase=Phase.READ_SPAN, peek=None, first_miss=first_miss)), ()
     record, alarms = _parse_record(number, data, expected=number <= term.last)
     # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
     has_gap = term.has_gap or (data is None and number <= term.last)
@@ -230,7 +236,9 @@ def _handle_read(state: ClaimState, number: int, data: bytes | None, now: Instan
 
 def _is_surely_missing(term: Term, number: int, now: Instant) -> bool:
     return term.has_gap or (
-        term.doubt is not None and term.doubt[0] == number and now.boot >= term.doubt[1] + MISSING_RECORD_TIMEOUT
+        term.first_miss is not None
+        and term.first_miss[0] == number
+        and now.boot >= term.first_miss[1] + MISSING_RECORD_TIMEOUT
     )
 
 
@@ -298,8 +306,8 @@ def _is_behind_floor(ledger: Ledger, now: Instant) -> bool:
 
 def _stand_down(state: ClaimState, term: Term, now: Instant) -> Result:
     text = (
-        f"the wall clock of this node is {state.ledger.floor - now.wall:.0f} s behind what was claimed already: set it "
-        "right; if another node's was ahead, set that one right and delete the claim log"
+        f"the wall clock of this node is {state.ledger.floor - now.wall:.0f} s behind the claim log: correct this "
+        "clock; if another node's clock was ahead, correct that one and delete the claim log"
     )
     return replace(state, term=replace(term, phase=Phase.OVER)), (Alarm("clock-behind", text), StandDown(text))
 
@@ -321,7 +329,7 @@ def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, n
 def _send(state: ClaimState, number: int, record: Record) -> Result:
     record = keep_readable(state.ledger, record, is_full=state.full)
     data = claim_records.encode(record)
-    return replace(state, flight=PendingAppend(number, record, data), full=False), (Append(number, data),)
+    return replace(state, pending_append=PendingAppend(number, record, data), full=False), (Append(number, data),)
 
 
 # -- working ----------------------------------------------------------------------------------------------------------
@@ -341,7 +349,7 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     starts, skips = _resolve_unstarted(state, term, event.wants)
     started_elsewhere = _find_started_elsewhere(state, event.wants)
     wanted, refused = _split_claimable(state.ledger, event.wants.starts, now)
-    starts = (*starts, *wanted)[:CLAIMS_PER_APPEND]
+    starts = (*event.wants.repeats, *starts, *wanted)[:CLAIMS_PER_APPEND]
     skips = (*skips, *(skip for skip in event.wants.skips if not state.ledger.is_claimed(skip.job, skip.at)))[
         :IDS_PER_APPEND
     ]
@@ -352,11 +360,11 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
         state.ledger, now.wall, state.store_at, state.window, _find_oldest_waiting(state, event.wants, starts)
     )
     head = _make_head(state, term, event.nonce, floor, now)
-    changes = RunChanges(pack(state.ledger.open, event.wants.ended))
-    record = Record(head, starts, skips, (*state.begun, *started_elsewhere)[:IDS_PER_APPEND], changes=changes)
-    if state.full and (state.begun or any(at <= floor for at in state.ledger.firsts)):
+    changes = describe_changes(state.ledger.open, event.wants, starts)
+    record = Record(head, starts, skips, (*state.spawned, *started_elsewhere)[:IDS_PER_APPEND], changes=changes)
+    if state.full and (state.spawned or any(at <= floor for at in state.ledger.first_records)):
         # A record without claims is small and lets old records be trimmed. Otherwise a full log would stay full.
-        record = Record(head, begun=state.begun[:CLAIMS_PER_APPEND], changes=changes)
+        record = Record(head, spawned=state.spawned[:CLAIMS_PER_APPEND], changes=replace(changes, kinds=()))
     state, sent = _send(state, state.ledger.last + 1, record)
     return state, (*commands, *sent)
 
@@ -374,30 +382,28 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
         :IDS_PER_APPEND
     ]
     # Spawns in progress count as started, because the daemon waits for them before it exits.
-    begun = (*state.begun, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
-    claims = state.ledger.open
-    draining = (run for run in event.wants.draining if run in claims and not claims[run].draining)
-    changes = RunChanges(pack(claims, event.wants.ended), pack(claims, draining))
-    if not (begun or returned or skips or changes.ended or changes.draining):
+    spawned = (*state.spawned, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
+    changes = describe_changes(state.ledger.open, event.wants)
+    if not (spawned or returned or skips or changes != RunChanges()):
         return state, ()
     head = _make_head(state, term, event.nonce, state.ledger.floor, now)
-    return _send(state, state.ledger.last + 1, Record(head, (), skips, begun, returned, changes))
+    return _send(state, state.ledger.last + 1, Record(head, (), skips, spawned, returned, changes))
 
 
 def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
     """Return True if starts or ends of runs need their own append now."""
-    return wants.urgent or (state.begun_at is not None and now.boot >= state.begun_at + FLUSH_AFTER)
+    return wants.urgent or (state.spawned_at is not None and now.boot >= state.spawned_at + FLUSH_AFTER)
 
 
 def collect_own_runs(state: ClaimState) -> set[str]:
     """Return the run ids that this process will spawn, is spawning, or has spawned but not logged."""
-    return {claim.run_id for claim in state.pending} | {*state.spawning, *state.begun}
+    return {claim.run_id for claim in state.pending} | {*state.spawning, *state.spawned}
 
 
 def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str, ...]:
     """Return the run ids that other processes report as started but could not log. This leader logs them instead."""
     excluded = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
-    return tuple(sorted(run for run in wants.begun if run in state.ledger.unstarted and run not in excluded))
+    return tuple(sorted(run for run in wants.spawned if run in state.ledger.unstarted and run not in excluded))
 
 
 def collect_returned(state: ClaimState) -> frozenset[str]:
@@ -434,7 +440,7 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
     starts: list[Start] = []
     skips: list[Skip] = []
     for run_id, (job, at) in state.ledger.unstarted.items():
-        if run_id in own_runs or (run_id in wants.begun and run_id not in returned):
+        if run_id in own_runs or (run_id in wants.spawned and run_id not in returned):
             continue
         attempt = state.ledger.get_last_attempt(job, at)
         if run_id in state.dropped:
@@ -464,43 +470,43 @@ def _find_oldest_waiting(state: ClaimState, wants: SweepResult, starts: tuple[St
 
 
 def _handle_answer(state: ClaimState, event: AppendAnswered, now: Instant) -> Result:
-    flight, term = state.flight, state.term
-    if flight is None or term is None:
+    pending_append, term = state.pending_append, state.term
+    if pending_append is None or term is None:
         return state, ()
     match event.appended:
         case Won(at):
-            return _handle_won(_advance_store_clock(state, at), term, flight, now)
+            return _handle_won(_advance_store_clock(state, at), term, pending_append, now)
         case Taken(data):
-            if is_own_record(data, flight):
-                return _handle_won(state, term, flight, now)
+            if is_own_record(data, pending_append):
+                return _handle_won(state, term, pending_append, now)
             # Another process wrote this number. Read the log and open the term again before starting anything.
-            after = replace(term, phase=Phase.READ_SPAN, last=max(term.last, flight.number), peek=None)
-            return replace(state, flight=None, term=after), ()
+            after = replace(term, phase=Phase.READ_SPAN, last=max(term.last, pending_append.number), peek=None)
+            return replace(state, pending_append=None, term=after), ()
         case Fenced():
-            refused = Refused(flight.record.starts, Reason.FENCED)
-            return replace(state, flight=None, term=replace(term, phase=Phase.OVER)), (refused,)
+            refused = Refused(pending_append.record.starts, Reason.FENCED)
+            return replace(state, pending_append=None, term=replace(term, phase=Phase.OVER)), (refused,)
         case Full(at):
-            alarm = Alarm("log-full", "the claim log has no room: nothing is started until it has")
+            alarm = Alarm("log-full", "the claim log has no room: no run starts until space is freed")
             state = replace(_advance_store_clock(state, at), full=True)
-            if flight.unanswered_at is not None and now.boot < flight.unanswered_at + LATE_WRITE_LIMIT:
+            if pending_append.unanswered_at is not None and now.boot < pending_append.unanswered_at + LATE_WRITE_LIMIT:
                 # An earlier, unanswered try of this append may have been written before the log filled up.
                 return state, (alarm,)
-            return replace(state, flight=None), (Refused(flight.record.starts, Reason.LOG_FULL), alarm)
+            return replace(state, pending_append=None), (Refused(pending_append.record.starts, Reason.LOG_FULL), alarm)
         case Unknown():
-            return replace(state, flight=replace(flight, unanswered_at=now.boot)), ()
+            return replace(state, pending_append=replace(pending_append, unanswered_at=now.boot)), ()
         case _:
             assert_never(event.appended)
 
 
-def is_own_record(data: bytes, flight: PendingAppend) -> bool:
+def is_own_record(data: bytes, pending_append: PendingAppend) -> bool:
     """Return True if the stored bytes are the pending append. Its random nonce makes the bytes unique."""
-    return data == flight.data
+    return data == pending_append.data
 
 
-def _handle_won(state: ClaimState, term: Term, flight: PendingAppend, now: Instant) -> Result:
-    record = flight.record
-    ledger = claim_records.apply(state.ledger, flight.number, record)
-    state = replace(state, ledger=ledger, flight=None)
+def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, now: Instant) -> Result:
+    record = pending_append.record
+    ledger = claim_records.apply(state.ledger, pending_append.number, record)
+    state = replace(state, ledger=ledger, pending_append=None)
     if record.head.is_opening:
         opened = replace(
             term,
@@ -508,19 +514,18 @@ def _handle_won(state: ClaimState, term: Term, flight: PendingAppend, now: Insta
             nonce=record.head.nonce,
             fence=record.head.fence,
             opened_at=now.wall,
-            raise_floor=False,
         )
         state = _carry_over_claims(replace(state, term=opened), opened.fence)
         return state, (Spawn(waiting),) if (waiting := list_unspawned(state)) else ()
     claims = tuple(
         Claim(record.derive_run_id(index), start, record.head.fence) for index, start in enumerate(record.starts)
     )
-    begun = tuple(run for run in state.begun if run not in record.begun)
+    spawned = tuple(run for run in state.spawned if run not in record.spawned)
     state = replace(
         state,
         pending=(*state.pending, *claims),
-        begun=begun,
-        begun_at=now.boot if begun else None,
+        spawned=spawned,
+        spawned_at=now.boot if spawned else None,
         dropped=MappingProxyType({run: reason for run, reason in state.dropped.items() if run in ledger.unstarted}),
     )
     commands: list[Command] = [Spawn(claims)] if claims else []
@@ -535,11 +540,11 @@ def _carry_over_claims(state: ClaimState, fence: int) -> ClaimState:
     They get this term's fence, because a term in between may have started runs with a fence higher than their old one.
     """
     unstarted = state.ledger.unstarted.keys() - state.ledger.returned
-    begun = tuple(run for run in state.begun if run in unstarted)
+    spawned = tuple(run for run in state.spawned if run in unstarted)
     return replace(
         state,
         pending=tuple(replace(claim, fence=fence) for claim in state.pending if claim.run_id in unstarted),
-        begun=begun,
-        begun_at=state.begun_at if begun else None,
+        spawned=spawned,
+        spawned_at=state.spawned_at if spawned else None,
         dropped=MappingProxyType({run: reason for run, reason in state.dropped.items() if run in unstarted}),
     )

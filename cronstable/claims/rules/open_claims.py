@@ -6,7 +6,17 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from cronstable.claims.rules.types import CLAIMS_PER_APPEND, ClaimSet, Ledger, OpenClaim, Record, RunChanges
+from cronstable.claims.rules.types import (
+    CLAIMS_PER_APPEND,
+    ClaimSet,
+    Ledger,
+    OpenClaim,
+    Record,
+    RunChanges,
+    RunKind,
+    Start,
+    SweepResult,
+)
 
 
 def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
@@ -20,7 +30,37 @@ def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
 def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
     """Return the run ids of the open ``claims`` that are in ``packed``."""
     masks = dict(packed)
-    return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1}
+    return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1} if masks else set()
+
+
+def describe_changes(claims: Mapping[str, OpenClaim], wants: SweepResult, starts: Iterable[Start] = ()) -> RunChanges:
+    """Return the changes for a record that claims ``starts``."""
+    kinds = tuple(_classify(start, wants) for start in starts)
+    draining = (run for run in wants.draining if run in claims and not claims[run].draining)
+    confirmed = (run for run in wants.confirmed if run in claims and not claims[run].confirmed)
+    return RunChanges(
+        ended=pack(claims, wants.ended),
+        draining=pack(claims, draining),
+        kinds=kinds if any(kinds) else (),
+        confirmed=pack(claims, confirmed),
+    )
+
+
+def _classify(start: Start, wants: SweepResult) -> RunKind:
+    if start.job not in wants.durable:
+        return RunKind.LOCAL
+    if start in wants.overdue:
+        return RunKind.OVERDUE
+    return RunKind.LATE if start.late else RunKind.ON_TIME
+
+
+def _apply_flags(before: Mapping[str, OpenClaim], changes: RunChanges) -> dict[str, OpenClaim]:
+    claims = dict(before)
+    for run in unpack(before, changes.draining):
+        claims[run] = replace(claims[run], draining=True)
+    for run in unpack(before, changes.confirmed):
+        claims[run] = replace(claims[run], confirmed=True)
+    return claims
 
 
 def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -> dict[str, OpenClaim]:
@@ -29,22 +69,21 @@ def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -
     if changes is None:
         # The writer is an older version. It logs no ends, so a missing end proves nothing.
         return {}
-    claims = dict(before)
+    claims = _apply_flags(before, changes)
     for index, run in enumerate(sorted(changes.carried), len(record.starts)):
         claims[run] = replace(changes.carried[run], number=number, index=index)
-    for run in claims.keys() & record.begun:
+    for run in claims.keys() & record.spawned:
         claim = claims[run]
         # A successor logs a start long after it happened. The time of the claim is closer then.
         claims[run] = replace(claim, started=True, since=head.at if head.node == claim.node else claim.since)
-    for run in unpack(before, changes.draining):
-        claims[run] = replace(claims[run], draining=True)
     for run in unpack(before, changes.ended):
         del claims[run]
     decided = {(start.job, start.at) for start in record.starts} | {(skip.job, skip.at) for skip in record.skips}
     claims = {run: claim for run, claim in claims.items() if (claim.job, claim.at) not in decided}
+    kinds = dict(enumerate(changes.kinds))
     for index, start in enumerate(record.starts):
         claims[record.derive_run_id(index)] = OpenClaim(
-            start.job, start.at, start.attempt, head.node, head.at, number, index
+            start.job, start.at, start.attempt, head.node, head.at, number, index, kind=kinds.get(index, RunKind.LOCAL)
         )
     return claims
 
@@ -60,9 +99,6 @@ def keep_readable(ledger: Ledger, record: Record, *, is_full: bool) -> Record:
     if len(old) > CLAIMS_PER_APPEND and not is_full:
         head = replace(head, low=min(head.low, max(ledger.low, old[CLAIMS_PER_APPEND][0])))
     # A reader that starts at this record cannot resolve the old positions, so each copy must be complete.
-    draining = unpack(ledger.open, changes.draining)
-    carried = {
-        run: replace(ledger.open[run], draining=True) if run in draining else ledger.open[run]
-        for _, run in old[:CLAIMS_PER_APPEND]
-    }
+    claims = _apply_flags(ledger.open, changes)
+    carried = {run: claims[run] for _, run in old[:CLAIMS_PER_APPEND]}
     return replace(record, head=head, changes=replace(changes, carried=carried))

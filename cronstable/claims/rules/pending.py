@@ -55,6 +55,7 @@ class LocalFacts(Struct, frozen=True):
 
     occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
     paused: Callable[[Job, EpochSeconds], bool] = lambda job, at: False  # whether the scheduled time is in a pause
+    held: Callable[[str], bool] = lambda job: False  # whether the job waits for the takeover of its last run
 
 
 class Launch(Struct, frozen=True):
@@ -151,7 +152,7 @@ class PendingClaims:
         Each lost occurrence is returned only once.
         """
         term = session.state.term
-        if term is None or term.phase is not Phase.OPEN or session.state.flight is not None:
+        if term is None or term.phase is not Phase.OPEN or session.state.pending_append is not None:
             return SweepResult()
         if claim_log.list_unspawned(session.state):
             return SweepResult()
@@ -162,21 +163,26 @@ class PendingClaims:
             session.swept_at = now.boot
             for lost in left.lost:
                 self._due.pop(lost, None)
-        left = structs.replace(left, begun=session.handover.started_runs, settled=session.handover.is_settled)
+        left = structs.replace(left, spawned=session.handover.started_runs, settled=session.handover.is_settled)
         rest = session.left = SweepResult(
             left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun
         )
         waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
         wants = structs.replace(
-            left, starts=left.starts[:CLAIMS_PER_APPEND], skips=left.skips[:IDS_PER_APPEND], waiting=oldest
+            left,
+            starts=left.starts[:CLAIMS_PER_APPEND],
+            skips=left.skips[:IDS_PER_APPEND],
+            waiting=oldest,
+            durable=session.durable,
+            overdue=frozenset(Start(*key, late=True) for key in self._older),
         )
 
         def is_busy(name: str) -> bool:
             if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
                 return False
             is_due = any(start.job == name for start in left.starts)
-            return is_due or facts.occupied(name) or session.handover.runs_elsewhere(name, now.boot)
+            return is_due or facts.occupied(name) or facts.held(name) or session.handover.runs_elsewhere(name, now.boot)
 
         return session.runs.extend_plan(wants, session.state, session.handover, is_busy, now.boot)
 
@@ -189,8 +195,8 @@ class PendingClaims:
 
         local = LocalChecks(
             paused=lambda name, at: facts.paused(jobs[name], at),
-            blocked=is_blocked,
-            waits=lambda name: session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            blocked=lambda name: not facts.held(name) and is_blocked(name),
+            waits=lambda name: facts.held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=lambda name, at: (name, at) in self._unclaimed,
         )
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
@@ -200,7 +206,8 @@ class PendingClaims:
             return wants
         claimed = {make_claim_key(claim.start) for claim in session.state.pending}
         retries = tuple(Start(*key) for key in self._retries if key not in claimed)
-        overdue = (key for key in self._older if key not in claimed and key[0] in jobs and not is_blocked(key[0]))
+        older = (key for key in self._older if key not in claimed and key[0] in jobs)
+        overdue = (key for key in older if not (facts.held(key[0]) or is_blocked(key[0])))
         return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
 
     # -- launching ----------------------------------------------------------------------------------------------------
@@ -274,7 +281,7 @@ class PendingClaims:
         if gate.verdict is Verdict.RUN:
             if not may_work or not claim_log.may_spawn(session.state, claim):
                 return Decision(Verdict.DEFER, Reason.FENCED)
-            session.feed(Spawned(claim.run_id, lives=False), now)
+            session.feed(Spawned(claim.run_id, created=False), now)
             session.runs.begin(claim.run_id)
             self._retries.pop(make_claim_key(claim.start), None)
             self._launching.pop(claim.run_id, None)
@@ -286,7 +293,7 @@ class PendingClaims:
         if run_id not in session.state.spawning:
             return False
         session.feed(Spawned(run_id), now)
-        return len(session.state.begun) == 1
+        return len(session.state.spawned) == 1
 
     def record_end(self, session: Session, run_id: str, result: RunResult) -> bool:
         """Record the end of a run. Return True if the next append is now due earlier."""

@@ -37,7 +37,7 @@ class _StoredRecord(Struct, omit_defaults=True):
     known: tuple[str, int, dict[str, int]] = field(name="k")
     starts: tuple[tuple[str, int, int], ...] = field(name="s", default=())
     skips: tuple[tuple[str, int, str], ...] = field(name="x", default=())
-    begun: tuple[str, ...] = field(name="b", default=())
+    spawned: tuple[str, ...] = field(name="b", default=())
     returned: tuple[str, ...] = field(name="r", default=())
 
 
@@ -56,7 +56,7 @@ def encode(record: Record) -> bytes:
         known=(head.known.digest, head.known.since, dict(head.known.changed)),
         starts=tuple((start.job, start.at, start.attempt) for start in record.starts),
         skips=tuple((skip.job, skip.at, skip.reason) for skip in record.skips),
-        begun=record.begun,
+        spawned=record.spawned,
         # Older versions reject an unknown key, but ignore a returned run id that they do not know.
         returned=record.returned if record.changes is None else (*record.returned, _dump(record.changes)),
     )
@@ -85,8 +85,8 @@ def decode(data: bytes) -> Record:
     head = Head(stored.nonce, stored.term, stored.fence, *stored.writer, stored.at, stored.floor, stored.low, known)
     starts, skips = tuple(Start(*row) for row in stored.starts), tuple(Skip(*row) for row in stored.skips)
     if _dump(stored).encode("utf-8", "surrogatepass") != data:
-        raise DamagedRecordError("not a claim record as it is written")
-    return Record(head, starts, skips, stored.begun, returned, changes)
+        raise DamagedRecordError("not a claim record in canonical form")
+    return Record(head, starts, skips, stored.spawned, returned, changes)
 
 
 def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
@@ -103,7 +103,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
             unstarted[mark.run_id] = (job, at)
         updates.setdefault(at, {})[job] = mark
 
-    for run_id in record.begun:
+    for run_id in record.spawned:
         if run_id in unstarted:
             job, at = unstarted[run_id]
             mark = updates.get(at, {}).get(job) or ledger.marks[at][job]
@@ -115,7 +115,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         run_id = record.derive_run_id(index)
         put(start.job, start.at, Mark(MarkState.CLAIMED, number, head.at, start.attempt, run_id, head.token))
     floor = max(ledger.floor, head.floor)
-    marks, firsts = _merge(ledger, updates, number, floor)
+    marks, first_records = _merge(ledger, updates, number, floor)
     unstarted = {run: (job, at) for run, (job, at) in unstarted.items() if job in marks.get(at, ())}
     return Ledger(
         last=number,
@@ -124,7 +124,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         term=head.term,
         known=head.known,
         marks=MappingProxyType(marks),
-        firsts=MappingProxyType(firsts),
+        first_records=MappingProxyType(first_records),
         unstarted=MappingProxyType(unstarted),
         returned=ledger.returned.union(record.returned).intersection(unstarted),
         low=head.low,
@@ -137,18 +137,18 @@ def _merge(
 ) -> tuple[dict[EpochSeconds, Mapping[str, Mark]], dict[EpochSeconds, int]]:
     """Merge new marks into those of the ledger and drop the marks that the floor covers."""
     marks = dict(ledger.marks)
-    firsts = dict(ledger.firsts)
+    first_records = dict(ledger.first_records)
     for at, jobs in updates.items():
         marks[at] = MappingProxyType({**marks.get(at, {}), **jobs})
-        firsts.setdefault(at, number)
+        first_records.setdefault(at, number)
     for at in [at for at in marks if at <= floor]:
         retries = _keep_recent_retries(marks[at], floor)
         if retries:
             marks[at] = MappingProxyType(retries)
-            firsts[at] = min(mark.number for mark in retries.values())
+            first_records[at] = min(mark.number for mark in retries.values())
         else:
-            del marks[at], firsts[at]
-    return marks, firsts
+            del marks[at], first_records[at]
+    return marks, first_records
 
 
 def _keep_recent_retries(marks: Mapping[str, Mark], floor: EpochSeconds) -> dict[str, Mark]:
@@ -158,6 +158,6 @@ def _keep_recent_retries(marks: Mapping[str, Mark], floor: EpochSeconds) -> dict
 
 def find_lowest_needed(ledger: Ledger, number: int, floor: EpochSeconds) -> int:
     """Return the number of the oldest record that readers still need once record ``number`` sets ``floor``."""
-    firsts = [first for at, first in ledger.firsts.items() if at > floor]
-    covered = (_keep_recent_retries(ledger.marks[at], floor) for at in ledger.firsts if at <= floor)
-    return min([*firsts, *(mark.number for retries in covered for mark in retries.values())], default=number)
+    first_records = [first for at, first in ledger.first_records.items() if at > floor]
+    covered = (_keep_recent_retries(ledger.marks[at], floor) for at in ledger.first_records if at <= floor)
+    return min([*first_records, *(mark.number for retries in covered for mark in retries.values())], default=number)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from msgspec.structs import replace
 
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
-from cronstable.claims.rules.types import ClaimState, OpenClaim, Start, SweepResult
+from cronstable.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
 from cronstable.claims.rules.unfinished_runs import RunResult
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import RunKey, Trigger
@@ -25,6 +25,8 @@ class RunTracker:
     def __init__(self) -> None:
         self.running: dict[str, None] = {}  # an ordered set of run ids
         self.results: dict[str, RunResult] = {}  # ends that are not logged
+        self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
+        self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
         self._announced: dict[str, int] = {}
         self._fates: dict[str, Fate] = {}
         self._flushed_at = -math.inf
@@ -56,23 +58,43 @@ class RunTracker:
 
         An end is logged at once, unless runs have only just started or other ends were just logged.
         """
-        starts_due = math.inf if state.begun_at is None else state.begun_at + FLUSH_AFTER
-        if not self.results or any(run in self.running for run in state.begun) or (state.spawning and state.begun):
+        starts_due = math.inf if state.spawned_at is None else state.spawned_at + FLUSH_AFTER
+        starts_due = min(starts_due, self._confirmations_due)
+        if not self.results or any(run in self.running for run in state.spawned) or (state.spawning and state.spawned):
             return starts_due
         return min(starts_due, self._flushed_at + FLUSH_AFTER) if self.running else -math.inf
 
+    @property
+    def _confirmations_due(self) -> float:
+        return next(iter(self.confirmed.values()), math.inf) + FLUSH_AFTER
+
     def plan_stop(self) -> SweepResult:
         """Return what a stopping leader must log about its runs."""
-        return SweepResult(ended=tuple(self.results), draining=tuple(self.running))
+        return SweepResult(ended=tuple(self.results), draining=tuple(self.running), confirmed=tuple(self.confirmed))
 
     # -- other processes' runs
 
-    def find_abandoned(self, state: ClaimState, handover: Handover) -> list[OpenRun]:
+    def find_adoptable(self, state: ClaimState, handover: Handover, jobs: Collection[str]) -> dict[str, OpenClaim]:
+        """Return the open claims of durable runs of ``jobs`` that this leader does not follow yet."""
+        others = {
+            run: claim
+            for run, claim in (state.ledger.open.items() if jobs else ())
+            if claim.kind and claim.job in jobs and run not in self.running and run not in self.results
+        }
+        if not others:
+            return {}
+        handled = {*self.gone, *self._fates, *handover.results, *state.dropped, *collect_returned(state)}
+        handled.update(claim.run_id for claim in state.pending)
+        return {run: claim for run, claim in others.items() if run not in handled}
+
+    def find_abandoned(self, state: ClaimState, handover: Handover, durable: Collection[str]) -> list[OpenRun]:
         """Return the open claims that no live process answers for. Pass the fate of each to ``record_fate``."""
+        handled = self._fates.keys() | self.find_adoptable(state, handover, durable).keys()
         return [
-            describe_claim(run, claim, started=claim.started or handover.has_listed(run))
+            describe_claim(run, claim, started=_has_started(run, claim, handover))
             for run, claim in self._list_foreign(state).items()
-            if run not in self._fates and handover.is_abandoned(run) and not _has_ended(run, claim, handover)
+            if handover.is_abandoned(run)
+            and not (run in handled or self.gone.get(run) or _has_ended(run, claim, handover))
         ]
 
     def record_fate(self, run_id: str, fate: Fate) -> None:
@@ -93,19 +115,26 @@ class RunTracker:
         ledger = state.ledger
         self.results = {run: result for run, result in self.results.items() if run in ledger.open}
         self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
+        self.gone = {run: repeats for run, repeats in self.gone.items() if run in ledger.open}
+        self.confirmed = {
+            r: at for r, at in self.confirmed.items() if r in ledger.open and not ledger.open[r].confirmed
+        }
         handover.forget_closed(ledger.open)
-        begun = {run for run in ledger.unstarted if run in self.running or run in self.results}
+        spawned = {run for run in ledger.unstarted if run in self.running or run in self.results}
         unresolved: set[str] = set()
         ended: list[str] = []
         reruns: dict[str, Start] = {}
+        repeats: list[Start] = []
         for run, claim in self._list_foreign(state).items():
             fate = Fate.FINISHED if _has_ended(run, claim, handover) else self._fates.get(run)
             if fate is None or fate is Fate.FOLLOWED:
                 unresolved.add(run)
+                if self.gone.get(run):
+                    repeats.append(Start(claim.job, claim.at, claim.attempt, late=True))
             elif run in ledger.unstarted:
                 # The state machine itself skips or reruns a claim with no known start.
                 if fate is not Fate.MAY_HAVE_STARTED:
-                    begun.add(run)
+                    spawned.add(run)
             elif fate is Fate.FINISHED or claim.job not in wants.rerun:
                 ended.append(run)
             elif not is_busy(claim.job):
@@ -116,19 +145,29 @@ class RunTracker:
         return replace(
             wants,
             starts=(*reruns.values(), *wants.starts),
-            begun=wants.begun | begun,
+            spawned=wants.spawned | spawned,
             unresolved=frozenset(unresolved),
             ended=(*ended, *self.results),
-            urgent=is_due or bool(ended),
+            confirmed=tuple(self.confirmed),
+            repeats=tuple(repeats),
+            urgent=is_due or bool(ended or repeats) or boot >= self._confirmations_due,
         )
+
+
+def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
+    return claim.confirmed if claim.kind else claim.started or handover.has_listed(run_id)
 
 
 def _has_ended(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
     """Return True if a handover note has the run's result, or probably had it before the store expired the note."""
-    return run_id in handover.results or (claim.draining and handover.is_settled and not handover.has_listed(run_id))
+    was_awaited = claim.draining and claim.kind is RunKind.LOCAL
+    return run_id in handover.results or (was_awaited and handover.is_settled and not handover.has_listed(run_id))
 
 
 def describe_claim(run_id: str, claim: OpenClaim, *, started: bool) -> OpenRun:
     """Return what an open claim says about its run."""
-    key = RunKey(run_id, claim.job, claim.at, claim.attempt, Trigger.RETRY if claim.attempt else Trigger.SCHEDULE)
+    trigger = Trigger.RETRY if claim.attempt else Trigger.SCHEDULE
+    if claim.kind in (RunKind.LATE, RunKind.OVERDUE):
+        trigger = Trigger.CATCHUP
+    key = RunKey(run_id, claim.job, claim.at, 0 if claim.kind is RunKind.OVERDUE else claim.attempt, trigger)
     return OpenRun(key, claim.node, float(claim.since) if started else None, claimed=True)

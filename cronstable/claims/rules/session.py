@@ -15,7 +15,9 @@ from cronstable.claims.rules.types import (
     Command,
     Event,
     JobsLoaded,
+    OpenClaim,
     Phase,
+    RunKind,
     SweepResult,
     TermBegan,
     TermEnded,
@@ -24,7 +26,7 @@ from cronstable.model.clock import Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
 from cronstable.model.open_run import OpenRun, should_rerun
-from cronstable.scheduler.rules.missed import identify_schedule
+from cronstable.scheduler.rules.missed import identify_schedule, read_starting_deadline
 
 SWEEP_INTERVAL: Final[Seconds] = 1.0
 STORE_RETRY_DELAY: Final[Seconds] = 0.2
@@ -67,6 +69,7 @@ class Session:
         self.closing = False
         self.jobs: dict[str, Job] = {}
         self.rerun: frozenset[str] = frozenset()
+        self.durable: frozenset[str] = frozenset()
         self._trimmed_below = 0
         self._was_full = False
         self._failures = 0
@@ -78,8 +81,9 @@ class Session:
         self.state, commands = claim_log.step(self.state, event, now)
         return commands
 
-    def load(self, jobs: Iterable[Job], now: Instant) -> None:
-        """Replace the job set and force a new sweep."""
+    def load(self, jobs: Iterable[Job], now: Instant, durable: Iterable[str] = ()) -> None:
+        """Replace the job set and force a new sweep. ``durable`` names the jobs whose runs outlive their daemon."""
+        self.durable = frozenset(durable)
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
         self.rerun = frozenset(name for name, job in self.jobs.items() if should_rerun(job))
         self.left, self.swept_at = SweepResult(), float("-inf")
@@ -97,6 +101,7 @@ class Session:
             self._ended_at = now.boot
         if term is not None:
             self.handover.begin(now.boot)
+            self.runs.gone.clear()
             self.feed(TermBegan(term.returned, term.fence), now)
         self.term = term
         self.left = SweepResult()
@@ -109,12 +114,12 @@ class Session:
     def list_unlogged_starts(self, boot: float) -> tuple[str, ...]:
         """Return the started run ids that belong in the handover note because this process can no longer log them."""
         announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
-        return (*self.state.begun, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
+        return (*self.state.spawned, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
 
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
-        blocking, begun = runs_to_announce(active, self.unspawned), self.list_unlogged_starts(boot)
-        return self.handover.encode_note(nonce, blocking, (), begun, tuple(self.runs.running), self.runs.results)
+        blocking, spawned = runs_to_announce(active, self.unspawned), self.list_unlogged_starts(boot)
+        return self.handover.encode_note(nonce, blocking, (), spawned, tuple(self.runs.running), self.runs.results)
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
@@ -128,7 +133,26 @@ class Session:
 
     def find_abandoned(self) -> list[OpenRun]:
         """Return the open claims whose fate this leader has to find out."""
-        return self.runs.find_abandoned(self.state, self.handover) if self.is_open else []
+        return self.runs.find_abandoned(self.state, self.handover, self.durable) if self.is_open else []
+
+    def find_adoptable(self) -> dict[str, OpenClaim]:
+        """Return the open claims whose runs this leader has to follow in their engine, by run id."""
+        return self.runs.find_adoptable(self.state, self.handover, self.durable)
+
+    def record_gone(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
+        """Record that an adopted run cannot be followed. Its start is repeated, or else its claim is abandoned."""
+        if (claim := self.state.ledger.open.get(run_id)) is not None:
+            self.runs.gone[run_id] = (
+                may_repeat and run_id not in self.runs.confirmed and self._is_repeatable(claim, now)
+            )
+
+    def _is_repeatable(self, claim: OpenClaim, now: Instant) -> bool:
+        job = self.jobs.get(claim.job)
+        if job is None or claim.confirmed or claim.kind is RunKind.OVERDUE or self.mode is CatchUpMode.NONE:
+            return False
+        deadline = read_starting_deadline(job.options.raw)
+        # An engine may have executed an older run and forgotten it.
+        return now.wall <= claim.since + self.horizon.window and (deadline is None or now.wall <= claim.at + deadline)
 
     @property
     def unspawned(self) -> frozenset[str]:

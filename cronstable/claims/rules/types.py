@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from types import MappingProxyType
 from typing import Annotated, Final, TypeAlias
 
@@ -70,6 +70,15 @@ class Head(Struct, frozen=True):
         return self.nonce == self.term
 
 
+class RunKind(IntEnum):
+    """What the next leader must know to follow a claimed run. All kinds but ``LOCAL`` are durable runs."""
+
+    LOCAL = 0
+    ON_TIME = 1
+    LATE = 2  # a catch-up or a rerun
+    OVERDUE = 3  # claimed as attempt 1 by `onMissed`, but started as attempt 0
+
+
 class OpenClaim(Struct, frozen=True, array_like=True):
     """A claim whose run has no logged end."""
 
@@ -82,6 +91,8 @@ class OpenClaim(Struct, frozen=True, array_like=True):
     index: Annotated[int, Meta(ge=0, le=1000)]  # position in that record: first the starts, then the carried claims
     started: bool = False
     draining: bool = False  # its process released the lease in order, and waits for the run
+    kind: RunKind = RunKind.LOCAL
+    confirmed: bool = False  # its engine has confirmed the start
 
 
 ClaimSet: TypeAlias = tuple[tuple[int, int], ...]
@@ -94,6 +105,8 @@ class RunChanges(Struct, frozen=True, omit_defaults=True):
     ended: ClaimSet = field(name="e", default=())
     draining: ClaimSet = field(name="d", default=())
     carried: dict[str, OpenClaim] = field(name="c", default={})  # by run id; their records may now be trimmed
+    kinds: tuple[RunKind, ...] = field(name="k", default=())  # one for each start, or empty if all are local
+    confirmed: ClaimSet = field(name="h", default=())
 
 
 class Record(Struct, frozen=True):
@@ -102,7 +115,7 @@ class Record(Struct, frozen=True):
     head: Head
     starts: tuple[Start, ...] = ()
     skips: tuple[Skip, ...] = ()
-    begun: tuple[str, ...] = ()  # run ids spawned since the previous record
+    spawned: tuple[str, ...] = ()  # run ids spawned since the previous record
     returned: tuple[str, ...] = ()  # run ids given back unstarted; the next leader starts the same attempt
     changes: RunChanges | None = None  # None if the writer is a version that logs no ends
 
@@ -137,8 +150,8 @@ class Mark(Struct, frozen=True):
 class Ledger(Struct, frozen=True):
     """The result of applying all claim records up to number ``last``.
 
-    ``marks`` maps scheduled time and job to the latest decision. ``firsts`` maps a scheduled time to the first record
-    about it. ``unstarted`` maps run id to (job, scheduled time) for claims with no logged start.
+    ``marks`` maps scheduled time and job to the latest decision. ``first_records`` maps a scheduled time to the first
+    record about it. ``unstarted`` maps run id to (job, scheduled time) for claims with no logged start.
     """
 
     last: int = 0
@@ -147,7 +160,7 @@ class Ledger(Struct, frozen=True):
     term: str = ""
     known: KnownSince = KnownSince()
     marks: Mapping[EpochSeconds, Mapping[str, Mark]] = field(default_factory=lambda: MappingProxyType({}))
-    firsts: Mapping[EpochSeconds, int] = field(default_factory=lambda: MappingProxyType({}))
+    first_records: Mapping[EpochSeconds, int] = field(default_factory=lambda: MappingProxyType({}))
     unstarted: Mapping[str, tuple[str, EpochSeconds]] = field(default_factory=lambda: MappingProxyType({}))
     returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
     low: int = 0  # from the last readable record; lower numbers may be trimmed
@@ -211,7 +224,7 @@ class Term(Struct, frozen=True):
     peek: int | None = None  # the record being read to learn where the log starts
     cursor: int = 1  # the next record to read, and finally the number of the open record
     raise_floor: bool = False  # the log was absent or damaged, so opening must raise the floor
-    doubt: tuple[int, float] | None = None  # number of a record that must exist, and boot time of the first miss
+    first_miss: tuple[int, float] | None = None  # number of a record that must exist, and boot time of the first miss
     has_gap: bool = False  # a record is definitely missing
     unread: int = 0  # count of consecutive missing or damaged records
 
@@ -235,13 +248,13 @@ class ClaimState(Struct, frozen=True):
     window: Seconds
     ledger: Ledger = Ledger()
     term: Term | None = None
-    flight: PendingAppend | None = None
+    pending_append: PendingAppend | None = None
     pending: tuple[Claim, ...] = ()  # won but not spawned; kept across terms
     dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))  # run id to unlogged skip reason
     returning: tuple[str, ...] = ()  # run ids that a stopping process is giving back
     spawning: tuple[str, ...] = ()  # run ids whose process is being created
-    begun: tuple[str, ...] = ()  # run ids that are spawned but not logged
-    begun_at: float | None = None  # boot time since which they have waited
+    spawned: tuple[str, ...] = ()  # run ids that are spawned but not logged
+    spawned_at: float | None = None  # boot time since which they have waited
     store_at: float | None = None  # latest reading of the store's clock
     sets: tuple[JobSet, ...] = ()  # loaded job sets, newest first
     full: bool = False  # the last append found the log full
@@ -275,13 +288,17 @@ class SweepResult(Struct, frozen=True):
     skips: tuple[Skip, ...] = ()
     waiting: EpochSeconds | None = None  # oldest scheduled time left for a later sweep
     rerun: frozenset[str] = frozenset()  # jobs with `onUnfinishedClaim: rerun`
-    begun: frozenset[str] = frozenset()  # run ids that other processes report as started in handover notes
+    spawned: frozenset[str] = frozenset()  # run ids that other processes report as started in handover notes
     settled: bool = True  # former holders had time to report, so any other unstarted claim is abandoned
     lost: tuple[tuple[str, EpochSeconds], ...] = ()  # occurrences that left the window undecided; only reported
     ended: tuple[str, ...] = ()  # run ids that have a result or are recorded as interrupted
     urgent: bool = False  # `ended` must not wait for another append
     unresolved: frozenset[str] = frozenset()  # other processes' run ids that must be neither skipped nor rerun yet
     draining: tuple[str, ...] = ()  # run ids that this stopping process waits for
+    durable: frozenset[str] = frozenset()  # jobs whose runs the next leader can follow
+    overdue: frozenset[Start] = frozenset()  # the starts that `onMissed` requests
+    confirmed: tuple[str, ...] = ()  # run ids whose start an engine has confirmed
+    repeats: tuple[Start, ...] = ()  # claimed attempts that never reached their engine, to be claimed again
 
 
 class Ready(Struct, frozen=True):
@@ -312,13 +329,13 @@ class AppendAnswered(Struct, frozen=True):
 
 
 class Spawned(Struct, frozen=True):
-    """Event: the process of a run was created or, if ``lives`` is False, is being created.
+    """Event: the process of a run was created or, if ``created`` is False, is being created.
 
     Only created processes are logged as started, because the node can be killed during the spawn.
     """
 
     run_id: str
-    lives: bool = True
+    created: bool = True
 
 
 class WaitingInLauncher(Struct, frozen=True):

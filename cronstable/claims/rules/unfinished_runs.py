@@ -45,7 +45,7 @@ class UnfinishedRuns(Struct, frozen=True, omit_defaults=True):
     nonce: str = field(name="n")  # changes with each refresh, which shows that the process is alive
     runs: dict[str, str] = field(name="r")  # run id to job, for runs still active in this process
     cancel: tuple[str, ...] = field(name="c")  # run ids that other processes are asked to end
-    begun: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
+    spawned: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
     active: tuple[str, ...] = field(name="a", default=())  # run ids of all claimed runs that are still active
     results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
 
@@ -102,4 +102,4 @@ def collect_cancelled(notes: NotesByToken) -> frozenset[str]:
 
 def collect_started(notes: NotesByToken) -> frozenset[str]:
     """Return the run ids that any note reports as started, including finished runs."""
-    return frozenset(run_id for observed in notes.values() for run_id in (*observed.note.runs, *observed.note.begun))
+    return frozenset(run_id for observed in notes.values() for run_id in (*observed.note.runs, *observed.note.spawned))

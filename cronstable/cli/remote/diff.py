@@ -171,7 +171,9 @@ def _show(difference: Difference) -> None:
                 else f"{_format_value(change.old)} -> {_format_value(change.new)}"
             )
             click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
-    if difference.other:
+    if difference.other and difference.not_compared:
+        click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
+    elif difference.other:
         click.echo("the job-set IDs differ: something outside the job definitions changes, such as env_file names")
     elif not difference:
         click.echo("nothing would change")

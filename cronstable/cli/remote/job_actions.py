@@ -53,17 +53,18 @@ def run_command(job: str, node: Node, wait: bool, as_json: bool) -> int:
     if not isinstance(run_id, str):
         raise NodeError(f"{node.label} started {job!r} but returned no run ID")
     if not as_json:
-        click.echo(f"started {job}, run {run_id}; waiting for its end", err=True)
+        click.echo(f"started {job}, run {run_id}; waiting for it to finish", err=True)
     run = _wait_for_run(node, job, run_id)
     outcome, reason = run.get("outcome"), run.get("fail_reason")
     detail = f": {reason}" if reason and reason != outcome else ""
-    _print_result(run, as_json, f"{job}: {outcome} in {format_duration(run.get('duration')) or '?'}{detail}")
+    took = f" in {duration}" if (duration := format_duration(run.get("duration"))) else ""
+    _print_result(run, as_json, f"{job}: {outcome}{took}{detail}")
     return 0 if outcome == "success" else 1
 
 
 def _wait_for_run(node: Node, job: str, run_id: str) -> dict[str, Json]:
     """Wait for a run to finish and return its record. Raise ``NodeError`` if a restart of the node lost it."""
-    failures, begun, instance, restarted = 0, False, "", False
+    failures, has_started, instance, restarted = 0, False, "", False
     while True:
         try:
             # Check the history at each "hello", because the run may have finished before the stream opened.
@@ -71,7 +72,7 @@ def _wait_for_run(node: Node, job: str, run_id: str) -> dict[str, Json]:
                 for message in stream:
                     failures = 0
                     before, instance = instance, message.id.partition(":")[0]
-                    restarted = restarted or (begun and instance != before)
+                    restarted = restarted or (has_started and instance != before)
                     relevant = message.data.get("run_id") == run_id or (restarted and message.data.get("job") == job)
                     if relevant or message.event in ("hello", "reset"):
                         found = _find_run(node, job, run_id)
@@ -79,9 +80,9 @@ def _wait_for_run(node: Node, job: str, run_id: str) -> dict[str, Json]:
                             found = _find_after_restart(node, job, run_id)
                         if found is not None:
                             return found
-                    begun = True
+                    has_started = True
         except (ConnectionLost, TimeoutError) as error:
-            begun = True
+            has_started = True
             failures += 1
             if failures > MAX_RECONNECTS:
                 raise NodeError(str(error)) from None
@@ -113,7 +114,8 @@ def _find_run(node: Node, job: str, run_id: str) -> dict[str, Json] | None:
 def cancel_command(job: str, node: Node, as_json: bool) -> None:
     """Cancel the active runs of JOB on the given node.
 
-    They get SIGTERM, and SIGKILL after killTimeout; they are neither reported nor retried.
+    A command gets SIGTERM, and SIGKILL after killTimeout. A runner is asked to end its run. Cancelled runs are neither
+    reported nor retried.
 
     \b
     cronstable cancel charge-cards --url http://node-a:8080
@@ -146,7 +148,7 @@ def pause_command(job: str, node: Node, length: str | None, until: str | None, n
     Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
     """
     if length is not None and until is not None:
-        raise click.UsageError("--for and --until exclude each other")
+        raise click.UsageError("--for and --until cannot be used together")
     body: dict[str, Json] = {} if note is None else {"note": note}
     if length is not None:
         body["durationSeconds"] = parse_duration(length)
@@ -183,7 +185,7 @@ def parse_duration(text: str) -> float:
     """Convert a duration such as 90s, 30m or 2h to seconds, or raise ``click.UsageError``."""
     found = _DURATION.fullmatch(text.strip().lower())
     if found is None:
-        raise click.UsageError(f"{text!r} is not a length of time (hint: 90s, 30m, 2h, 1d)")
+        raise click.UsageError(f"{text!r} is not a duration (hint: 90s, 30m, 2h, 1d)")
     return float(found[1]) * _UNIT_SECONDS[found[2] or "s"]
 
 

@@ -72,7 +72,9 @@ def list_command(patterns: tuple[str, ...], node: Node, ran_on: str | None, as_j
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
     if _is_cluster(entries):
         _insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
-    show_table(headings, rows, stack=("COMMAND", "WHEN", "LAST", "SCHEDULE"))
+    if any("runner" in entry for entry in entries):
+        _insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
+    show_table(headings, rows, stack=("COMMAND", "RUNNER", "WHEN", "LAST", "SCHEDULE"))
     if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
         click.echo(f"cronstable: {sanitize(note)}", err=True)
 
@@ -177,7 +179,9 @@ def runs_command(job: str, node: Node, ran_on: str | None, count: int, as_json: 
     headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
     if len({str(row.get("node")) for row in runs}) > 1:
         _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
-    show_table(headings, rows, stack=("REASON", "BY", "NODE", "TOOK", "EXIT"))
+    if any("handle" in row for row in runs):
+        _insert_column(headings, rows, "HANDLE", [Cell(sanitize(row.get("handle", "")), DIM) for row in runs])
+    show_table(headings, rows, stack=("REASON", "HANDLE", "BY", "NODE", "TOOK", "EXIT"))
 
 
 def _insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cells: Sequence[Cell]) -> None:
@@ -275,7 +279,7 @@ def _format_next(entry: Row) -> Cell:
     if entry.get("never_fires"):
         return Cell("never", WARNING)
     if not isinstance(left, int | float):
-        return Cell("at a start", DIM)
+        return Cell("at startup", DIM)
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 
@@ -309,7 +313,7 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
 
 def _format_note(entry: Row, run: Row) -> str:
     paused, sla = entry.get("paused"), entry.get("sla")
-    notes = []
+    notes = [f"running as {live['handle']}" for live in to_rows(entry.get("running_on")) if "handle" in live]
     if isinstance(paused, dict):
         until, note = parse_time(paused.get("until")), paused.get("note")
         notes.append(f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or ""))
@@ -336,7 +340,7 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
-        lines.append(Cell(f"the configuration could not be read again: {reload.get('error')}", BAD))
+        lines.append(Cell(f"the configuration could not be reloaded: {reload.get('error')}", BAD))
     return lines
 
 

@@ -110,7 +110,7 @@ def _explain_end(end: dict[str, Json], shown: str) -> None:
     elif reason == "no-output":
         _print_notice("no run yet" if not shown else f"run {shown}: no output was kept")
     elif reason == "forgotten":
-        _print_notice(f"run {shown}: what followed is not kept any more")
+        _print_notice(f"run {shown}: the rest of the output is no longer kept")
 
 
 def _print_notice(text: str) -> None:

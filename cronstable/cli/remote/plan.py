@@ -59,7 +59,7 @@ def duplicates_command(node: Node, as_json: bool) -> None:
         return
     groups = to_rows(document.get("groups"))
     if not groups:
-        click.echo("every enabled job runs a command of its own")
+        click.echo("no two enabled jobs run the same command")
         return
     rows = [
         [

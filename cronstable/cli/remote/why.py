@@ -279,7 +279,7 @@ def _explain_no_match(
         return f"{node.label} has not decided about {job!r} yet{due}"
     start, _ = moment.get_spans(now, get_job_zone(entry))[0]
     if start > now:
-        return f"{job!r} at {format_rfc3339(start)}: that time has not come{due}"
+        return f"{job!r} at {format_rfc3339(start)}: that time is in the future{due}"
     since = (
         f" (it remembers {len(rows)}, back to {_format_time(rows[-1]['decided_at'])})"
         if rows
@@ -291,7 +291,7 @@ def _explain_no_match(
 def _format_group(job: str, group: Sequence[Row], history: list[Row], answer: Decisions) -> Iterator[str]:
     """Yield the lines that describe all nodes' decisions about one scheduled time."""
     due = group[0]["scheduled_at"]
-    yield f"{job}, {'asked for by hand or at boot' if due is None else f'due {_format_time(due)}'}"
+    yield f"{job}, {'requested manually or at boot' if due is None else f'due {_format_time(due)}'}"
     for row in group:
         yield from _format_decision(row, _find_runs(row, history, answer), answer)
     decided = {row["node"] for row in group}

@@ -15,7 +15,7 @@ from cronstable.model.job import Json
 COLUMNS: Final = {"day": "day of the month or week"}
 """Display names for the schedule columns whose API names are unclear."""
 MARKS: Final = {
-    "moved": "moved to the end of what clocks leave out",
+    "moved": "clocks go forward: moved to the end of the gap",
     "first pass": "clocks go back: the first of two",
     "second pass": "clocks go back: the second of two",
 }
@@ -50,7 +50,7 @@ def format_not_due(job: str, asked: str, response: Mapping[str, Json], *, in_gap
     yield f"{job}, {asked}"
     yield f"  was not due, by the schedule it has now: {response.get('schedule')} ({response.get('words')})"
     if in_gap:
-        yield "  clocks are set forward on that day and leave this time out"
+        yield "  clocks go forward on that day and skip this time"
     else:
         yield f"  that is {response.get('local')} in its time zone, {response.get('timezone')}"
         columns = response.get("columns")

@@ -99,7 +99,7 @@ def scan(path: str) -> Contents:
         if not first:
             return contents
         if first != _encode_line(HEADER):
-            raise BadArchive("it does not begin as a backup of this version")
+            raise BadArchive("the header is not that of a supported backup version")
         contents.size = len(first)
         for line in file:
             try:
@@ -128,10 +128,10 @@ def verify(path: str) -> Contents:
     contents = Contents()
     with open(path, "rb") as file:
         if file.readline() != _encode_line(HEADER):
-            raise BadArchive("line 1: it does not begin as a backup of this version")
+            raise BadArchive("line 1: the header is not that of a supported backup version")
         for number, line in enumerate(file, 2):
             if contents.complete:
-                raise BadArchive(f"line {number}: something follows the end")
+                raise BadArchive(f"line {number}: unexpected data after the end marker")
             try:
                 item = _decode_line(line)
             except BadArchive as error:
@@ -139,7 +139,7 @@ def verify(path: str) -> Contents:
             if item is not None:
                 contents.put(item)
             elif json.loads(line) != _build_trailer(contents):
-                raise BadArchive(f"line {number}: the end does not agree with what came before")
+                raise BadArchive(f"line {number}: the end marker does not match the contents")
             else:
                 contents.complete = True
     if not contents.complete:
@@ -168,7 +168,7 @@ class Writer:
 
     def put(self, item: Item) -> None:
         """Write an item, unless the backup already has it unchanged."""
-        assert self._file is not None, "open() comes first"
+        assert self._file is not None, "call open() first"
         if self.contents.digests.get(item.key) == (item.digest() if item.data else None):
             return
         self._file.write(item.encode())
@@ -181,13 +181,13 @@ class Writer:
 
     def finish(self) -> Contents:
         """Write the trailer, then sync, verify and rename the file. Raises ``BadArchive`` or ``OSError``."""
-        assert self._file is not None, "open() comes first"
+        assert self._file is not None, "call open() first"
         self._file.write(_encode_line(_build_trailer(self.contents)))
         self._file.flush()
         os.fsync(self._file.fileno())
         decoded = verify(self._partial)
         if decoded.digests != self.contents.digests:
-            raise BadArchive("what was read back is not what was written")
+            raise BadArchive("the data read back differs from the data written")
         self.close()
         os.replace(self._partial, self._path)
         directory = os.open(os.path.dirname(os.path.abspath(self._path)), os.O_RDONLY)

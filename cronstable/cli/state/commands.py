@@ -178,7 +178,7 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
         if as_json:
             click.echo(json.dumps({"file": file, "streams": kinds["stream"], "documents": kinds["document"]}))
             return
-        click.echo(f"{file}: {kinds['stream']} streams and {kinds['document']} documents, read back and found whole")
+        click.echo(f"{file}: {kinds['stream']} streams and {kinds['document']} documents, read back and verified")
 
     _run_on_store(config, work)
 
@@ -260,7 +260,7 @@ def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: boo
     if mismatches:
         raise click.ClickException(f"verification failed: {_format_names(mismatches)}")
     if not as_json:
-        click.echo("read back and found whole")
+        click.echo("read back and verified")
 
 
 def _format_names(names: list[str]) -> str:

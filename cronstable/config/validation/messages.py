@@ -60,7 +60,7 @@ _SYNONYMS: Final = {
     "onFailure.report.mail": "mail mailto email",
     "jobs": "tasks crons cronjobs",
 }
-"""What to write for the keys of other schedulers, which are listed in lower case and without separators."""
+"""Replacements for the keys of other schedulers, which are listed in lower case and without separators."""
 
 
 class _Failure(Struct, frozen=True):

@@ -12,7 +12,7 @@ from cronstable.config.model import prefix_paths
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import Problem
-from cronstable.model.job import ConcurrencyPolicy, JobOptions, Json
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, JobOptions, Json
 from cronstable.plugin.descriptors import RunnerBackend
 from cronstable.plugin.errors import InvalidSettings
 
@@ -41,6 +41,7 @@ def parse_runner(
     try:
         filled = fill_defaults(backend.schema, section if isinstance(section, dict) else {})
         settings = filled if backend.parse is None else backend.parse(filled)
+        problems += () if backend.check is None else backend.check(settings, options)
         return ParsedRunner(name, name if backend.describe is None else backend.describe(settings), settings), problems
     except InvalidSettings as error:
         problems += prefix_paths((name,), error.problems)
@@ -53,6 +54,9 @@ def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: Job
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
             yield Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=f"remove `{key}`")
+    if backend.durable and options.cluster_policy is ClusterPolicy.EVERY_NODE:
+        message = f"`{backend.name}` names a run after its occurrence, so the runs of all nodes would collide"
+        yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")
     if backend.cancellable:
         return
     for key, ends_runs, instead in (

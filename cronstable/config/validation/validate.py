@@ -11,7 +11,7 @@ or half a minute for 10,000 jobs. Two shortcuts avoid that cost, and property te
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, field
 
@@ -28,6 +28,8 @@ from cronstable.plugin.quick_check import is_surely_valid
 if TYPE_CHECKING:
     from jsonschema import Draft202012Validator
     from jsonschema.exceptions import ValidationError
+
+_NO_COMMAND: Final = Problem((), "`command` is missing")
 
 
 class Validation(Struct):
@@ -120,6 +122,9 @@ class Validator:
                 errors = list(self.validate_job(job))
             # The job's other keys get further checks, so that all mistakes are reported at once.
             problems = [problem for error in errors for problem in explain_error(error)]
+            if isinstance(job, Map) and any(isinstance(job[key], Map) for key in job.keys() - rule.props.keys()):
+                # The unknown section may be a runner whose plugin is missing, and then no command is needed.
+                problems = [problem for problem in problems if problem != _NO_COMMAND]
             paths = [*(error.absolute_path for error in errors), *(problem.path for problem in problems)]
             checked.invalid_keys[i] = {str(path[0]) for path in paths if path}
             checked.problems += prefix_paths(("jobs", i), problems)

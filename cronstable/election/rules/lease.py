@@ -114,21 +114,21 @@ def clamp_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
 
 def compute_takeover_time(state: LeaseState, now: Instant) -> float | None:
     """Return the boot time from which the observed record may be taken over, or None if it never may."""
-    standing = state.standing
-    if standing is None or state.expires_itself:
+    observed = state.observed
+    if observed is None or state.expires_itself:
         return None
-    return compute_dead_time(standing, get_stored_ttl(standing.record, state.timing), now)
+    return compute_dead_time(observed, get_stored_ttl(observed.record, state.timing), now)
 
 
-def compute_dead_time(standing: ObservedRecord, ttl: Seconds, now: Instant) -> float:
+def compute_dead_time(observed: ObservedRecord, ttl: Seconds, now: Instant) -> float:
     """Return the boot time from which the holder of an unchanged record counts as dead."""
-    unchanged_until = standing.since + ttl
-    if standing.record.expires_at is None:
+    unchanged_until = observed.since + ttl
+    if observed.record.expires_at is None:
         return unchanged_until
-    if not math.isfinite(standing.record.expires_at):
-        return standing.since + 2 * ttl
-    expired = now.boot + max(0.0, standing.record.expires_at + CHALLENGER_MARGIN - now.wall)
-    return max(unchanged_until, min(expired, standing.since + 2 * ttl))
+    if not math.isfinite(observed.record.expires_at):
+        return observed.since + 2 * ttl
+    expired = now.boot + max(0.0, observed.record.expires_at + CHALLENGER_MARGIN - now.wall)
+    return max(unchanged_until, min(expired, observed.since + 2 * ttl))
 
 
 # -- the machine ------------------------------------------------------------------------------------------------------
@@ -177,8 +177,8 @@ def _handle_ready(state: LeaseState, event: Ready, now: Instant) -> Result:
         raise ValueError("Ready while a request is in flight: the driver must send one request at a time")
     if state.phase is not Phase.RUNNING:
         return _wind_down(state, now)
-    if state.rekey:
-        state = structs.replace(state, me=Holder(state.me.name, event.token), rekey=False, unsettled=())
+    if state.needs_new_token:
+        state = structs.replace(state, me=Holder(state.me.name, event.token), needs_new_token=False, unsettled=())
     if state.retry_due:
         # The delay is computed here, once per failure, because only `Ready` carries jitter.
         state = structs.replace(state, retry_due=False, next_at=now.boot + _compute_retry_delay(state, event.jitter))
@@ -200,7 +200,7 @@ def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | Wa
         return Release(state.grant, by)
     acquire_at = _find_acquire_time(state, now) if state.failures == 0 and state.grant is None else None
     if acquire_at is not None and now.boot >= acquire_at:
-        over = Seen(state.standing.record) if state.vacant is None and state.standing is not None else None
+        over = Seen(state.observed.record) if state.vacant is None and state.observed is not None else None
         return Acquire(state.me, state.timing.ttl, nonce, over, by)
     if now.boot < state.next_at:
         return Wait(min(state.next_at, acquire_at or state.next_at))
@@ -217,10 +217,10 @@ def _find_acquire_time(state: LeaseState, now: Instant) -> float | None:
 
 
 def _handle_answer(state: LeaseState, observation: Observation | None, now: Instant) -> Result:
-    flight = state.in_flight
-    if flight is None:
+    in_flight = state.in_flight
+    if in_flight is None:
         return state, ()
-    request = flight.request
+    request = in_flight.request
     if isinstance(request, Release):
         return structs.replace(_finish_release(state, now), holder=None), ()
     if observation is None:
@@ -228,11 +228,11 @@ def _handle_answer(state: LeaseState, observation: Observation | None, now: Inst
     late = now.boot > request.by
     match observation:
         case Held(grant):
-            return _handle_held(state, flight, grant, late, now)
+            return _handle_held(state, in_flight, grant, late, now)
         case Unreadable(detail):
             return _handle_unreadable(state, detail, now)
         case Seen(record):
-            after, notes = _handle_seen(_record_contact(state, now), flight, record, now)
+            after, notes = _handle_seen(_record_contact(state, now), in_flight, record, now)
         case Vacant():
             after, notes = _handle_vacant(_record_contact(state, now), request, observation, now), ()
         case _:
@@ -249,8 +249,8 @@ def _record_contact(state: LeaseState, now: Instant) -> LeaseState:
     return structs.replace(state, quorum_until=until, failures=0, retry_due=False, in_flight=None)
 
 
-def _handle_held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, now: Instant) -> Result:
-    request = flight.request
+def _handle_held(state: LeaseState, in_flight: InFlight, grant: Grant, late: bool, now: Instant) -> Result:
+    request = in_flight.request
     if not isinstance(request, Acquire | Renew) or grant.nonce != request.nonce or grant.holder.token != state.me.token:
         return _handle_failure(state, "the store returned a grant that this process did not request", now)
     if isinstance(request, Renew) and grant.fence != request.grant.fence:
@@ -264,9 +264,9 @@ def _handle_held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, 
         holder=state.me,
         fence=grant.fence,
         expiry=grant.expires_at,
-        standing=None,
+        observed=None,
         vacant=None,
-        doubt=None,
+        unreadable_at=None,
         unsettled=(),
     )
     if late:
@@ -284,16 +284,16 @@ def _handle_held(state: LeaseState, flight: InFlight, grant: Grant, late: bool, 
     cadence = min(state.timing.renew_every, max(1.0, granted / 3)) if usable else state.timing.renew_every
     after = structs.replace(
         _record_contact(holding, now),
-        deadline=flight.sent + granted - state.timing.margin if usable else None,
+        deadline=in_flight.sent + granted - state.timing.margin if usable else None,
         short_ttl=not usable,
-        next_at=max(now.boot, flight.sent + cadence),
+        next_at=max(now.boot, in_flight.sent + cadence),
         loss=None if usable else Loss.SHORT_TTL,
     )
     return after, tuple(notes)
 
 
-def _handle_seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
-    request = flight.request
+def _handle_seen(state: LeaseState, in_flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
+    request = in_flight.request
     has_own_token = record.holder.token == state.me.token
     if state.grant is not None and isinstance(request, Renew):
         tried = _add_tried_nonce(state.grant, request.nonce)
@@ -302,10 +302,10 @@ def _handle_seen(state: LeaseState, flight: InFlight, record: LeaseRecord, now: 
             return _schedule_retry(structs.replace(state, grant=tried), "the store refused to renew")
         state = structs.replace(state, grant=None, deadline=None, loss=Loss.CLONED if has_own_token else Loss.TAKEN)
     if has_own_token:
-        return _handle_own_token(_record_holder(state, record), flight, record, now)
+        return _handle_own_token(_record_holder(state, record), in_flight, record, now)
     if isinstance(request, Acquire) and request.over is not None and _is_same_record(request.over.record, record):
         return _schedule_retry(_record_holder(state, record), "the store refused a takeover of an unchanged record")
-    return _watch_record(state, flight, record, now), ()
+    return _watch_record(state, in_flight, record, now), ()
 
 
 def _record_holder(state: LeaseState, record: LeaseRecord) -> LeaseState:
@@ -314,28 +314,30 @@ def _record_holder(state: LeaseState, record: LeaseRecord) -> LeaseState:
     )
 
 
-def _handle_own_token(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
+def _handle_own_token(state: LeaseState, in_flight: InFlight, record: LeaseRecord, now: Instant) -> Result:
     """Handle an unexpected record with this process's token, written by an unanswered acquisition or by a clone."""
-    request = flight.request
+    request = in_flight.request
     tried = (*state.unsettled, request.nonce) if isinstance(request, Acquire) else state.unsettled
     if record.nonce in tried:
         grant = Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
-        adopted = structs.replace(state, grant=grant, deadline=None, standing=None, vacant=None, next_at=now.boot)
+        adopted = structs.replace(state, grant=grant, deadline=None, observed=None, vacant=None, next_at=now.boot)
         return adopted, (Note("adopt", Level.INFO, "an unanswered acquisition succeeded: renewing the lease"),)
     note = Note("clone", Level.ERROR, f"{Loss.CLONED}: taking a new token")
-    return structs.replace(_watch_record(state, flight, record, now), rekey=True), (note,)
+    return structs.replace(_watch_record(state, in_flight, record, now), needs_new_token=True), (note,)
 
 
-def _watch_record(state: LeaseState, flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
-    standing = state.standing
-    if standing is None or not _is_same_record(standing.record, record):
-        standing = ObservedRecord(record, now.boot)
-    raced = isinstance(flight.request, Acquire)
+def _watch_record(state: LeaseState, in_flight: InFlight, record: LeaseRecord, now: Instant) -> LeaseState:
+    observed = state.observed
+    if observed is None or not _is_same_record(observed.record, record):
+        observed = ObservedRecord(record, now.boot)
+    raced = isinstance(in_flight.request, Acquire)
     # Restart a watch at once if it blocked for a while. Pause after an immediate answer, to avoid a busy loop.
-    waited = state.timing.watch > 0 and now.boot - flight.sent >= state.timing.poll
+    waited = state.timing.watch > 0 and now.boot - in_flight.sent >= state.timing.poll
     pause = max(MIN_RETRY_DELAY, state.timing.poll) if raced else state.timing.poll
     next_at = now.boot if waited and not raced else now.boot + pause
-    return structs.replace(_record_holder(state, record), standing=standing, vacant=None, doubt=None, next_at=next_at)
+    return structs.replace(
+        _record_holder(state, record), observed=observed, vacant=None, unreadable_at=None, next_at=next_at
+    )
 
 
 def _is_same_record(record: LeaseRecord, other: LeaseRecord) -> bool:
@@ -354,7 +356,7 @@ def _handle_vacant(state: LeaseState, request: Request, answer: Vacant, now: Ins
         holder=state.holder if holder_may_act else None,
         expiry=None,
         fence=state.fence if answer.fence is None else max(answer.fence, state.fence or 0),
-        standing=None,
+        observed=None,
         vacant=answer,
         vacant_since=acquire_at,
         next_at=now.boot + state.timing.poll,
@@ -371,29 +373,29 @@ def _find_vacancy_time(state: LeaseState, answer: Vacant, raced: bool, now: Inst
     if state.vacant is not None and state.vacant_since is not None and not raced:
         return state.vacant_since
     acquire_at = now.boot + max(MIN_RETRY_DELAY, state.timing.poll) if raced else now.boot
-    standing = state.standing
-    released = answer.fence is not None and (standing is None or answer.fence >= standing.record.fence)
+    observed = state.observed
+    released = answer.fence is not None and (observed is None or answer.fence >= observed.record.fence)
     if not released and not state.expires_itself:
-        if standing is not None:
-            acquire_at = now.boot + get_stored_ttl(standing.record, state.timing)
-        if state.doubt is not None:
-            acquire_at = max(acquire_at, state.doubt + state.timing.ttl)
+        if observed is not None:
+            acquire_at = now.boot + get_stored_ttl(observed.record, state.timing)
+        if state.unreadable_at is not None:
+            acquire_at = max(acquire_at, state.unreadable_at + state.timing.ttl)
     return acquire_at
 
 
 def _handle_unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
     after, _ = _handle_failure(state, detail, now)
     note = Note("unreadable", Level.ERROR, f"the lease cannot be read, and is left alone: {detail}")
-    standing = None if state.standing is None else ObservedRecord(state.standing.record, now.boot)
-    return structs.replace(after, standing=standing, vacant=None, doubt=now.boot), (note,)
+    observed = None if state.observed is None else ObservedRecord(state.observed.record, now.boot)
+    return structs.replace(after, observed=observed, vacant=None, unreadable_at=now.boot), (note,)
 
 
 def _handle_failure(state: LeaseState, detail: str, now: Instant) -> Result:
-    flight = state.in_flight
-    if flight is None:
+    in_flight = state.in_flight
+    if in_flight is None:
         return state, ()
-    after = _remember_nonce(state, flight.request)
-    if isinstance(flight.request, Release):
+    after = _remember_nonce(state, in_flight.request)
+    if isinstance(in_flight.request, Release):
         note = Note("release", Level.WARNING, f"the lease was not released and runs out by itself: {detail}")
         return _finish_release(after, now), (note,)
     return _schedule_retry(after, detail)

@@ -153,7 +153,7 @@ class Loss(StrEnum):
     DEADLINE = "the deadline passed without a renewal"
     SHORT_TTL = "the store grants too short a ttl"
     STOPPED = "stopping"
-    RESIGNED = "this node is not fit to lead"
+    RESIGNED = "this node resigned"
 
 
 class Gained(Struct, frozen=True):
@@ -234,16 +234,16 @@ class LeaseState(Struct, frozen=True):
     holder: Holder | None = None  # None if the lease is vacant or was never read
     expiry: float | None = None
     fence: int | None = None
-    standing: ObservedRecord | None = None
+    observed: ObservedRecord | None = None
     vacant_since: float | None = None  # when the vacant lease may be acquired
     vacant: Vacant | None = None
-    doubt: float | None = None  # when the lease was last unreadable; cleared by a readable record
+    unreadable_at: float | None = None  # when the lease was last unreadable; cleared by a readable record
     unsettled: tuple[str, ...] = ()  # nonces of unanswered acquisitions
     in_flight: InFlight | None = None
     next_at: float = -math.inf
     retry_due: bool = False
     failures: int = 0
-    rekey: bool = False  # a clone was detected, so this process needs a new token
+    needs_new_token: bool = False  # a clone was detected, so this process needs a new token
     short_ttl: bool = False
     loss: Loss | None = None
     leading: bool = False  # as last announced

@@ -28,7 +28,7 @@ class StoreHealth(Struct, frozen=True):
                 return StoreHealth(detail, self.write_error)
             case Answered(Held()):
                 return StoreHealth()
-            case Answered(Seen()) if after.standing is not before.standing:
+            case Answered(Seen()) if after.observed is not before.observed:
                 return StoreHealth()
             case Answered():
                 return StoreHealth(write_error=self.write_error)

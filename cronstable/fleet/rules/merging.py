@@ -68,7 +68,9 @@ def combine(parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRu
     failures = sorted(at for part in parts.values() for at in part.failures if success is None or at > success)
     failures = failures[-MAX_STREAK:]
     ended = {row.key.run_id for row in rows}
-    active = [(node, run) for node, runs in running.items() for run in runs if run.key.run_id not in ended]
+    # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
+    by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
+    active = [pair for run_id, pair in by_id.items() if run_id not in ended]
     return JobRuns(
         history=_drop_covered_skips(rows)[-ROWS_KEPT:],
         last=update_last_run(None, rows),

@@ -43,7 +43,7 @@ def parse_policy(keys: Mapping[str, Json]) -> AlertPolicy | None:
 class Incident(Struct, frozen=True, rename="camel"):
     """A job's streak of failures, as stored. Times are wall times.
 
-    ``run``: the history row of the latest run. ``kind``: the latest message, or None before the first.
+    ``run``: the history row of the latest run. ``kind``: the latest message's type, or None before the first.
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
     """
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, Protocol, TypeAlias
+from typing import Literal, Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import EpochSeconds, Seconds
 
 WriteOutput: TypeAlias = Callable[[Literal["stdout", "stderr"], bytes], Awaitable[None]]
-"""Receives a piece of a run's output. Pieces need not be whole lines."""
+"""Receives a piece of a run's output. Pieces need not be whole lines. A cancelled call has still taken its piece."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,10 +74,24 @@ class Runner(Protocol):
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Ask the engine to end the run, by force after ``grace`` seconds. ``follow`` then returns.
 
-        The call may be repeated, also for a run that has ended.
+        The call may be repeated, also for a run that has ended. The earliest deadline applies.
         """
         ...
 
     async def find(self, occurrence: Occurrence) -> str | None:
         """Return the handle of this attempt, even if it has ended, or None if it is unknown. The host waits 5 s."""
+        ...
+
+
+@runtime_checkable
+class SupportsWarmUp(Protocol):
+    """A ``Runner`` whose client is slow to load."""
+
+    async def warm_up(self) -> None:
+        """Begin to load the engine's client, without starting a run. Keep it loaded for at least ten minutes.
+
+        The host calls this up to a minute before the job is due. It waits 5 s and ignores errors.
+        The run gets a new ``Runner``, so store the client in the object that ``lifespan`` yields.
+        A manual run has no warm-up, so ``start`` must be able to load the client too.
+        """
         ...

@@ -139,6 +139,26 @@ class HttpStreams(Protocol):
         ...
 
 
+class HttpConnection(HttpStreams, Protocol):
+    """One connection outside the client's pool, for one stream at a time. Its owner must close it.
+
+    A stream reuses the socket if it has the same server and TLS context as the last one, and follows within a second.
+    """
+
+    async def close(self) -> None:
+        """Close the socket, also in a cancelled task. The next stream opens a new one."""
+        ...
+
+
+@runtime_checkable
+class HttpConnections(Protocol):
+    """An ``Http`` client that offers connections outside its pool, so that many slow requests cannot fill the pool."""
+
+    def create_connection(self) -> HttpConnection:
+        """Return a connection. Its first stream opens the socket."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class ProcessEnd:
     """The result of ``Processes.run``. ``exit_code`` is -N after signal N, and None if unknown.

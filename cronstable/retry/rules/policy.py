@@ -6,6 +6,7 @@ cause duplicate retries.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
 from enum import Enum
 from hashlib import sha256
@@ -112,10 +113,11 @@ class Answer(Enum):
 
 
 class Admitted(Struct, frozen=True):
-    """Event: a run was admitted and is about to be spawned."""
+    """Event: a run was admitted and is about to be spawned. An adopted retry names the run id of attempt 0."""
 
     key: RunKey
     policy: RetryPolicy
+    first_run_id: str | None = None
 
 
 class Failed(Struct, frozen=True):
@@ -211,8 +213,8 @@ Action: TypeAlias = Nothing | Arm | Defer | Relaunch | Abandon | GiveUp
 def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple[RetrySequence | None, Action]:
     """Apply ``event`` at boot time ``now``. Return the job's new retry sequence and the action to take."""
     match event:
-        case Admitted(key, policy):
-            return _admit(sequence, key, policy), Nothing()
+        case Admitted():
+            return _admit(sequence, event), Nothing()
         case Failed(key):
             return _fail(sequence, key, now)
         case Succeeded(key):
@@ -233,14 +235,23 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return None, Nothing()
 
 
-def _admit(sequence: RetrySequence | None, key: RunKey, policy: RetryPolicy) -> RetrySequence | None:
+def _admit(sequence: RetrySequence | None, event: Admitted) -> RetrySequence | None:
+    key = event.key
     match key.trigger:
         case Trigger.CATCHUP:
             return sequence
         case Trigger.MANUAL | Trigger.RETRY if sequence is not None:
             return replace(sequence, members=sequence.members | {key.run_id})
         case _:
-            return RetrySequence(policy, key, key.attempt, frozenset({key.run_id}))
+            first = key if event.first_run_id is None else dataclasses.replace(key, run_id=event.first_run_id)
+            return RetrySequence(event.policy, first, key.attempt, frozenset({key.run_id}))
+
+
+def is_newer(key: RunKey, sequence: RetrySequence) -> bool:
+    """Return True if ``key`` is a scheduled run or its retry, and comes after all attempts of ``sequence``."""
+    if key.scheduled_at is None or key.trigger is Trigger.CATCHUP:
+        return False
+    return (key.scheduled_at, key.attempt) > (sequence.first.scheduled_at or 0, sequence.attempt)
 
 
 def _fail(sequence: RetrySequence | None, key: RunKey, now: float) -> tuple[RetrySequence | None, Action]:

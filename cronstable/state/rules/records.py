@@ -105,6 +105,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "duration": record.duration,
         "failReason": record.fail_reason,
         "skipReason": record.skip_reason,
+        "handle": record.handle,
     }
     if used is not None:
         row["resources"] = {
@@ -142,11 +143,12 @@ class _StoredRun(Struct, rename="camel"):
     skip_reason: str | None = None
     resources: _StoredResources | None = None
     node: str | None = None
+    handle: str | None = None
 
 
 def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
     """Parse a record of the stream ``runs/<job>``. Return None if it is damaged."""
-    run = decode_as(_StoredRun, row, lenient=("runId", "failReason", "skipReason", "resources", "node"))
+    run = decode_as(_StoredRun, row, lenient=("runId", "failReason", "skipReason", "resources", "node", "handle"))
     if run is None:
         return None
     used = run.resources
@@ -169,4 +171,5 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         run.skip_reason,
         resources=resources,
         node=run.node,
+        handle=run.handle,
     )

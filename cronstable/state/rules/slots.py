@@ -99,11 +99,11 @@ class WhenOccupied(Enum):
 def acquire_slot(
     when_occupied: WhenOccupied,
     ttl: Seconds,
-    standing: ObservedRecord | None,
+    observed: ObservedRecord | None,
     own_nonces: AbstractSet[str],
-    begun: Instant,
+    started_at: Instant,
 ) -> Generator[SlotRequest, Answer, tuple[AcquireResult, ObservedRecord | None]]:
-    """Acquire a slot. Return the result and the new ``standing``: the record last seen, and since when.
+    """Acquire a slot. Return the result and the new ``observed``: the record last seen, and since when.
 
     Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
     ``ttl``. A record that has expired by the wall clock is replaced only after it has stayed unchanged for long enough,
@@ -120,7 +120,7 @@ def acquire_slot(
                 dead = over.record.holder if over is not None else None
                 return Acquired(grant, answer.sent + min(grant.ttl, ttl), dead), None
             case Vacant():
-                standing = None
+                observed = None
                 holder = "a node that just released the slot"
             case Seen(record) if record.nonce in own_nonces:
                 adopted = yield Adopt(Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at))
@@ -130,26 +130,26 @@ def acquire_slot(
                 return NoAnswer(), None
             case Seen(record):
                 refused = over is not None and _is_unchanged(over.record, record)
-                if standing is None or not _is_unchanged(standing.record, record):
-                    standing = ObservedRecord(record, boot)
-                at = compute_dead_time(standing, clamp_ttl(record, ttl, MIN_SLOT_TTL), answer.now)
+                if observed is None or not _is_unchanged(observed.record, record):
+                    observed = ObservedRecord(record, boot)
+                at = compute_dead_time(observed, clamp_ttl(record, ttl, MIN_SLOT_TTL), answer.now)
                 if boot >= at and not refused:
                     over = Seen(record)
                     continue
                 holder = record.holder.name
                 if when_occupied is WhenOccupied.GIVE_UP:
                     if not _has_expired(record, answer.now):
-                        return Occupied(holder), standing
+                        return Occupied(holder), observed
                     limit = 2 * clamp_ttl(record, ttl, MIN_SLOT_TTL) + CHALLENGER_MARGIN
                 elif when_occupied is WhenOccupied.CANCEL_HOLDER and cancelled_fence != record.fence:
                     cancelled_fence = record.fence
                     yield RequestCancel(record.fence)
             case Unreadable() | None:
-                return NoAnswer(), standing
+                return NoAnswer(), observed
             case _:
                 assert_never(answer.observation)
-        if boot >= begun.boot + limit:
-            return Occupied(holder), standing
+        if boot >= started_at.boot + limit:
+            return Occupied(holder), observed
         over = None
         yield Sleep(SLOT_POLL_INTERVAL)
 

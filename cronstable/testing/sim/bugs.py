@@ -84,7 +84,7 @@ _apply_to_open: Final = open_claims.apply_record
 
 
 def deadline_from_the_answer(state: LeaseState, event: lease_state.Event, now: Instant) -> lease.Result:
-    """Count the lease deadline from the arrival of the answer instead of from the sending of the request."""
+    """Deliberate bug: count the lease deadline from the answer instead of from the request."""
     after, commands = _lease_step(state, event, now)
     if state.in_flight is not None and after.deadline is not None and after.deadline != state.deadline:
         after = structs.replace(after, deadline=after.deadline + now.boot - state.in_flight.sent)
@@ -92,7 +92,7 @@ def deadline_from_the_answer(state: LeaseState, event: lease_state.Event, now: I
 
 
 def drop_margin(state: LeaseState, event: lease_state.Event, now: Instant) -> lease.Result:
-    """Act as leader until the lease expires, without a safety margin."""
+    """Deliberate bug: act as leader until the lease expires, without a safety margin."""
     after, commands = _lease_step(state, event, now)
     if after.deadline is not None and after.deadline != state.deadline:
         after = structs.replace(after, deadline=after.deadline + state.timing.margin)
@@ -100,28 +100,28 @@ def drop_margin(state: LeaseState, event: lease_state.Event, now: Instant) -> le
 
 
 def ignore_deadline(state: LeaseState, boot: float) -> bool:
-    """Keep leading after the lease deadline has passed."""
+    """Deliberate bug: keep leading after the lease deadline has passed."""
     return state.phase is lease_state.Phase.RUNNING and state.grant is not None and state.deadline is not None
 
 
 def use_own_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:
-    """Judge expiry by the challenger's ttl instead of the ttl that the holder stored."""
+    """Deliberate bug: judge expiry by the challenger's ttl instead of the ttl that the holder stored."""
     return timing.ttl
 
 
 def takeover_by_wall_clock(state: LeaseState, now: Instant) -> float | None:
-    """Take over as soon as the local wall clock passes the record's expiry."""
-    standing = state.standing
-    if standing is None or state.expires_itself or standing.record.expires_at is None:
+    """Deliberate bug: take over as soon as the local wall clock passes the record's expiry."""
+    observed = state.observed
+    if observed is None or state.expires_itself or observed.record.expires_at is None:
         return None
-    return now.boot + max(0.0, standing.record.expires_at + lease.CHALLENGER_MARGIN - now.wall)
+    return now.boot + max(0.0, observed.record.expires_at + lease.CHALLENGER_MARGIN - now.wall)
 
 
 # -- the claim log ----------------------------------------------------------------------------------------------------
 
 
 def opens_without_reading(state: ClaimState, span: Span) -> ClaimState:
-    """Open a new term without reading the claims of earlier terms."""
+    """Deliberate bug: open a new term without reading the claims of earlier terms."""
     term = state.term
     if term is None or term.phase is not Phase.READ_SPAN:
         return state
@@ -136,7 +136,7 @@ def _misread_answer(actual: type, make_answer: Callable[[], object]) -> Callable
         if isinstance(event, AppendAnswered) and isinstance(event.appended, actual):
             answer = make_answer()
             if answer is None:
-                return structs.replace(state, flight=None), ()
+                return structs.replace(state, pending_append=None), ()
             assert isinstance(answer, Won)
             event = AppendAnswered(answer)
         return _claim_step(state, event, now)
@@ -147,17 +147,17 @@ def _misread_answer(actual: type, make_answer: Callable[[], object]) -> Callable
 def floor_is_now(
     ledger: Ledger, wall: float, store_at: float | None, window: Seconds, waiting: EpochSeconds | None
 ) -> EpochSeconds:
-    """Move the log's floor to the current time, even past occurrences that are still undecided."""
+    """Deliberate bug: move the log's floor to the current time, even past occurrences that are still undecided."""
     return max(ledger.floor, math.floor(wall))
 
 
 def claimed_by_job(self: Ledger, job: str, at: EpochSeconds) -> bool:
-    """Treat a claim of one occurrence as a claim of all occurrences of the job."""
+    """Deliberate bug: treat a claim of one occurrence as a claim of all occurrences of the job."""
     return at <= self.floor or any(job in jobs for jobs in self.marks.values())
 
 
 def pending_ends_with_the_term(state: ClaimState, event: claim_types.Event, now: Instant) -> claim_log.Result:
-    """Forget unstarted claims when the term ends."""
+    """Deliberate bug: forget unstarted claims when the term ends."""
     return _claim_step(
         structs.replace(state, pending=()) if isinstance(event, claim_types.TermEnded) else state, event, now
     )
@@ -166,40 +166,40 @@ def pending_ends_with_the_term(state: ClaimState, event: claim_types.Event, now:
 def own_claims_are_leftovers(
     state: ClaimState, term: Term, wants: SweepResult
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
-    """Treat claims that this node is about to start as abandoned by an earlier leader."""
-    return _leftovers(structs.replace(state, pending=(), begun=()), term, wants)
+    """Deliberate bug: treat claims that this node is about to start as abandoned by an earlier leader."""
+    return _leftovers(structs.replace(state, pending=(), spawned=()), term, wants)
 
 
 def rerun_with_the_same_number(
     state: ClaimState, term: Term, wants: SweepResult
 ) -> tuple[tuple[Start, ...], tuple[object, ...]]:
-    """Rerun an unfinished claim without increasing its attempt number."""
+    """Deliberate bug: rerun an unfinished claim without increasing its attempt number."""
     starts, skips = _leftovers(state, term, wants)
     return tuple(structs.replace(start, attempt=max(0, start.attempt - 1)) for start in starts), skips
 
 
 def return_no_claims(state: ClaimState) -> tuple[str, ...]:
-    """Stop without returning the unstarted claims."""
+    """Deliberate bug: stop without returning the unstarted claims."""
     return ()
 
 
 def keep_fence_constant(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, now: Instant) -> Head:
-    """Give every term the same fence."""
+    """Deliberate bug: give every term the same fence."""
     return structs.replace(_head(state, term, nonce, floor, now), fence=1)
 
 
 def keep_decided_claims(state: ClaimState, fence: int) -> ClaimState:
-    """Start claims of an earlier term even if another leader has decided them since."""
+    """Deliberate bug: start claims of an earlier term even if another leader has decided them since."""
     return structs.replace(state, pending=tuple(structs.replace(claim, fence=fence) for claim in state.pending))
 
 
 def fence_by_the_clock(lease: int, now: Instant) -> int:
-    """Derive the log's fence from the wall clock and ignore the fence of the lease."""
+    """Deliberate bug: derive the log's fence from the wall clock and ignore the fence of the lease."""
     return int(now.wall) if lease else 0
 
 
 def keep_old_fence(state: ClaimState, fence: int) -> ClaimState:
-    """Start claims of an earlier term with that term's fence."""
+    """Deliberate bug: start claims of an earlier term with that term's fence."""
     pending = {claim.run_id: claim.fence for claim in state.pending}
     state = _own(state, fence)
     return structs.replace(
@@ -208,7 +208,7 @@ def keep_old_fence(state: ClaimState, fence: int) -> ClaimState:
 
 
 def start_closes_the_claim(before: Mapping[str, OpenClaim], number: int, record: Record) -> dict[str, OpenClaim]:
-    """Stop tracking a run when its start is logged, instead of its end."""
+    """Deliberate bug: stop tracking a run when its start is logged, instead of its end."""
     return {run: claim for run, claim in _apply_to_open(before, number, record).items() if not claim.started}
 
 
@@ -224,7 +224,7 @@ def skip_catch_up(
     wall: float,
     opened_at: float,
 ) -> SweepResult:
-    """Never catch up on occurrences that were due before this node became leader."""
+    """Deliberate bug: never catch up on occurrences that were due before this node became leader."""
     wants = _sweep(horizon, ledger, known, rules, local, wall, opened_at)
     return structs.replace(wants, starts=tuple(start for start in wants.starts if not start.late))
 
@@ -232,7 +232,7 @@ def skip_catch_up(
 def skip_final_check(
     self: PendingClaims, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant
 ) -> Decision:
-    """Start a claimed run without checking that this node still leads."""
+    """Deliberate bug: start a claimed run without checking that this node still leads."""
     session.feed(claim_types.Spawned(claim.run_id), now)
     self._launching.pop(claim.run_id, None)
     return Decision(Verdict.RUN, Reason.LEADER)
@@ -248,7 +248,12 @@ BUGS: Final[tuple[Bug, ...]] = (
     Bug("unknown-counts-as-won", claim_log.step, _misread_answer(Unknown, Won)),
     Bug("unknown-counts-as-lost", claim_log.step, _misread_answer(Unknown, lambda: None), kinds=DELAY_FAULTS),
     Bug("fenced-counts-as-won", claim_log.step, _misread_answer(Fenced, Won)),
-    Bug("taken-counts-as-mine", claim_log.is_own_record, lambda data, flight: True, kinds=(Kind.STORE, Kind.KILL)),
+    Bug(
+        "taken-counts-as-mine",
+        claim_log.is_own_record,
+        lambda data, pending_append: True,
+        kinds=(Kind.STORE, Kind.KILL),
+    ),
     Bug("floor-is-now", claim_log.compute_next_floor, floor_is_now),
     Bug("claimed-by-job", Ledger.is_claimed, claimed_by_job),
     Bug("pending-ends-with-the-term", claim_log.step, pending_ends_with_the_term, backend="etcd", nodes=1),

@@ -109,7 +109,7 @@ class Checker:
         """Check that at most one running node acts as leader (S1)."""
         names = [node.name for node in self._world.nodes if not node.stopped and self._is_leader(node)]
         if len(names) > 1 and not self._allows_two_leaders():
-            self._report("S1", f"{' and '.join(names)} lead at one instant")
+            self._report("S1", f"{' and '.join(names)} lead at the same time")
 
     def record_grant(self, node: Node, grant: Grant, *, sent: float, by: float, margin: Seconds) -> None:
         """Compute until when a node may act on a grant. A grant that arrives after ``by`` does not count."""
@@ -192,7 +192,7 @@ class Checker:
         process = node.process
         label = "opens term" if head.is_opening else "says"
         claims = " ".join(f"{start.job}/{self._format_time(start.at)}" for start in record.starts)
-        self._world.log(node.name, f"record {number} lands: {label} {head.fence} {claims}".rstrip())
+        self._world.log(node.name, f"record {number} is committed: {label} {head.fence} {claims}".rstrip())
         for index, start in enumerate(record.starts):
             if process is not None:
                 landed, fence = self._world.engine.at, self._world.lease.last_fence
@@ -274,7 +274,7 @@ class Checker:
         if claim is None or (claim.job, claim.at, claim.attempt) != (job.name, at, key.attempt):
             self._report("S2", f"{node.name} started {label} without a claim in the log")
         elif claim.given_up and self._thawed_at.get(node.name, -1.0) < claim.landed and not self._allows_two_leaders():
-            self._report("S2", f"{node.name} started {label} after it was written off")
+            self._report("S2", f"{node.name} started {label} after its claim was given up")
         if claim is not None and claim.landed > self._last_deletion and key.run_id not in self._interrupted:
             self._open_runs[key.run_id] = (process, key)
         others = [name for attempt, name in before if attempt == key.attempt]
@@ -284,7 +284,7 @@ class Checker:
         if key.trigger is Trigger.RETRY:
             owner = next((name for attempt, name in reversed(before) if attempt == key.attempt - 1), node.name)
             if owner != node.name:
-                self._report("S6", f"{node.name} goes on with the retries of {owner} at {label}")
+                self._report("S6", f"{node.name} continues the retries of {owner} at {label}")
         deadline = self._deadlines.get(node.name, 0.0)
         if node.now().boot >= deadline:
             self._report("S5", f"{node.name} started {label} {node.now().boot - deadline:.3f} s after its deadline")
@@ -353,9 +353,9 @@ class Checker:
             return
         names = [node.name for node in self._world.nodes if self._is_leader(node)]
         if len(names) != 1:
-            self._report("L1", f"{len(names)} nodes lead in calm: {', '.join(names) or 'none'}")
+            self._report("L1", f"{len(names)} nodes lead while there are no faults: {', '.join(names) or 'none'}")
         elif not is_term_open:
-            self._report("L1", f"{names[0]} leads in calm and has not opened its term")
+            self._report("L1", f"{names[0]} leads without faults but has not opened its term")
 
     def check_all_decided(self, due: Mapping[str, tuple[EpochSeconds, ...]], end: float) -> None:
         """Check that each occurrence was started or skipped, provided that a leader had time to decide it (L2)."""

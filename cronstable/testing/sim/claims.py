@@ -184,7 +184,7 @@ class SimClaims:
         state, left, ahead = session.state, session.left, session.horizon.next_at
         if (
             session.closing
-            or state.flight is not None
+            or state.pending_append is not None
             or not (self._pending.is_idle and session.handover.is_quiet(now.boot))
             or session.list_unlogged_starts(now.boot)
             or not session.runs.is_idle
@@ -194,7 +194,7 @@ class SimClaims:
             return state.term is None
         return (
             self.can_claim()
-            and not (state.pending or state.begun or state.ledger.unstarted or state.ledger.open)
+            and not (state.pending or state.spawned or state.ledger.unstarted or state.ledger.open)
             and not (left.starts or left.skips or left.waiting)
             and (ahead is None or ahead > now.wall)
             and not session.handover.has_changed(self._peek_entries(), now.boot)
@@ -240,7 +240,7 @@ class SimClaims:
                 if span is not None:
                     session.feed(claim_types.SpanReceived(span), self._process.now())
                 term = session.state.term
-                if span is None or (term is not None and term.doubt is not None):
+                if span is None or (term is not None and term.first_miss is not None):
                     yield from self._back_off(answered=span is not None)
             case claim_types.Read(number):
                 answer = yield from self._log.read(number)
@@ -280,9 +280,9 @@ class SimClaims:
         opening = session.state.term is not None and session.state.term.phase is Phase.OPENING
         self._world.on_moment(self._node, Moment.OPENING if opening else Moment.CLAIMING)
         appended = yield from self._log.append(number, data)
-        flight = session.state.flight
-        if isinstance(appended, Won) and flight is not None and flight.data == data:
-            self._checker.record_append_answered(flight.record)
+        pending_append = session.state.pending_append
+        if isinstance(appended, Won) and pending_append is not None and pending_append.data == data:
+            self._checker.record_append_answered(pending_append.record)
         self._follow_term()
         commands = session.feed(AppendAnswered(appended), self._process.now())
         if any(isinstance(command, Spawn) for command in commands):
@@ -331,7 +331,7 @@ class SimClaims:
         launch = pending.prepare_launch(self._session, claim, self._world.jobs.get(start.job), self._process.now())
         if launch is None:
             return
-        begun = runs.start(
+        result = runs.start(
             launch.job,
             launch.decision,
             scheduled_at=start.at,
@@ -342,7 +342,7 @@ class SimClaims:
             fence=claim.fence,
             on_over=lambda refusal: self._on_run_over(claim, refusal),
         )
-        refusal = begun if isinstance(begun, Decision) else None
+        refusal = result if isinstance(result, Decision) else None
         waits = refusal is None and runs.is_waiting(claim.run_id)
         if pending.record_launch(self._session, claim, refusal, waits, self._process.now()):
             runs.on_retry_refused(start.job)
@@ -389,6 +389,6 @@ class SimClaims:
                 yield from pause(self._node, STORE_RETRY_DELAY)
         if session.must_hand_over:
             yield from self.notes.publish()
-        self._lease.claims_settled = session.state.flight is None and session.is_open
+        self._lease.claims_settled = session.state.pending_append is None and session.is_open
         session.state, ids = claim_log.give_back(session.state)
         self._lease.given_back = ids

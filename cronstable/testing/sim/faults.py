@@ -103,7 +103,7 @@ class Fault:
         where = "" if self.how in TYPES_BY_KIND[Kind.STORE] else f" node {self.node + 1}"
         when = f" {self.moment}" if self.moment is not None else ""
         value = f" ({self.value:+g})" if self.value else ""
-        who = " whoever is there" if self.moment is not None and where else where
+        who = " any node" if self.moment is not None and where else where
         return f"t={self.at:.3f}{who}: {self.how}{value} for {self.seconds:.3f} s{when}"
 
 

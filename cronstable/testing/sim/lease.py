@@ -159,7 +159,7 @@ class SimLease:
                     self._world.log(self._process.node.name, f"leads, term {fence}")
                     self._checker.check_single_leader()
                 case lease_state.Lost(reason):
-                    self._world.log(self._process.node.name, f"leads no more: {reason}")
+                    self._world.log(self._process.node.name, f"loses leadership: {reason}")
         if (before.grant is None) != (self.state.grant is None) or before.quorate != self.state.quorate:
             self._on_change()
         return commands

@@ -199,7 +199,7 @@ class Network:
         if FaultType.KEPT in self.faults:
             self._expire_after(0.5, record)
             return
-        self.world.log("store", f"the lease of {record.holder.name} runs out")
+        self.world.log("store", f"the lease of {record.holder.name} expires")
         self._lease.delete()
         self._notify_watchers()
 

@@ -172,7 +172,7 @@ class Simulation:
 
     def _end_fault(self, active: list[FaultType], fault: FaultType) -> None:
         active.remove(fault)
-        self.world.log("fault", f"over: {fault}")
+        self.world.log("fault", f"ended: {fault}")
 
     def _end_drift(self, node: Node) -> None:
         node.clock.set_rate(1.0, self.engine.at)
@@ -185,7 +185,7 @@ class Simulation:
             self.checker.record_thaw(node)
             self.engine.call_fixed(2.0, node.sync_clock)
         if not node.pauses:
-            self.world.log(node.name, "goes on")
+            self.world.log(node.name, "resumes")
             self.checker.check_single_leader()
             node.resume()
 

@@ -34,23 +34,23 @@ SKIP_CANDIDATES: Final = 4
 
 def shift_state(state: LeaseState, by: Seconds) -> LeaseState:
     """Return the lease state with all its times moved ``by`` seconds into the future."""
-    flight = state.in_flight
-    if flight is not None:
-        flight = InFlight(_shift_request(flight.request, by), flight.sent + by)
-    standing = state.standing
-    if standing is not None:
-        standing = structs.replace(standing, record=_shift_record(standing.record, by), since=standing.since + by)
+    in_flight = state.in_flight
+    if in_flight is not None:
+        in_flight = InFlight(_shift_request(in_flight.request, by), in_flight.sent + by)
+    observed = state.observed
+    if observed is not None:
+        observed = structs.replace(observed, record=_shift_record(observed.record, by), since=observed.since + by)
     return structs.replace(
         state,
         grant=None if state.grant is None else _shift_grant(state.grant, by),
         deadline=_shift(state.deadline, by),
         quorum_until=_shift(state.quorum_until, by),
         expiry=_shift(state.expiry, by),
-        standing=standing,
-        in_flight=flight,
+        observed=observed,
+        in_flight=in_flight,
         next_at=state.next_at + by,
         vacant_since=_shift(state.vacant_since, by),
-        doubt=_shift(state.doubt, by),
+        unreadable_at=_shift(state.unreadable_at, by),
         stop_by=state.stop_by + by,
         abstain_until=state.abstain_until + by,
     )
@@ -119,7 +119,7 @@ def _is_idle_leader(world: World, daemon: SimDaemon) -> bool:
     return (
         state.leading
         and state.in_flight is None
-        and not (state.failures or state.retry_due or state.rekey or state.short_ttl or state.resigning)
+        and not (state.failures or state.retry_due or state.needs_new_token or state.short_ttl or state.resigning)
         and daemon.lease.is_leader()
         and not world.lease.released
         and record is not None
@@ -135,9 +135,9 @@ def _is_idle_follower(network: Network, daemon: SimDaemon, leader: SimDaemon) ->
     return (
         state.phase is Phase.RUNNING
         and lease.is_quorate(state, daemon.node.now().boot)
-        and not (state.failures or state.retry_due or state.rekey or state.vacant or state.doubt)
-        and state.standing is not None
-        and state.standing.record.holder == leader.lease.state.me
+        and not (state.failures or state.retry_due or state.needs_new_token or state.vacant or state.unreadable_at)
+        and state.observed is not None
+        and state.observed.record.holder == leader.lease.state.me
         and state.in_flight is not None
         and isinstance(state.in_flight.request, Observe)
         and network.is_watching(daemon.node)

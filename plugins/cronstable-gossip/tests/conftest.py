@@ -16,17 +16,10 @@ from cronstable_gossip.cluster_state import ClusterState, derive, list_members
 from cronstable_gossip.model import LocalNode, Peer, PollFailure, PollSuccess, Report, observe
 from cronstable_gossip.settings import Address, Settings, TlsFiles
 from cronstable_gossip.wire import Caller, Reply, Responder, Untrusted
-from hypothesis import HealthCheck, settings
 
 from cronstable.api import ElectionContext
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-
-# The same examples on every run, and no deadline for a slow machine, as in the tests of the host.
-settings.register_profile(
-    "cronstable", deadline=None, derandomize=True, database=None, suppress_health_check=[HealthCheck.too_slow]
-)
-settings.load_profile("cronstable")
 
 Edges = frozenset[tuple[str, str]]
 """Directed links, as (client, server)."""
@@ -41,7 +34,7 @@ def build_local_node(name: str, **changes: object) -> LocalNode:
         "distribution": "single-leader",
         "elect_leader": True,
     }
-    return LocalNode(**{**facts, **changes})  # type: ignore[arg-type]
+    return LocalNode(**{**facts, **changes})
 
 
 class Graph:
@@ -270,7 +263,7 @@ class Cluster:
         return member
 
     async def start_all(self, names: Iterable[str]) -> None:
-        """All at once, as after a power cut."""
+        """Start all nodes at once, as after a power cut."""
         names = tuple(names)
         async with anyio.create_task_group() as starts:
             for name in names:
@@ -296,18 +289,18 @@ class Cluster:
             await anyio.sleep(0.01)
 
 
-Story = Callable[[Cluster], Awaitable[None]]
+Scenario = Callable[[Cluster], Awaitable[None]]
 
 
-def play(story: Story, names: str = "abc", **options: object) -> Cluster:
-    """Run ``story`` on a fresh cluster in virtual time, watching for two leaders at a time."""
+def play(scenario: Scenario, names: str = "abc", **options: object) -> Cluster:
+    """Run ``scenario`` on a fresh cluster in virtual time, watching for two leaders at a time."""
 
     async def main() -> Cluster:
         async with anyio.create_task_group() as tasks:
             cluster = Cluster(tasks, **options)
             tasks.start_soon(cluster.watch)
             await cluster.start_all(names)
-            await story(cluster)
+            await scenario(cluster)
             tasks.cancel_scope.cancel()
         return cluster
 

@@ -42,7 +42,7 @@ def test_an_invalid_response_only_makes_its_peer_unreachable(cluster: Play, repl
         def handle_push(self, body: bytes) -> bool:
             return True
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.stop("c")
         c.network.open["c"] = Hostile()
@@ -51,11 +51,11 @@ def test_an_invalid_response_only_makes_its_peer_unreachable(cluster: Play, repl
         await until(lambda: why in (c.members["a"].election.view().peers[1].last_error or ""), within=3)
         await wait_for_leader(c)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_an_unexpected_exception_fails_one_peer_and_is_logged_once(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         a = c.members["a"]
         read = a.election._read
@@ -73,7 +73,7 @@ def test_an_unexpected_exception_fails_one_peer_and_is_logged_once(cluster: Play
         assert len(a.host.logged("c:1 (c) is unreachable: its answer cannot be read")) == 1
         await wait_for_leader(c)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_a_reset_connection_triggers_one_early_poll(cluster: Play) -> None:
@@ -91,7 +91,7 @@ def test_a_reset_connection_triggers_one_early_poll(cluster: Play) -> None:
 
     first: list[str] = []
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.pause(2)
         first.append(c.members["a"].election._node.me.instance_id)
@@ -100,14 +100,14 @@ def test_a_reset_connection_triggers_one_early_poll(cluster: Play) -> None:
         await c.pause(4)
         await wait_for_leader(c)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
     once, again, later, *_ = asked
     assert again - once < 0.15, "a tenth of an interval"
     assert 0.8 < later - again < 1.1
 
 
 def test_a_cached_report_is_compared_with_the_current_job_set(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.pause(3)
         c.network.asked.clear()
@@ -116,7 +116,7 @@ def test_a_cached_report_is_compared_with_the_current_job_set(cluster: Play) -> 
         assert get_status(c, "a", 0) is PeerStatus.SYNCING
         assert ("a", "b", 304) in c.network.asked, "what b says did not change, what we are did"
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_response_without_an_etag_is_not_cached(cluster: Play) -> None:
@@ -133,23 +133,23 @@ def test_a_response_without_an_etag_is_not_cached(cluster: Play) -> None:
         def handle_push(self, body: bytes) -> bool:
             return True
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         tagless = c.network.open["c"] = Tagless(c.network.open["c"])
         await c.pause(6)
         assert tagless.tags[-2:] == [None, None]
         assert get_status(c, "a", 1) is PeerStatus.AGREED
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_certificates_are_checked_once_a_minute(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.pause(185)
         assert c.members["a"].election._transport.rotations == 3
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 @pytest.mark.parametrize("hangs_up", [True, False], ids=["hanging up", "silently"])
@@ -157,7 +157,7 @@ def test_certificates_are_checked_once_a_minute(cluster: Play) -> None:
 def test_a_restarted_election_waits_until_peers_know_its_new_instance(cluster: Play, name: str, hangs_up: bool) -> None:
     """Without a hang-up, the peers consider the old instance reachable for a while."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         c.network.hangs_up = hangs_up
         await wait_for_leader(c)
         await until(lambda: c.members[name].election.view().settled, within=60)
@@ -174,13 +174,13 @@ def test_a_restarted_election_waits_until_peers_know_its_new_instance(cluster: P
         )
         assert member.election.view().settled, "who calls is asked back at once"
 
-    cluster(story, interval=30.0, timeout=10.0)
+    cluster(scenario, interval=30.0, timeout=10.0)
 
 
 def test_an_unreachable_node_converges_only_after_a_whole_interval(
     cluster: Play,
 ) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.stop("c")
         await until(lambda: get_status(c, "a", 1) is PeerStatus.UNREACHABLE, within=60)
@@ -191,11 +191,11 @@ def test_an_unreachable_node_converges_only_after_a_whole_interval(
         await until(lambda: member.election.view().settled, within=31)
         assert member.election.view().available, "never skip: it cannot know better"
 
-    cluster(story, interval=30.0, timeout=10.0)
+    cluster(scenario, interval=30.0, timeout=10.0)
 
 
 def test_an_unknown_caller_triggers_one_round_of_polls(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.pause(40)
         c.network.asked.clear()
@@ -205,11 +205,11 @@ def test_an_unknown_caller_triggers_one_round_of_polls(cluster: Play) -> None:
         assert [link[:2] for link in c.network.asked if link[0] == "a"][:2] == [("a", "b"), ("a", "c")]
         assert len([link for link in c.network.asked if link[0] == "a"]) <= 4, "and at their usual time"
 
-    cluster(story, interval=30.0, timeout=10.0)
+    cluster(scenario, interval=30.0, timeout=10.0)
 
 
 def test_a_malformed_push_is_refused_and_one_of_another_job_set_ignored(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await until(lambda: c.members["a"].election.view().settled, within=3)
         election = c.members["a"].election
@@ -220,11 +220,11 @@ def test_a_malformed_push_is_refused_and_one_of_another_job_set_ignored(cluster:
         assert election.handle_push(b'{"job_set_id": "v1:0", "names": ["x", "", 7]}')
         assert election.reboot_ran("x") is True
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_transport_that_cannot_open_is_a_failed_start(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await wait_for_leader(c)
         await c.stop("c")
 
@@ -237,4 +237,4 @@ def test_a_transport_that_cannot_open_is_a_failed_start(cluster: Play) -> None:
             await c.members["c"].election.run(c.members["c"].host, task_status=None)
         assert not c.members["c"].election.view().quorate
 
-    cluster(story)
+    cluster(scenario)

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 from cronstable_gossip import certs as module
-from cronstable_gossip.certificates import load, read_expiries
+from cronstable_gossip.certificates import load
 from cronstable_gossip.settings import TlsFiles
+
+from cronstable.api import parse_expiry_times
 
 
 def run(*arguments: str | Path) -> Result:
@@ -61,7 +63,7 @@ def test_a_second_call_uses_the_ca_and_overwrites_nothing(tmp_path: Path) -> Non
     authority = (tmp_path / "ca.pem").read_bytes()
     assert run(tmp_path, "b", "--days", "3").exit_code == 0
     assert (tmp_path / "ca.pem").read_bytes() == authority
-    (first,), (second,) = (list(read_expiries((tmp_path / f"{n}.pem").read_bytes())) for n in "ab")
+    (first,), (second,) = (list(parse_expiry_times((tmp_path / f"{n}.pem").read_text())) for n in "ab")
     assert 26 * 86_400 < first - second < 28 * 86_400
     again = run(tmp_path, "a")
     assert again.exit_code == 1

@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from datetime import datetime
+from functools import cache
 from typing import Any
 
 import anyio
@@ -33,7 +34,7 @@ async def leader(cluster: Any, name: str | None = None, *, within: float | None 
 
 @pytest.mark.parametrize("names", ["a", "abc", "abcde", "abcdefghi"])
 def test_a_simultaneous_start_elects_only_the_lowest_name(cluster: Play, names: str) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await always(one_leader(c, "a"), during=20)
         for member in c.members.values():
@@ -43,11 +44,11 @@ def test_a_simultaneous_start_elects_only_the_lowest_name(cluster: Play, names: 
             assert view.settled
             assert view.available == (member.host.name == "a")
 
-    assert cluster(story, names).double == []
+    assert cluster(scenario, names).double == []
 
 
 def test_a_stopped_leader_is_replaced_and_returns_without_overlap(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for _ in range(6):
             await leader(c, "a")
             await c.stop("a")
@@ -56,12 +57,12 @@ def test_a_stopped_leader_is_replaced_and_returns_without_overlap(cluster: Play)
             await c.start("a", "abc")
             await leader(c, "a")
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 @pytest.mark.parametrize("silent", [True, False])
 def test_a_partitioned_leader_is_replaced_without_overlap(cluster: Play, silent: bool) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         for _ in range(5):
             c.network.cut("a", "bc", silent=silent)
@@ -70,14 +71,14 @@ def test_a_partitioned_leader_is_replaced_without_overlap(cluster: Play, silent:
             c.network.heal()
             await leader(c, "a")
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 @pytest.mark.parametrize("late", [0.0, 0.4])
 def test_frequent_refreshes_do_not_prevent_detection_of_silent_peers(cluster: Play, late: float) -> None:
     """Each job that is due on a stale view restarts the polls. A poll of a silent peer must still time out."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         a = c.members["a"]
 
@@ -101,7 +102,7 @@ def test_frequent_refreshes_do_not_prevent_detection_of_silent_peers(cluster: Pl
             await always(one_leader(c, "a"), during=10, every=0.05)
             tasks.cancel_scope.cancel()
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -110,7 +111,7 @@ def test_one_way_link_failures_never_give_two_leaders_among_four_nodes(cluster: 
     names = "abcd"[: draw.choice([3, 4])]
     ways = [(x, y) for x in names for y in names if x != y]
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for _ in range(25):
             for how in draw.sample(HOW, draw.choice([1, 1, 2])):
                 getattr(c.network, how).update(draw.sample(ways, draw.randrange(1, 5)))
@@ -121,7 +122,7 @@ def test_one_way_link_failures_never_give_two_leaders_among_four_nodes(cluster: 
         c.network.heal()
         await leader(c, "a", within=10)
 
-    assert cluster(story, names).double == []
+    assert cluster(scenario, names).double == []
 
 
 HOW = ["errors", "silent", "untrusted"]
@@ -133,27 +134,27 @@ HOW = ["errors", "silent", "untrusted"]
 def test_a_leader_with_only_outgoing_links_steps_down_before_it_is_replaced(
     cluster: Play, names: str, how: str
 ) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for turn in range(5):
             await leader(c, "a")
             await c.pause(turn * 0.37)
             getattr(c.network, how).update((name, "a") for name in names[1:])
-            begun = anyio.current_time()
+            started_at = anyio.current_time()
             late = c.members["a"].timeout if how == "silent" else 0.0
             await until(lambda: not c.members["a"].leads, within=2.1 + late, what="a to let go by itself")
             assert not c.members["a"].election.view().quorate
-            await leader(c, "b", within=begun + c.members["a"].bound + late + 0.5 - anyio.current_time())
+            await leader(c, "b", within=started_at + c.members["a"].bound + late + 0.5 - anyio.current_time())
             await always(one_leader(c, "b"), during=3)
             c.network.heal()
             await leader(c, "a")
 
-    assert cluster(story, names).double == []
+    assert cluster(scenario, names).double == []
 
 
 @pytest.mark.parametrize("how", HOW)
 def test_a_leader_that_one_of_five_nodes_reaches_is_replaced(cluster: Play, how: str) -> None:
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         getattr(c.network, how).update((name, "a") for name in "bce")
         late = c.members["a"].timeout if how == "silent" else 0.0
@@ -162,13 +163,13 @@ def test_a_leader_that_one_of_five_nodes_reaches_is_replaced(cluster: Play, how:
         c.network.heal()
         await leader(c, "a")
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 def test_a_leader_that_may_have_quorum_is_waited_for_while_it_polls(cluster: Play) -> None:
     """Only one member reaches both sides, which is too few to vouch for the leader."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         links = {frozenset(pair) for pair in ("ad", "ae", "bc", "bd")}
         broken = {(x, y) for x in "abcde" for y in "abcde" if x != y and frozenset((x, y)) not in links}
@@ -178,12 +179,12 @@ def test_a_leader_that_may_have_quorum_is_waited_for_while_it_polls(cluster: Pla
         c.network.heal()
         await leader(c, "a")
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 @pytest.mark.parametrize("how", HOW)
 def test_an_owner_with_only_outgoing_links_loses_its_jobs(cluster: Play, how: str) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         def owned(names: str) -> Callable[[], bool]:
             views = {n: m.election.view() for n, m in c.members.items()}
             return lambda: (
@@ -198,11 +199,11 @@ def test_an_owner_with_only_outgoing_links_loses_its_jobs(cluster: Play, how: st
         c.network.heal()
         await until(lambda: owned("abc")(), within=4)
 
-    assert cluster(story, distribution="spread").double == []
+    assert cluster(scenario, distribution="spread").double == []
 
 
 def test_nodes_that_come_and_go_never_lead_together(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for turn in range(40):
             name = "abcde"[turn * 3 % 5]
             c.network.cut(name, [n for n in "abcde" if n != name], silent=turn % 2 == 0)
@@ -211,11 +212,11 @@ def test_nodes_that_come_and_go_never_lead_together(cluster: Play) -> None:
             await c.pause(turn * 0.53 % 3)
         await leader(c, "a", within=10)
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for turn in range(40):
             name = "abcde"[turn * 2 % 5]
             await c.stop(name)
@@ -223,7 +224,7 @@ def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster:
             await c.start(name, "abcde")
             await leader(c)
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -231,7 +232,7 @@ def test_random_faults_never_give_two_leaders(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
     names = "abcdefg"[: draw.choice([3, 5, 7])]
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for _ in range(15):
             name, what = draw.choice(names), draw.random()
             if what < 0.3:
@@ -254,11 +255,11 @@ def test_random_faults_never_give_two_leaders(cluster: Play, seed: int) -> None:
             await c.pause(draw.random() * 3)
         await leader(c, "a", within=10)
 
-    assert cluster(story, names).double == []
+    assert cluster(scenario, names).double == []
 
 
 def test_a_minority_skips_and_the_majority_goes_on(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         for name in "ab":
             c.network.cut(name, "cde", silent=True)
@@ -269,11 +270,11 @@ def test_a_minority_skips_and_the_majority_goes_on(cluster: Play) -> None:
             assert view.leader is None
             assert view.available == (name == "a"), "PreferLeader never skips on doubt"
 
-    assert cluster(story, "abcde").double == []
+    assert cluster(scenario, "abcde").double == []
 
 
 def test_a_suspended_leader_polls_again_before_it_leads(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         member = c.members["a"]
         since = member.election.view().since
@@ -291,11 +292,11 @@ def test_a_suspended_leader_polls_again_before_it_leads(cluster: Play) -> None:
         assert member.election.view().since == since, "nobody else led meanwhile"
         assert member.host.logged("this node stalled")
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_a_leader_that_finds_a_successor_on_waking_has_a_new_term(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         member = c.members["a"]
         since = member.election.view().since
@@ -308,11 +309,11 @@ def test_a_leader_that_finds_a_successor_on_waking_has_a_new_term(cluster: Play)
         await leader(c, "a")
         assert member.election.view().since > since + 30
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_a_refresh_ends_in_time_although_a_peer_hangs(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         c.network.cut("c", "ab", silent=True)
         c.members["a"].clock.advance(30)
@@ -321,22 +322,22 @@ def test_a_refresh_ends_in_time_although_a_peer_hangs(cluster: Play) -> None:
             await c.members["a"].election.refresh()
         await leader(c, "a", within=0.1)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_wall_clock_steps_do_not_change_the_leader(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         for step in (3600.0, -7200.0, 1e6):
             for member in c.members.values():
                 member.clock.step_wall(step)
                 await always(one_leader(c, "a"), during=3)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_another_job_set_is_syncing_then_drifted_and_back_at_once(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         c.members["c"].job_set_id = "v1:1"
 
@@ -354,21 +355,21 @@ def test_another_job_set_is_syncing_then_drifted_and_back_at_once(cluster: Play)
         c.members["c"].job_set_id = "v1:0"
         await until(lambda: status() is PeerStatus.AGREED, within=1.5)
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_local_reload_ends_agreement_at_once(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         c.members["a"].job_set_id = "v1:1"
         assert not c.members["a"].leads
         assert not c.members["a"].election.view().quorate
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_without_election_nodes_agree_but_none_leads(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await c.pause(10)
         for member in c.members.values():
             view = member.election.view()
@@ -378,7 +379,7 @@ def test_without_election_nodes_agree_but_none_leads(cluster: Play) -> None:
             assert {peer.status for peer in view.peers} == {PeerStatus.AGREED}
         assert c.leaders() == []
 
-    cluster(story, elect_leader=False)
+    cluster(scenario, elect_leader=False)
 
 
 def test_spread_gives_each_job_one_owner_and_moves_only_those_of_a_lost_node(cluster: Play) -> None:
@@ -388,7 +389,7 @@ def test_spread_gives_each_job_one_owner_and_moves_only_those_of_a_lost_node(clu
         views = {n: m.election.view() for n, m in c.members.items() if n in c.network.open}
         return {job: [n for n, v in views.items() if hrw_owner(job, v.owners) == n] for job in jobs}
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await until(lambda: all(len(found) == 1 for found in owned(c).values()), within=c.members["a"].bound)
         before = owned(c)
         assert len({found[0] for found in before.values()}) == 3
@@ -398,11 +399,11 @@ def test_spread_gives_each_job_one_owner_and_moves_only_those_of_a_lost_node(clu
         after = owned(c)
         assert {job for job in jobs if before[job] != after[job]} == {j for j in jobs if before[j] == ["c"]}
 
-    cluster(story, distribution="spread")
+    cluster(scenario, distribution="spread")
 
 
 def test_duplicate_names_stop_leader_jobs_until_one_node_leaves(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
         await c.start("c", "abc", node_name="b")
@@ -412,22 +413,22 @@ def test_duplicate_names_stop_leader_jobs_until_one_node_leaves(cluster: Play) -
         await c.stop("c")
         await until(lambda: not c.members["a"].election.view().conflict, within=5)
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_size_conflict_stops_leader_jobs(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
         await c.start("c", "abcde", job_set_id="v1:1")
         await until(lambda: c.members["a"].election.view().conflicting_sizes == (5,), within=3)
         await until(lambda: c.members["c"].election.view().conflicting_sizes == (3,), within=3)
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_policy_conflict_stops_leader_jobs(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
         await c.start("c", "abc", distribution="spread", elect_leader=False)
@@ -437,23 +438,23 @@ def test_a_policy_conflict_stops_leader_jobs(cluster: Play) -> None:
             "electLeader false != true",
         )
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_tls_failure_makes_a_peer_untrusted(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         c.network.untrusted = {("a", "c")}
         await until(lambda: c.members["a"].election.view().peers[1].status is PeerStatus.UNTRUSTED, within=1.5)
         assert c.members["a"].host.logged("is untrusted")
         await leader(c, "a", within=0.1)
 
-    cluster(story)
+    cluster(scenario)
 
 
 @pytest.mark.parametrize(("elects", "names", "said"), [(True, "ab", 1), (False, "ab", 0), (True, "abc", 0)])
 def test_a_two_node_cluster_that_lists_itself_warns_once(cluster: Play, elects: bool, names: str, said: int) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await c.stop("a")
         await c.start("a", [*names, "a-itself"])
         c.network.open["a-itself"] = c.network.open["a"]
@@ -463,11 +464,11 @@ def test_a_two_node_cluster_that_lists_itself_warns_once(cluster: Play, elects: 
         assert member.election.view().cluster_size == len(names)
         assert len(member.host.logged("HAS TWO NODES ONLY: a-itself:1")) == said
 
-    cluster(story, names, elect_leader=elects)
+    cluster(scenario, names, elect_leader=elects)
 
 
 def test_a_reboot_job_runs_once_in_the_cluster_and_again_under_another_job_set(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await until(lambda: all(m.election.view().settled for m in c.members.values()), within=3)
         a, b = c.members["a"].election, c.members["b"].election
@@ -483,14 +484,14 @@ def test_a_reboot_job_runs_once_in_the_cluster_and_again_under_another_job_set(c
         c.members["c"].job_set_id = "v1:1"
         assert c.members["c"].election.reboot_ran("warm-up") is False
 
-    cluster(story)
+    cluster(scenario)
 
 
 @pytest.mark.parametrize("error", [OSError("reset"), BadReport("too long")], ids=["no answer", "odd answer"])
 def test_a_reboot_job_runs_even_if_its_announcement_fails(cluster: Play, error: Exception) -> None:
     """The run is already recorded, so failing would lose it."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await until(lambda: all(m.election.view().settled for m in c.members.values()), within=3)
 
@@ -500,11 +501,11 @@ def test_a_reboot_job_runs_even_if_its_announcement_fails(cluster: Play, error: 
         c.members["a"].election._transport.push = push
         assert await c.members["a"].election.mark_reboot_ran("warm-up")
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_reboot_announcement_ends_within_the_host_timeout(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await until(lambda: all(m.election.view().settled for m in c.members.values()), within=3)
         c.network.silent = {("a", "c")}
@@ -512,12 +513,12 @@ def test_a_reboot_announcement_ends_within_the_host_timeout(cluster: Play) -> No
             assert await c.members["a"].election.mark_reboot_ran("warm-up")
         assert c.members["b"].election.reboot_ran("warm-up") is True
 
-    cluster(story, timeout=45.0)
+    cluster(scenario, timeout=45.0)
 
 
 @pytest.mark.parametrize("timeout", [2.0, 60.0, 600.0])
 def test_a_silent_peer_does_not_fail_the_start(cluster: Play, timeout: float) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.stop("c")
         c.network.silent = {("c", "a")}
@@ -526,23 +527,23 @@ def test_a_silent_peer_does_not_fail_the_start(cluster: Play, timeout: float) ->
         c.network.heal()
         await until(lambda: c.members["c"].election.view().leader == "a", within=timeout + 5)
 
-    assert cluster(story, timeout=timeout).double == []
+    assert cluster(scenario, timeout=timeout).double == []
 
 
 def test_steady_rounds_cost_a_304_each(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.pause(3)
         c.network.asked.clear()
         await c.pause(10)
 
-    asked = cluster(story).network.asked
+    asked = cluster(scenario).network.asked
     assert {status for _, _, status in asked} == {304}
     assert 60 <= len(asked) <= 70, "six links, start to start, up to a tenth earlier"
 
 
 def test_a_change_is_announced(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         seen: list[bool] = []
 
@@ -558,11 +559,11 @@ def test_a_change_is_announced(cluster: Play) -> None:
             await until(lambda: True in seen, within=1.5)
             tasks.cancel_scope.cancel()
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_an_election_that_has_ended_claims_nothing(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.stop("a")
         view = c.members["a"].election.view()
@@ -570,11 +571,11 @@ def test_an_election_that_has_ended_claims_nothing(cluster: Play) -> None:
         assert not view.quorate
         assert not view.settled
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_the_fleet_report_covers_all_nodes_and_is_withdrawn_on_stop(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.pause(6)
         report = c.members["a"].host.published[-1]
@@ -593,13 +594,13 @@ def test_the_fleet_report_covers_all_nodes_and_is_withdrawn_on_stop(cluster: Pla
         await c.stop("a")
         assert c.members["a"].host.published[-1].nodes == ()
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_the_fleet_report_is_at_most_an_interval_and_five_seconds_old(
     cluster: Play,
 ) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.pause(60)
         host = c.members["a"].host
@@ -613,16 +614,16 @@ def test_the_fleet_report_is_at_most_an_interval_and_five_seconds_old(
         await always(fresh, during=600)
         assert len(host.published) - before <= 20 * 1.12 + 1, "once a round"
 
-    cluster(story, interval=30.0, timeout=10.0)
+    cluster(scenario, interval=30.0, timeout=10.0)
 
 
 def test_a_single_node_publishes_its_fleet_report_regularly(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.pause(600)
         assert 16 <= len(c.members["a"].host.published) <= 22
 
-    cluster(story, "a", interval=30.0, timeout=10.0)
+    cluster(scenario, "a", interval=30.0, timeout=10.0)
 
 
 @pytest.mark.parametrize("way", ["one by one", "all at once"])
@@ -631,7 +632,7 @@ def test_three_grow_to_five_on_a_connected_network_and_shrink_again_without_two_
 ) -> None:
     """Leader jobs pause from the first node's reload until the last node's."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         for names in ("abcde", "abc"):
             old, closed = set(c.network.open), False
@@ -651,7 +652,7 @@ def test_three_grow_to_five_on_a_connected_network_and_shrink_again_without_two_
             await until(is_converged(c, names), within=2 * bound, what="nobody in conflict")
             assert {c.members[n].election.view().quorum for n in names} == {len(names) // 2 + 1}
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def is_converged(c: Any, names: str) -> Callable[[], bool]:
@@ -664,24 +665,24 @@ def is_converged(c: Any, names: str) -> Callable[[], bool]:
 
 def test_one_differing_member_is_logged_but_is_not_a_conflict(cluster: Play) -> None:
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.start("x", "abx")
         await c.stop("b")
         await c.start("b", "abx")
-        await until(lambda: bool(c.members["b"].host.logged("different members of the same number")), within=10)
+        await until(lambda: bool(c.members["b"].host.logged("the same size but different nodes")), within=10)
         await c.pause(3)
         for name in "abc":
             assert (name, c.members[name].election.view().conflicting_policies) == (name, ())
         await leader(c, "a")
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_twenty_five_nodes_converge_and_poll_once_per_interval(cluster: Play) -> None:
     names = "abcdefghijklmnopqrstuvwxy"
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await until(lambda: all(m.election.view().settled for m in c.members.values()), within=5)
         await c.pause(3)
@@ -694,7 +695,7 @@ def test_twenty_five_nodes_converge_and_poll_once_per_interval(cluster: Play) ->
         await leader(c, "b")
         assert all(m.election.view().leader == "b" for n, m in c.members.items() if n in c.network.open)
 
-    assert cluster(story, names).double == []
+    assert cluster(scenario, names).double == []
 
 
 class Ownership:
@@ -707,13 +708,14 @@ class Ownership:
         self.longest = 0.0
 
     async def watch(self) -> None:
+        find_owner = cache(hrw_owner)
         while True:
             running = {
                 n: m.election.view() for n, m in self._cluster.members.items() if n in self._cluster.network.open
             }
             now = anyio.current_time()
             for job in (f"job-{i}" for i in range(25)):
-                owners = [n for n, view in running.items() if view.quorate and hrw_owner(job, view.owners) == n]
+                owners = [n for n, view in running.items() if view.quorate and find_owner(job, view.owners) == n]
                 self._looks += 1
                 self._double += len(owners) > 1
                 if owners:
@@ -761,7 +763,7 @@ def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_fo
     """The interval is one second. In the silent case, the network hides closed connections."""
     found: list[Ownership] = []
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         c.network.hangs_up = hangs_up
         found.append(Ownership(c))
 
@@ -775,7 +777,7 @@ def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_fo
             tasks.cancel_scope.cancel()
         await until(is_converged, within=5)
 
-    cluster(story, "abcde", distribution="spread")
+    cluster(scenario, "abcde", distribution="spread")
     assert 0 < found[0].longest <= bound
     assert found[0].shared < 0.05, "owners change with the view, and no view is old for long"
 
@@ -784,14 +786,14 @@ def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_fo
 def test_a_broken_link_under_spread_causes_few_extra_polls(cluster: Play, silent: bool) -> None:
     """The other nodes keep listing the lost peer, so fast polling must end by itself."""
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await until(lambda: all(len(m.election.view().owners) == 5 for m in c.members.values()), within=5)
         c.network.cut("a", "d", silent=silent)
         await c.pause(0.5)
         c.network.asked.clear()
         await c.pause(10)
 
-    asked = cluster(story, "abcde", distribution="spread").network.asked
+    asked = cluster(scenario, "abcde", distribution="spread").network.asked
     counts = Counter((asker, of) for asker, of, _ in asked)
     assert len(counts) == 18
     assert max(counts.values()) <= 10 * 1.1 + 7
@@ -802,7 +804,7 @@ def test_a_broken_link_does_not_slow_reassignment_under_spread(
 ) -> None:
     found: list[Ownership] = []
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await until(lambda: all(len(m.election.view().owners) == 5 for m in c.members.values()), within=5)
         c.network.cut("a", "d", silent=False)
         await c.pause(20.39)
@@ -813,12 +815,12 @@ def test_a_broken_link_does_not_slow_reassignment_under_spread(
             await c.pause(5)
             tasks.cancel_scope.cancel()
 
-    cluster(story, "abcde", distribution="spread")
+    cluster(scenario, "abcde", distribution="spread")
     assert 0 < found[0].longest <= 0.3
 
 
 def test_a_stopped_node_is_replaced_within_two_polls(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for turn in range(10):
             await leader(c, "a")
             await c.pause(3 + turn * 0.13)
@@ -826,11 +828,11 @@ def test_a_stopped_node_is_replaced_within_two_polls(cluster: Play) -> None:
             await leader(c, "b", within=0.2)
             await c.start("a", "abc")
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 def test_hangups_trigger_at_most_two_polls_per_interval(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await leader(c, "a")
         await c.pause(3)
         c.network.asked.clear()
@@ -840,12 +842,12 @@ def test_hangups_trigger_at_most_two_polls_per_interval(cluster: Play) -> None:
         assert 18 <= sum(link[:2] == ("a", "b") for link in c.network.asked) <= 22
         await leader(c, "a", within=0.01)
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 @pytest.mark.parametrize("alias_of", ["a", "c"], ids=["itself", "a peer twice"])
 def test_a_second_address_raises_no_conflict_at_start(cluster: Play, alias_of: str, monkeypatch: Any) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await c.stop("a")
         await c.pause(3)
         transport = type(c.members["a"].election._transport)
@@ -862,7 +864,7 @@ def test_a_second_address_raises_no_conflict_at_start(cluster: Play, alias_of: s
         await leader(c, "a")
         assert [line for member in c.members.values() for line in member.host.logged("conflict")] == []
 
-    assert cluster(story).double == []
+    assert cluster(scenario).double == []
 
 
 @pytest.mark.parametrize(
@@ -875,10 +877,10 @@ def test_a_second_address_raises_no_conflict_at_start(cluster: Play, alias_of: s
     ],
 )
 def test_a_conflict_is_logged_once_with_peer_and_cause(cluster: Play, names: str, options: Any, cause: str) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await c.stop("c")
         await c.start("c", names, **options)
         await c.pause(4)
         assert len(c.members["a"].host.logged(cause)) == 1
 
-    cluster(story)
+    cluster(scenario)

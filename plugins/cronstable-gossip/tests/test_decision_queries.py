@@ -39,7 +39,7 @@ def summarize(found: Sequence[NodeDecisions]) -> list[tuple[str | None, list[Any
 
 
 def test_each_peer_returns_its_latest_decisions(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         remember(c, "a", 60)
         remember(c, "b", 60, 120, 180)
         remember(c, "c", 60)
@@ -52,7 +52,7 @@ def test_each_peer_returns_its_latest_decisions(cluster: Play) -> None:
         await ask(c, limit=10_000)
         assert c.network.questions[-1] == ("a", "c", "backup", MAX_DECISIONS)
 
-    cluster(story)
+    cluster(scenario)
 
 
 @pytest.mark.parametrize(
@@ -68,16 +68,16 @@ def test_each_peer_returns_its_latest_decisions(cluster: Play) -> None:
     ids=repr,
 )
 def test_an_invalid_response_affects_only_its_peer(cluster: Play, forged: bytes | Exception, why: str) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         remember(c, "c", 60)
         c.network.forged["b"] = forged
         assert summarize(await ask(c)) == [("b", [], why), ("c", ["01:00"], None)]
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_silent_peer_times_out_and_an_unreachable_one_is_skipped(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         remember(c, "c", 60)
         c.network.silent.add(("a", "b"))
         began = anyio.current_time()
@@ -99,11 +99,11 @@ def test_a_silent_peer_times_out_and_an_unreachable_one_is_skipped(cluster: Play
         assert summarize(await ask(c)) == [("b", [], "not in contact: refused"), ("c", ["01:00"], None)]
         assert len(c.network.questions) == asked + 1, "who is out of contact is not asked"
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_nodes_with_duplicate_names_are_not_queried(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         await c.start("d", "abcd", node_name="b")
         names = [one.node for one in await ask(c, "d")]
         assert names == ["a", "b", "c"]
@@ -111,11 +111,11 @@ def test_nodes_with_duplicate_names_are_not_queried(cluster: Play) -> None:
         assert found["b"] == "not asked: more than one node calls itself b"
         assert found["a"] is None
 
-    cluster(story, "abc")
+    cluster(scenario, "abc")
 
 
 def test_identical_concurrent_queries_share_a_result(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         remember(c, "b", 60)
         answers: list[Any] = []
 
@@ -129,11 +129,11 @@ def test_identical_concurrent_queries_share_a_result(cluster: Play) -> None:
         assert len(answers) == 50
         assert all(found is answers[0] for found in answers)
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_a_waiting_query_takes_over_from_a_cancelled_one(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         remember(c, "c", 60)
         c.network.silent.add(("a", "b"))
         answers: list[Any] = []
@@ -155,11 +155,11 @@ def test_a_waiting_query_takes_over_from_a_cancelled_one(cluster: Play) -> None:
             gone.cancel()
         assert [summarize(found)[1] for found in answers] == [("c", ["01:00"], None)]
 
-    cluster(story)
+    cluster(scenario)
 
 
 def test_queries_are_rate_limited(cluster: Play) -> None:
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         ended: list[str | None] = []
 
         async def one(number: int) -> None:
@@ -182,4 +182,4 @@ def test_queries_are_rate_limited(cluster: Play) -> None:
         spent = anyio.current_time() - began
         assert len(c.network.questions) <= 2 * MAX_ROUNDS + (spent + BURST_SECONDS) * REQUESTS_PER_SECOND + 2
 
-    cluster(story)
+    cluster(scenario)

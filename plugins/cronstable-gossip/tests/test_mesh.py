@@ -99,7 +99,7 @@ class Ready:
 def answers(
     beside: Mapping[str, Any], play: Callable[[GossipElection, NullTransport, FakeHost], Any], read: Callable[[], Any]
 ) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         import anyio
 
         clock = VirtualClock.of_loop()
@@ -116,7 +116,7 @@ def answers(
             await play(election, network, host)
             tasks.cancel_scope.cancel()
 
-    run_virtual(story)
+    run_virtual(scenario)
 
 
 def test_node_stats_travel_in_a_header_also_with_a_304() -> None:
@@ -201,7 +201,7 @@ def get_peer_stats(c: Any, name: str = "a") -> dict[str, Any]:
 def test_stats_expire_after_three_intervals_without_a_valid_header(cluster: Any) -> None:
     headers = {"b": '{"cpu_percent":7}', "c": None}
 
-    async def story(c: Any) -> None:
+    async def scenario(c: Any) -> None:
         for name, header in headers.items():
             answer_with(c, name, header)
         await until(lambda: get_peer_stats(c) == {"b": {"cpu_percent": 7.0}, "c": None}, within=3)
@@ -223,7 +223,7 @@ def test_stats_expire_after_three_intervals_without_a_valid_header(cluster: Any)
         answer_with(c, "b", None)
         await until(lambda: get_peer_stats(c)["b"] is None, within=1.5, what="who shares no more to be shown no more")
 
-    cluster(story)
+    cluster(scenario)
 
 
 def answer_with(c: Any, name: str, header: str | None) -> None:
@@ -244,7 +244,7 @@ def answer_with(c: Any, name: str, header: str | None) -> None:
 def test_a_failed_start_is_logged_once_and_retried_each_minute(tmp_path: Any) -> None:
     tries: list[float] = []
 
-    async def story() -> None:
+    async def scenario() -> None:
         import anyio
 
         clock = VirtualClock.of_loop()
@@ -259,7 +259,7 @@ def test_a_failed_start_is_logged_once_and_retried_each_minute(tmp_path: Any) ->
             tries.append(clock.now().boot)
             return await run(call, timeout=timeout, lane=lane)
 
-        host.threads.run = counted  # type: ignore[method-assign]
+        host.threads.run = counted
         started: list[bool] = []
 
         class StartRecorder:
@@ -276,5 +276,5 @@ def test_a_failed_start_is_logged_once_and_retried_each_minute(tmp_path: Any) ->
             assert minutes == [0, 1, 2], "one try at the start and one each minute"
             tasks.cancel_scope.cancel()
 
-    run_virtual(story)
+    run_virtual(scenario)
     assert [round(at - tries[0]) for at in tries] == [0, 60, 120]

@@ -23,7 +23,7 @@ import trustme
 from cronstable_gossip import client as peer_client
 from cronstable_gossip import listener
 from cronstable_gossip.backend import GossipElection
-from cronstable_gossip.certificates import load, read_expiries
+from cronstable_gossip.certificates import load
 from cronstable_gossip.decisions import MAX_DECISIONS
 from cronstable_gossip.listener import MAX_HANDSHAKES
 from cronstable_gossip.network import Timeouts, TlsNetwork
@@ -31,7 +31,7 @@ from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport
 from cronstable_gossip.settings import Address, Settings, TlsFiles
 from cronstable_gossip.wire import Caller, Reply, Unsupported, Untrusted
 
-from cronstable.api import ElectionContext, Instant, SupportsPreflight
+from cronstable.api import ElectionContext, Instant, SupportsPreflight, parse_expiry_times
 from cronstable.testing.host import FakeHost
 
 pytestmark = pytest.mark.anyio
@@ -554,14 +554,20 @@ async def test_time_in_the_queue_does_not_count_towards_the_timeout(pki: Pki, mo
 
     async def hang() -> None:
         with pytest.raises(TimeoutError):
-            await client_node.poll(0, None, 2.5)
+            await client_node.poll(0, None, 2 * TIMEOUT)
+
+    async def queue() -> None:
+        assert (await client_node.poll(1, None, TIMEOUT)).status == 200
 
     try:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(hang)
             while not asked:
                 await anyio.lowlevel.checkpoint()
-            assert (await client_node.poll(1, None, 1.5)).status == 200
+            tasks.start_soon(queue)
+            await anyio.wait_all_tasks_blocked()
+            loop = asyncio.get_running_loop()
+            monkeypatch.setattr(loop, "time", lambda real=loop.time: real() + 2 * TIMEOUT)
     finally:
         over.set()
         await client_node.close()
@@ -569,12 +575,19 @@ async def test_time_in_the_queue_does_not_count_towards_the_timeout(pki: Pki, mo
         silent.close()
 
 
+async def open_with_short_body_timeout(port: int, tls: TlsFiles, responder: RecordingResponder) -> TlsNetwork:
+    """Open a server that waits only briefly for a request body. Handshakes keep the long timeout."""
+    server_node = network(port, tls)
+    await server_node.open(responder)
+    server_node._timeouts = Timeouts(0.2, 60.0)
+    return server_node
+
+
 async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
     tls = pki.files("a")
     port = pki.port()
     responder = RecordingResponder()
-    server_node = network(port, tls, timeout=1.0)  # also limits the handshake
-    await server_node.open(responder)
+    server_node = await open_with_short_body_timeout(port, tls, responder)
     try:
         with anyio.fail_after(TIMEOUT):
             context = load(pki.files("b")).client
@@ -612,20 +625,16 @@ async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest
     ]
     bodies = [b"", b"{}", b"[" * 100_000, b"fffffff\r\n", b"5\r\nabcde\r\n0\r\n\r\n", bomb, draw.randbytes(5000)]
     port, responder, answered = pki.port(), RecordingResponder(), set[bytes]()
-    server_node = network(port, pki.files("a"), timeout=0.2)
+    server_node = await open_with_short_body_timeout(port, pki.files("a"), responder)
     client_node = network(pki.port(), pki.files("b"), Address("127.0.0.1", port))
-    await server_node.open(responder)
     await client_node.open(RecordingResponder())
     context = load(pki.files("b")).client
     try:
         for _ in range(100):
             with anyio.fail_after(TIMEOUT):
-                opened = None
-                with suppress(OSError):
-                    opened = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname="localhost")
-                if opened is None:
-                    continue  # the handshake timed out on a busy machine
-                reader, writer = opened
+                reader, writer = await asyncio.open_connection(
+                    "127.0.0.1", port, ssl=context, server_hostname="localhost"
+                )
                 head = [draw.choice(lines), *dict.fromkeys(draw.sample(heads, draw.randrange(1, 5)))]
                 with suppress(OSError), anyio.move_on_after(0.5):
                     writer.write(b"\r\n".join(head) + b"\r\n\r\n" + draw.choice(bodies))
@@ -933,7 +942,7 @@ async def test_an_expiring_certificate_logs_a_warning(pki: Pki) -> None:
             return Instant(self.wall, 1000.0)
 
     tls = pki.files("a")
-    (end,) = read_expiries(Path(tls.cert).read_bytes())
+    (end,) = parse_expiry_times(Path(tls.cert).read_text())
     for left, warnings in ((15 * 86_400, 0), (13 * 86_400, 1), (-1, 1)):
         host = FakeHost(Later(end - left), "a")
         server_node = network(pki.port(), tls, host=host)
@@ -943,4 +952,4 @@ async def test_an_expiring_certificate_logs_a_warning(pki: Pki) -> None:
         await server_node.close()
         assert host.expiries["gossip"] == ()
         assert len([line for line in host.logged("the certificate in") if "cert.pem" in line]) == warnings
-    assert list(read_expiries(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----")) == []
+    assert list(parse_expiry_times("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----")) == []

@@ -322,18 +322,18 @@ def test_one_corrupted_value_never_crashes_a_node(make_me: Any, distribution: st
 @settings(max_examples=60)
 @given(st.data())
 def test_many_corrupted_values_never_crash_a_node(make_me: Any, data: st.DataObject) -> None:
-    def drawn(value: Any) -> Any:
+    def mutate(value: Any) -> Any:
         how = data.draw(st.integers(0, 11))
         if how == 0:
             return data.draw(st.sampled_from(ODD) | JSON)
         if isinstance(value, dict):
-            return {key: drawn(inner) for key, inner in value.items()}
-        return [drawn(inner) for inner in value] if isinstance(value, list) else value
+            return {key: mutate(inner) for key, inner in value.items()}
+        return [mutate(inner) for inner in value] if isinstance(value, list) else value
 
     node = Node(make_me("a"), ["b:1", "c:1"], Timing(1.0, 2.0), now=0.0)
     for turn in range(4):
         receive(
-            node, turn / 10, {**WHOLE, **{key: drawn(WHOLE[key]) for key in WHOLE if key not in GOOD}}, drawn(FIGURES)
+            node, turn / 10, {**WHOLE, **{key: mutate(WHOLE[key]) for key in WHOLE if key not in GOOD}}, mutate(FIGURES)
         )
 
 

@@ -169,8 +169,8 @@ def test_all_mistakes_are_reported_with_their_lines(tmp_path: Path) -> None:
     )
     command = [sys.executable, "-m", "cronstable", "-c", str(config), "--validate-config"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    said = done.stdout + done.stderr
+    output = done.stdout + done.stderr
     assert done.returncode != 0
     for place in (":4:", ":5:", ":7:"):
-        assert f"cronstable.yaml{place}" in said
-    assert "[cronstable-gossip]" in said
+        assert f"cronstable.yaml{place}" in output
+    assert "[cronstable-gossip]" in output

@@ -22,7 +22,7 @@ class Node(FakeHost):
 
 
 def test_skips_do_not_change_the_reported_last_run() -> None:
-    async def scene() -> None:
+    async def scenario() -> None:
         host = Node(VirtualClock.of_loop())
         job = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())
         failed = RunRecord(RunKey("r", "a", 60), Outcome.FAILURE, 3, 60.0, 61.0, 1.0)
@@ -45,4 +45,4 @@ def test_skips_do_not_change_the_reported_last_run() -> None:
         summaries.update()
         assert summaries.version == before
 
-    run_virtual(scene)
+    run_virtual(scenario)

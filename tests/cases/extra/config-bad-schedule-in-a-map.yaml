@@ -20,4 +20,4 @@ expected:
     line: 4
   says:
   - day of week
-why: A schedule by columns is named by its column as well.
+why: The error names the column, also when the schedule is a mapping.

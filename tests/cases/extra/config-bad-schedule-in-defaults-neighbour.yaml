@@ -19,4 +19,4 @@ expected:
   says:
   - hour
   - '25'
-why: Which column it is saves counting them.
+why: The error names the column, so that the user need not count columns.

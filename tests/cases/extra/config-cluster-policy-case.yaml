@@ -21,4 +21,4 @@ expected:
   - Leader
   - PreferLeader
   - EveryNode
-why: The values of every choice are listed.
+why: The error lists the allowed values.

@@ -17,4 +17,4 @@ expected:
   - UTC
   - Asia/Tokyo
   - UTC
-why: An empty value takes the zone back for the lines below.
+why: An empty CRON_TZ resets the time zone for the following lines.

@@ -17,4 +17,4 @@ expected:
   line_tolerance: 1
   says:
   - Europe/Nowhere
-why: A zone that does not exist is no UTC.
+why: An unknown time zone must not fall back to UTC.

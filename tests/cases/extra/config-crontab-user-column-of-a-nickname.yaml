@@ -15,4 +15,4 @@ expected:
     line: 1
   says:
   - user
-why: A nickname has the column of the user second.
+why: After a nickname, the user name is in the second column.

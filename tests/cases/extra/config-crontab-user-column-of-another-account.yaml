@@ -16,4 +16,4 @@ expected:
   says:
   - nobody
   - --system
-why: Any account of this host, not only root.
+why: Any local account is recognised as a user name, not only root.

@@ -25,4 +25,4 @@ expected:
     A: '2026-01-01'
     B: '1_000'
     C: '.5'
-why: Neither a date nor a number.
+why: Text that looks like a date or a number stays text.

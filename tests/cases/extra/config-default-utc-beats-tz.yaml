@@ -15,4 +15,4 @@ input:
 expected:
   accepted: true
   effective_timezone: UTC
-why: A variable of the daemon moves no schedule.
+why: The daemon's TZ variable does not affect a schedule that defaults to UTC.

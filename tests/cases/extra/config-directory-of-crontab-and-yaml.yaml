@@ -20,4 +20,4 @@ expected:
   jobs_loaded:
   - a.crontab:1
   - b
-why: A backup copy of an editor is no configuration.
+why: An editor's backup file is ignored.

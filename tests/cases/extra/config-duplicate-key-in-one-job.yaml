@@ -19,4 +19,4 @@ expected:
     line: 5
   says:
   - command
-why: YAML would take the last one in silence.
+why: A YAML parser would silently use the last value.

@@ -24,4 +24,4 @@ expected:
     key_path: jobs[0].name
     line: 4
   line_tolerance: 3
-why: Two files are one namespace.
+why: Job names must be unique across files.

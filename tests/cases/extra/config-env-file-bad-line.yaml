@@ -22,4 +22,4 @@ expected:
     line: 5
   says:
   - x.env
-why: A line that is no variable is found before the night.
+why: A malformed line is reported at validation, before the job runs.

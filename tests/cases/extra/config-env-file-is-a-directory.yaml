@@ -17,4 +17,4 @@ expected:
     file: true
     key_path: jobs[0].env_file
     line: 5
-why: Nothing that can be read as a file.
+why: A directory cannot be read as an env_file.

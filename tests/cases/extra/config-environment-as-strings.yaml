@@ -18,4 +18,4 @@ expected:
     file: true
     key_path: jobs[0].environment[0]
     line: 6
-why: The other habit of compose files.
+why: Users copy the KEY=VALUE list form from Compose files.

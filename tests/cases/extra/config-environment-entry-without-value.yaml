@@ -20,4 +20,4 @@ expected:
     line: 6
   says:
   - value
-why: Half an entry is a mistake and not an empty variable.
+why: An entry without a value is an error, not an empty variable.

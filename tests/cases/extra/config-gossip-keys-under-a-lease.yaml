@@ -18,4 +18,4 @@ expected:
   accepted: true
   advisories:
   - cluster.interval
-why: Left over from another backend, without effect, and worth one line.
+why: Keys left over from another backend have no effect and get one advisory.

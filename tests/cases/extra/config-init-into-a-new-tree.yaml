@@ -10,4 +10,4 @@ expected:
   exit_codes:
   - 0
   - 0
-why: Directories on the way are made.
+why: Missing parent directories are created.

@@ -22,4 +22,4 @@ expected:
   process_environment:
     A: '0x10'
     B: '~'
-why: Text is what was written.
+why: Words that YAML reads as booleans stay text.

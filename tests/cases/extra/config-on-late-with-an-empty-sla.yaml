@@ -22,4 +22,4 @@ expected:
     key_path: jobs[0].onLate
     line: 6
   line_tolerance: 1
-why: A limit has to be there, not only its section.
+why: onLate needs a threshold, and an empty sla section has none.

@@ -18,4 +18,4 @@ expected:
     file: true
     key_path: jobs[0].sla.maxRuntimeSeconds
     line: 6
-why: A limit of nothing would alert at once and for ever.
+why: A threshold of zero would always be exceeded.

@@ -23,4 +23,4 @@ expected:
     key_path: jobs[0].onFailure.retry.maximumRetrys
     line: 7
   hint_contains_close_match: maximumRetries
-why: Deep down a typo is one as well.
+why: A mistyped key is also reported in a nested section.

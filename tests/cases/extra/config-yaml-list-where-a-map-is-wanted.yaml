@@ -14,4 +14,4 @@ expected:
     file: true
     key_path: ''
     line: 1
-why: The whole file is one map.
+why: The top level of a file must be a mapping.

@@ -16,4 +16,4 @@ expected:
     key_path: ''
     line: 2
   line_tolerance: 2
-why: The place where it began or ended, no traceback.
+why: The error shows where the quoted text begins or ends, without a traceback.

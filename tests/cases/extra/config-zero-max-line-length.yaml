@@ -17,4 +17,4 @@ expected:
     file: true
     key_path: jobs[0].maxLineLength
     line: 5
-why: It would leave out every line.
+why: A limit of zero would drop every line.

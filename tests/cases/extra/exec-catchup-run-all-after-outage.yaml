@@ -11,4 +11,4 @@ input:
 expected:
   catch_up_runs: 6
   then_normal: true
-why: Each slot of the outage is run, oldest first, and never two of one job at a time.
+why: Each missed occurrence runs, oldest first and one at a time.

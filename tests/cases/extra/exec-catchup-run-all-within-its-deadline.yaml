@@ -12,4 +12,4 @@ input:
 expected:
   catch_up_runs: 2
   then_normal: true
-why: A slot that is too old to be worth a run is not run, however many there are.
+why: Missed occurrences that are older than the starting deadline do not run.

@@ -14,4 +14,4 @@ input:
 expected:
   starts_at_least: 1
   starts_at_most: 2
-why: A correction of seconds loses no slot.
+why: A clock correction of a few seconds loses no occurrence.

@@ -11,4 +11,4 @@ expected:
   outcome: success
   captured_contains: ok
   encodes: true
-why: Half of a pair is no character, and a log has to be written.
+why: A lone surrogate is invalid UTF-8 and must not break the log.

@@ -13,4 +13,4 @@ expected:
   lines: 4
   marker: '[.... 197 lines discarded ...]'
   line_length: 65536
-why: Lines longer than a pipe holds are lines.
+why: A line that is longer than the pipe buffer stays one line.

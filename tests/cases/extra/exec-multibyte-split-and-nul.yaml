@@ -11,4 +11,4 @@ expected:
   outcome: success
   stdout: "é\0x\n"
   encodes: true
-why: A character that comes in two reads is one.
+why: A character that is split across two reads is decoded whole.

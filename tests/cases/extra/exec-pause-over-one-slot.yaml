@@ -15,4 +15,4 @@ expected:
   starts:
   - '12:10:00'
   - '12:15:00'
-why: The slot in the pause is skipped and not made up.
+why: An occurrence during a pause is skipped and not caught up.

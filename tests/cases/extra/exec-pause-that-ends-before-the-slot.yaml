@@ -15,4 +15,4 @@ expected:
   starts:
   - '12:05:00'
   - '12:10:00'
-why: A pause between two slots costs nothing.
+why: A pause between two occurrences skips neither.

@@ -10,4 +10,4 @@ input:
   orphans: sh -c 'sleep 0.2 & exit 1'
 expected:
   all_exit_codes: 255
-why: Every code, and while orphans die around it.
+why: A job keeps its exit code while orphans are being reaped.

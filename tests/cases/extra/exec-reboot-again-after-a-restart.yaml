@@ -18,4 +18,4 @@ input:
 expected:
   log_count:
     '[boot stdout] up': 2
-why: Each start of the daemon is one, without an election.
+why: Without an election, each start of the daemon counts as a reboot.

@@ -30,4 +30,4 @@ input:
 expected:
   log_lacks:
   - '[boot stdout] up'
-why: A reload is no start of the daemon.
+why: A reload does not count as a reboot.

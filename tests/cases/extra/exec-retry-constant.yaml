@@ -16,4 +16,4 @@ expected:
   delays_s: [1, 1]
   tolerance_s: 0.5
   permanent_failure_reports: 1
-why: A multiplier of one is a constant pause.
+why: A multiplier of one gives a constant delay.

@@ -16,4 +16,4 @@ expected:
   delays_s: [2, 1, 0.5]
   tolerance_s: 0.5
   permanent_failure_reports: 1
-why: A multiplier below one is allowed and makes the pauses shorter.
+why: A multiplier below one is allowed and shortens the delays.

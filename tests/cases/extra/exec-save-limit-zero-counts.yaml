@@ -16,4 +16,4 @@ expected:
   stdout: '[.... 10000 lines discarded ...]
 
     '
-why: Nothing is kept, and it was output all the same.
+why: Output counts for failsWhen even if none of it is kept.

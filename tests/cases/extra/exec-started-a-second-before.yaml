@@ -13,4 +13,4 @@ expected:
   starts:
   - '12:10:00'
   - '12:20:00'
-why: The next one is the next one, however near.
+why: An occurrence one second after the daemon's start still runs.

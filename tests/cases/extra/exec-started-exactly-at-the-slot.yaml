@@ -12,4 +12,4 @@ input:
 expected:
   starts:
   - '12:20:00'
-why: The slot of the start itself is over.
+why: An occurrence at the very moment of the daemon's start does not run.

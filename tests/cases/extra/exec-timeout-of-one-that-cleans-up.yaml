@@ -17,4 +17,4 @@ expected:
 
     '
   none_left: '999.5625'
-why: Its own exit code does not make a timeout a success.
+why: A run that timed out is a failure, whatever its exit code.

@@ -13,4 +13,4 @@ expected:
   outcome: failure
   exit_code: -100
   none_left: '999.4375'
-why: SIGKILL comes for the whole group.
+why: SIGKILL is sent to the whole process group.

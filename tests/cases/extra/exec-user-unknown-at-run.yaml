@@ -13,4 +13,4 @@ expected:
   exit_code: 127
   stdout: ''
   reason_names: user
-why: An account that is gone is no reason to run as root.
+why: A job whose user no longer exists must not run as root.

@@ -10,4 +10,4 @@ input:
   orphans: sh -c 'sh -c "sleep 0.2 & sleep 0.4 & exit 0" & exit 0'
 expected:
   all_exit_codes: 7
-why: Children of orphans are orphans.
+why: The children of orphans are reaped too.

@@ -28,4 +28,4 @@ input:
 expected:
   log_lacks:
   - Traceback
-why: A mistake costs the runs that meet it.
+why: Runs fail only while the env_file is invalid.

@@ -13,7 +13,7 @@ input:
   steps:
   - log: '[tick stdout] A=1.'
   - remove: x.env
-  - log: env_file
+  - log: cannot be used
   - file:
     - x.env
     - |

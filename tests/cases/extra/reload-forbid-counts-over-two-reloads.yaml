@@ -33,4 +33,4 @@ input:
   - signal: TERM
 expected:
   exit_code: 0
-why: The old run counts, whatever the new definition is.
+why: An active run counts for Forbid even after its job's definition changed.

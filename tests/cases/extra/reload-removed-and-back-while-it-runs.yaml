@@ -38,4 +38,4 @@ input:
 expected:
   log_lacks:
   - Traceback
-why: A job that comes back still has its run.
+why: A job that is removed and added again keeps its active run.

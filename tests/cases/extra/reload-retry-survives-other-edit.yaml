@@ -14,4 +14,4 @@ input:
   action: add another job while this one waits for the next attempt
 expected:
   still_waits_for_attempt: 1
-why: An edit of one job is no reason to forget another.
+why: Editing one job does not drop the pending retry of another.

@@ -27,4 +27,4 @@ input:
 expected:
   log_lacks_after_mark:
   - '[tick stdout] tick'
-why: The old slots are gone with the old schedule.
+why: No occurrence of the old schedule runs after the reload.

@@ -9,4 +9,4 @@ input:
   action: two outages of five minutes with ten good minutes between
 expected:
   alerts: 2
-why: A latch that never opens again would hide the second outage.
+why: The alert resets after a recovery, so that a second outage is reported too.

@@ -16,4 +16,4 @@ expected:
   - text/plain
   - text/html
   html_contains: '&lt;b&gt;disk full&lt;/b&gt;'
-why: Output is text, also in a page; and not every reader shows pages.
+why: Output is escaped in HTML, and some mail clients show only plain text.

@@ -12,4 +12,4 @@ expected:
   log_names:
   - job loud
   - '`body`'
-why: A mistake in a template costs the template, not the alert.
+why: The alert is sent even if its template is broken.

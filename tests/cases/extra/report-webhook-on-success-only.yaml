@@ -9,4 +9,4 @@ input:
   - success
 expected:
   posts: 1
-why: Hooks are per event, whichever it is.
+why: Each hook reports only its own event.

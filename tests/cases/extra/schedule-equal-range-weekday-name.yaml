@@ -10,4 +10,4 @@ expected:
   fires_utc:
   - '2026-06-08T00:00:00Z'
   - '2026-06-15T00:00:00Z'
-why: Equal after names are read.
+why: The ends of a range are compared after names are resolved.

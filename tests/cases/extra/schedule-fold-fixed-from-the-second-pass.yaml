@@ -11,4 +11,4 @@ expected:
   - '2026-10-25T02:00:00Z'
   - '2026-10-25T02:30:00Z'
   - '2026-10-26T01:00:00Z'
-why: 'Started inside the second pass: what ran in the first is not owed again.'
+why: A search that starts in the repeated hour does not repeat the run of its first pass.

@@ -10,4 +10,4 @@ expected:
   fires_utc:
   - '2026-03-30T00:00:00Z'
   - '2026-03-30T00:30:00Z'
-why: The same in a zone whose gap begins at 01:00 UTC.
+why: A star minute skips the missing hour, also where the gap begins at 01:00 UTC.

@@ -11,4 +11,4 @@ expected:
   day_of_month_H_range:
   - 1
   - 28
-why: 'Phase of minute and hour are drawn apart: 15 times 6 pairs.'
+why: The minute and hour offsets are hashed independently, which gives 15 times 6 pairs.

@@ -11,4 +11,4 @@ expected:
   - the offending expression
   - the field
   - a hint
-why: 'Seconds in a sixth column: it is the year, and 0 is none.'
+why: The sixth column is the year, not the second, and 0 is not a valid year.

@@ -10,4 +10,4 @@ expected:
   - the job name
   - the offending expression
   - the field
-why: Not a number of the dialect.
+why: Python accepts underscores in numbers, but cron does not.

@@ -19,11 +19,13 @@ input:
   - living: 4
   - signal: TERM
   - log: 'stopping: no new runs'
+  - signal: STOP  # Otherwise the daemon may already be exiting when the third signal is sent.
   - signal: INT
   - signal: TERM
+  - signal: CONT
 expected:
   exit_code: 0
   processes_left: 0
   log_lacks:
   - Traceback
-why: An impatient supervisor leaves nothing behind either.
+why: Repeated stop signals leave no orphans.

@@ -25,4 +25,4 @@ expected:
   exit_code: 0
   log_lacks:
   - Traceback
-why: A mistake keeps the old jobs.
+why: The old jobs keep running if the edited file is invalid.

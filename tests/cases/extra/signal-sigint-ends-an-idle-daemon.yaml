@@ -15,4 +15,4 @@ expected:
   exit_code: 0
   log_lacks:
   - Traceback
-why: Nothing runs, nothing is waited for.
+why: An idle daemon exits at once.

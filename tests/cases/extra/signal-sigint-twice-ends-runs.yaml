@@ -20,4 +20,4 @@ expected:
   processes_left: 0
   log_lacks:
   - Traceback
-why: Twice is as good as SIGTERM twice.
+why: A second SIGINT ends the runs, as a second SIGTERM does.

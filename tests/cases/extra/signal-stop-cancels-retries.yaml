@@ -15,4 +15,4 @@ input:
 expected:
   exit_code: 0
   log_says: retry 1 will not be made (the daemon is stopping)
-why: A stop must not wait for an attempt that is an hour away, and must not make it early.
+why: A stop must neither wait for a distant retry nor start it early.

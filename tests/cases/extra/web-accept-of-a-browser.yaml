@@ -10,4 +10,4 @@ input:
     status: 200
     type: text/plain
 expected: {}
-why: Anything is taken, so the usual form is sent.
+why: A browser accepts any type, so it gets the default format.

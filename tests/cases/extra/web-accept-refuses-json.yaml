@@ -8,4 +8,4 @@ input:
   - {request: GET /job-set-id, headers: {Accept: 'application/json;q=0, text/plain'}, status: 200, type: text/plain}
   - {request: GET /job-set-id, headers: {Accept: 'text/plain, application/json'}, status: 200, type: application/json}
 expected: {}
-why: A weight of zero is a no.
+why: A weight of zero excludes the media type.

@@ -9,4 +9,4 @@ input:
   - {request: POST /jobs/JOB/start, headers: {Origin: 'http://127.0.0.1:1'}, status: 403}
   - {request: POST /jobs/JOB/start, headers: {Origin: 'http://HOST'}, status: 200, has: {started: JOB}}
 expected: {}
-why: Another port of the same machine is another site; the address that the page came from is not.
+why: Another port of the same host is another origin. The page's own origin is allowed.

@@ -9,4 +9,4 @@ input:
   - {request: POST /jobs/JOB/pause, headers: {Origin: 'null'}, status: 403}
   - {request: GET /jobs/JOB, headers: {Origin: 'null'}, status: 200, has: {paused: null}}
 expected: {}
-why: A page in a sandboxed frame has the origin null and may pause nothing either; looking is not acting.
+why: A sandboxed frame has the origin null. It may read, but may not pause a job.

@@ -8,4 +8,4 @@ input:
 expected:
   scheduled_in_only_counts_down: true
   actual_fire_unchanged: true
-why: Streams and histories are views as well.
+why: Reading streams and histories does not change the schedule.

@@ -17,7 +17,8 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable.process.spawn import PosixSpawner
 from cronstable.runs.capture import LineBatch
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 
@@ -75,7 +76,7 @@ def run(tools: RunTools, job_of: JobOf) -> Callable[..., Awaitable[RunRecord]]:
     """``await run("echo hi", capture_stdout=True)``: the record of one run."""
 
     async def go(command: str | tuple[str, ...], **options: Any) -> RunRecord:
-        return await run_job(RunRequest(RunKey("run", "job", 60), job_of(command, **options)), tools)
+        return await run_command(RunRequest(RunKey("run", "job", 60), job_of(command, **options)), tools)
 
     return go
 

@@ -13,7 +13,8 @@ import pytest
 
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
-from cronstable.runs.runner import Cancellation, RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import Cancellation, RunRequest
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -96,7 +97,7 @@ async def test_cancelling_reaches_the_group_and_not_only_the_shell(
     records = []
 
     async def go() -> None:
-        records.append(await run_job(request, tools))
+        records.append(await run_command(request, tools))
 
     with anyio.fail_after(20):
         async with anyio.create_task_group() as tasks:

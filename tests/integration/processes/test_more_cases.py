@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import RunKey, RunRecord
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -34,7 +35,7 @@ FAILS = {
     "nonzeroReturn": "nonzero_return",
     "always": "always",
 }
-PATIENCE = 60.0
+WAIT_TIMEOUT = 60.0
 """The default time limit of a case, in seconds."""
 
 Run = Callable[[Mapping[str, Any]], Awaitable[RunRecord]]
@@ -60,9 +61,9 @@ def run_case(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run
             options["environment"] = tuple((entry["key"], entry["value"]) for entry in job["environment"])
         if "failsWhen" in job:
             options["fails_when"] = FailsWhen(**{FAILS[key]: value for key, value in job["failsWhen"].items()})
-        made = job_of(job["command"], working_directory=str(tmp_path), **options)
-        request = RunRequest(RunKey("run", "job", 60), made)
-        return await run_job(replace(request, variables=job.get("variables", {})), tools)
+        configured_job = job_of(job["command"], working_directory=str(tmp_path), **options)
+        request = RunRequest(RunKey("run", "job", 60), configured_job)
+        return await run_command(replace(request, variables=job.get("variables", {})), tools)
 
     return go
 
@@ -72,7 +73,7 @@ async def test_run_matches_its_case(
     case: Mapping[str, Any], run_case: Run, running: Callable[[str], list[int]]
 ) -> None:
     expected = case["expected"]
-    with anyio.fail_after(expected.get("within_s", PATIENCE)):
+    with anyio.fail_after(expected.get("within_s", WAIT_TIMEOUT)):
         record = await run_case(case["input"])
     out = record.stdout or ""
     assert record.outcome == expected["outcome"], record

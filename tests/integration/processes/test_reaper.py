@@ -28,7 +28,8 @@ from pathlib import Path
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
 from cronstable.process.reaper import Reaper, must_reap
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -59,7 +60,7 @@ async def main():
     async def one(command):
         job = Job("j", command, None, JobOptions())
         async with gate:
-            record = await run_job(RunRequest(RunKey("r", "j", 60), job), tools)
+            record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
         if command == COUNTED:
             codes.append(record.exit_code)
 

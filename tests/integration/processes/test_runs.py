@@ -20,7 +20,8 @@ from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -112,7 +113,7 @@ async def test_changed_env_file_applies_to_the_next_run(run: Run, tmp_path: Path
 async def test_the_runs_own_variables_win_over_all_others(tools: RunTools, job_of: Callable[..., Job]) -> None:
     job = job_of("echo $A $B", capture_stdout=True, environment=(("A", "job"), ("B", "job")))
     tools = replace(tools, environ={**tools.environ, "A": "daemon"})
-    record = await run_job(RunRequest(KEY, job, variables={"B": "run"}), tools)
+    record = await run_command(RunRequest(KEY, job, variables={"B": "run"}), tools)
     assert record.stdout == "job run\n"
 
 
@@ -187,7 +188,7 @@ async def test_a_job_leads_a_session_and_a_group_of_its_own(run: Run) -> None:
 async def test_on_started_receives_the_running_process(tools: RunTools, job_of: Callable[..., Job]) -> None:
     seen: list[LiveRun] = []
     job = job_of("echo $$", capture_stdout=True)
-    record = await run_job(RunRequest(KEY, job), tools, on_started=seen.append)
+    record = await run_command(RunRequest(KEY, job), tools, on_started=seen.append)
     assert [live.key for live in seen] == [KEY]
     assert record.stdout == f"{seen[0].pid}\n"
 
@@ -202,7 +203,7 @@ async def test_a_permit_that_is_refused_spawns_nothing(
         raise Refused
 
     with pytest.raises(Refused):
-        await run_job(RunRequest(KEY, job_of(f"touch {tmp_path}/ran")), tools, permit=refuse)
+        await run_command(RunRequest(KEY, job_of(f"touch {tmp_path}/ran")), tools, permit=refuse)
     assert os.listdir(tmp_path) == []
 
 
@@ -228,7 +229,7 @@ async def test_a_hurried_cancellation_does_not_wait_for_the_kill_timeout(
     records: list[RunRecord] = []
 
     async def go() -> None:
-        records.append(await run_job(RunRequest(KEY, job, cancellation), tools))
+        records.append(await run_command(RunRequest(KEY, job, cancellation), tools))
 
     with anyio.fail_after(20):
         async with anyio.create_task_group() as tasks:
@@ -244,7 +245,7 @@ async def test_a_run_cancelled_before_its_spawn_spawns_nothing(
 ) -> None:
     cancellation = Cancellation()
     cancellation.request("too early")
-    record = await run_job(RunRequest(KEY, job_of(f"touch {tmp_path}/ran"), cancellation), tools)
+    record = await run_command(RunRequest(KEY, job_of(f"touch {tmp_path}/ran"), cancellation), tools)
     assert (record.outcome, record.started_at, record.fail_reason) == (Outcome.CANCELLED, None, "too early")
     assert os.listdir(tmp_path) == []
 
@@ -255,7 +256,7 @@ async def test_abandoned_run_leaves_no_process(
     job = job_of(f"trap '' TERM; echo up; sleep {SLEEP_PREFIX}6 & sleep {SLEEP_PREFIX}6", capture_stdout=True)
     with anyio.fail_after(20):
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(run_job, RunRequest(KEY, job), tools)
+            tasks.start_soon(run_command, RunRequest(KEY, job), tools)
             await until(lambda: running(f"sleep\x00{SLEEP_PREFIX}6"), within=10)
             tasks.cancel_scope.cancel()
     assert running(f"{SLEEP_PREFIX}6") == []
@@ -305,7 +306,7 @@ async def test_hundreds_of_runs_at_once_keep_their_exit_codes_apart(
     codes: dict[int, int | None] = {}
 
     async def go(number: int) -> None:
-        record = await run_job(RunRequest(KEY, job_of(f"exit {number % 200}")), tools)
+        record = await run_command(RunRequest(KEY, job_of(f"exit {number % 200}")), tools)
         codes[number] = record.exit_code
 
     with anyio.fail_after(60):

@@ -19,7 +19,6 @@ from cronstable.model.runs import LAUNCH_FAILED, Outcome, RunRecord
 from cronstable.process import exec_helper
 from cronstable.process.spawn import PosixSpawner, SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser
-from cronstable.runs import runner
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to switch users")
@@ -175,7 +174,7 @@ async def test_a_helper_that_hangs_is_given_up(
     hanging.write_text("#!/bin/sh\nexec sleep 600\n")
     hanging.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(hanging))
-    monkeypatch.setattr(runner, "START_TIMEOUT", 0.2)
+    monkeypatch.setattr("cronstable.runs.command.START_TIMEOUT", 0.2)
     with anyio.fail_after(20):
         record = await run("true", user="nobody")
     assert "did not start within 0.2 s" in (record.fail_reason or "")
@@ -187,7 +186,8 @@ import json, logging, os, sys
 import anyio
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -205,7 +205,7 @@ async def main():
     job = Job("j", "id -un; id -G", None, JobOptions(user="nobody", capture_stdout=True))
     environ = {"PATH": "/bin:/usr/bin"}
     tools = RunTools(PosixSpawner(), SystemClock(), ThreadLanes(), Sink(), logging.getLogger(), environ)
-    record = await run_job(RunRequest(RunKey("r", "j", 60), job), tools)
+    record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
     print(json.dumps([record.outcome, record.exit_code, record.fail_reason, record.stdout]))
 
 anyio.run(main)

@@ -15,7 +15,8 @@ from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 from cronstable.process import spawn
 from cronstable.process.spawn import PosixSpawner, SpawnSpec
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -41,7 +42,7 @@ async def test_the_exit_code_is_the_same(
     tools: RunTools, job_of: Callable[..., Job], threaded: PosixSpawner, command: str, code: int
 ) -> None:
     with anyio.fail_after(10):
-        record = await run_job(RunRequest(KEY, job_of(command)), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job_of(command)), replace(tools, spawner=threaded))
     assert record.exit_code == code
     assert threaded.get_owned_pids() == frozenset()
 
@@ -51,7 +52,7 @@ async def test_a_timeout_kills_the_group(
 ) -> None:
     job = job_of(f"sleep {SLEEP_PREFIX}4; true", execution_timeout=0.2)
     with anyio.fail_after(10):
-        record = await run_job(RunRequest(KEY, job), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=threaded))
     assert record.exit_code == -100
     assert running(f"{SLEEP_PREFIX}4") == []
 
@@ -73,7 +74,7 @@ async def test_without_proc_the_group_is_found_through_the_process_table(
     monkeypatch.setattr(spawn, "HAS_PROC", False)
     job = job_of(f"trap 'sleep 0.2; exit' TERM; sleep {SLEEP_PREFIX}3 & wait", execution_timeout=0.2)
     with anyio.fail_after(10):
-        record = await run_job(RunRequest(KEY, job), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=threaded))
     assert record.exit_code == -100
 
 

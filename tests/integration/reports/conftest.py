@@ -174,7 +174,7 @@ class ClosingController(Controller):
     """Closes the server-side connections that stay open after a failed TLS handshake."""
 
     def factory(self) -> SMTP:
-        instance = cast("SMTP", super().factory())  # type: ignore[no-untyped-call]
+        instance = cast("SMTP", super().factory())
         self.made = [*getattr(self, "made", []), instance]
         return instance
 

@@ -102,7 +102,7 @@ def test_a_server_with_an_unknown_certificate_gets_neither_mail_nor_password(
     wanted = case("extra/report-mail-refuses-an-unknown-certificate")["expected"]
     server = mail_server(login=True, starttls=True)
     running = daemon(config(server.port, starttls=True, **LOGIN), level="DEBUG", **SECRETS)
-    running.wait_for("tried again in")
+    running.wait_for("retrying in")
     assert (len(server.mails), len(server.logins)) == (wanted["mails"], wanted["logins"])
     assert "sesame" not in running.text
 
@@ -122,7 +122,7 @@ def test_a_wrong_password_is_neither_retried_nor_logged(
     running.wait_for("mail could not be told: the server answers 535 (AuthenticationError)")
     assert running.stop() == 0
     assert "sesame" not in running.text
-    assert "tried again" not in running.text
+    assert "retrying" not in running.text
     assert set(server.logins) == {(b"cron", b"open sesame")}
 
 

@@ -77,7 +77,7 @@ def test_an_event_has_the_reason_output_and_configured_extras(daemon: StartDaemo
 def test_a_redirect_is_not_followed_and_no_part_of_the_dsn_is_logged(daemon: StartDaemon, endpoint: Endpoint) -> None:
     dsn = endpoint.url.replace("http://", "http://sesame@") + "/away/hush/1"
     running = daemon(config(), level="DEBUG", DSN=dsn)
-    running.wait_for("sentry could not be told: the event was not taken")
+    running.wait_for("sentry could not be told: the event was not accepted")
     running.stop()
     assert {request.path for request in endpoint.requests} == {"/away/hush/api/1/envelope/"}
     assert "sesame" not in running.text
@@ -95,7 +95,7 @@ def test_the_default_fingerprint_is_host_and_job(daemon: StartDaemon, endpoint: 
     ("dsn", "words"),
     [
         ("sesame", "the DSN is not one that Sentry's SDK understands"),
-        ("http://sesame@127.0.0.1:1/1", "the event was not taken (network)"),
+        ("http://sesame@127.0.0.1:1/1", "the event was not accepted (network)"),
     ],
 )
 def test_a_failed_delivery_is_logged_without_the_dsn(daemon: StartDaemon, dsn: str, words: str) -> None:
@@ -107,4 +107,4 @@ def test_a_failed_delivery_is_logged_without_the_dsn(daemon: StartDaemon, dsn: s
 def test_a_refusal_is_an_error(daemon: StartDaemon, endpoint: Endpoint) -> None:
     # The path of the DSN becomes the prefix of the request path.
     running = daemon(config(), DSN=endpoint.url.replace("http://", "http://sesame@") + "/no/1")
-    running.wait_for("the event was not taken (status_403)")
+    running.wait_for("the event was not accepted (status_403)")

@@ -64,7 +64,9 @@ def test_a_hanging_command_is_killed_with_its_children_and_delays_nothing(
     group = int(pids.read_text())
     members = [int(p) for p in os.listdir("/proc") if p.isdigit() and _group(int(p)) == group]
     assert group in members
-    running.wait_for(f"job bad: onFailure: shell could not be told: the command was ended after {shell['timeout']:g} s")
+    running.wait_for(
+        f"job bad: onFailure: shell could not be told: the command was terminated after {shell['timeout']:g} s"
+    )
     assert wanted["expected"]["reporter_tree_killed"]
     assert alive(members) == []
     wait_until(lambda: len(ticks.read_text().split()) >= 3, lambda: running.text)

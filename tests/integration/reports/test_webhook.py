@@ -135,7 +135,7 @@ def test_a_redirect_is_not_followed_and_no_address_is_logged(
 def test_a_busy_server_is_retried(daemon: StartDaemon, endpoint: Endpoint) -> None:
     running = daemon(config(job("bad", "exit 1", onFailure=webhook(endpoint, "/busy/sesame"))), level="DEBUG")
     first, second = endpoint.arrived(2)
-    running.wait_for("127.0.0.1 answers 503; tried again in")
+    running.wait_for("127.0.0.1 answers 503; retrying in")
     assert running.stop() == 0
     assert first.body == second.body
     assert "sesame" not in running.text
@@ -152,7 +152,7 @@ def test_a_refusal_is_an_error_at_once(daemon: StartDaemon, endpoint: Endpoint) 
 def test_an_unreachable_endpoint_is_retried_and_its_url_not_logged(daemon: StartDaemon, endpoint: Endpoint) -> None:
     hook = {"report": {"webhook": {"url": {"fromEnvVar": "HOOK"}}}}
     running = daemon(config(job("bad", "exit 1", onFailure=hook)), level="DEBUG", HOOK="http://127.0.0.1:1/sesame")
-    running.wait_for("127.0.0.1 cannot be reached (ConnectError); tried again in")
+    running.wait_for("127.0.0.1 cannot be reached (ConnectError); retrying in")
     assert "sesame" not in running.text
 
 
@@ -169,7 +169,7 @@ def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(
     assert wanted["expected"]["other_jobs_on_time"]
     assert len(endpoint.of("/hang")) == 1, "it still hangs, and the others went on all the while"
     assert running.stop() == 0
-    assert "job bad: onFailure: webhook may not have been told, the daemon stops" in running.text
+    assert "job bad: onFailure: webhook may not have been notified: the daemon is stopping" in running.text
 
 
 def cluster(directory: Path) -> dict[str, object]:

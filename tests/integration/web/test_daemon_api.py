@@ -161,7 +161,7 @@ def test_sigterm_ends_the_daemon_at_once_although_a_client_holds_its_connection(
 
 READERS = 200
 WRITTEN = 3_000_000
-MOST_EACH = 512 * 1024
+MAX_BYTES_PER_READER = 512 * 1024
 """Bytes of memory allowed per stream, including buffers and Python's overhead."""
 
 
@@ -171,10 +171,10 @@ def read_peak_memory(daemon: Daemon) -> int:
     return 1024 * int(status.partition("VmHWM:")[2].split()[0])
 
 
-def drain(reader: socket.socket, told: bytearray) -> None:
+def drain(reader: socket.socket, received: bytearray) -> None:
     """Read a stream to its end."""
-    while b"event: end" not in told[-200:] and (got := reader.recv(1 << 16)):
-        told += got
+    while b"event: end" not in received[-200:] and (got := reader.recv(1 << 16)):
+        received += got
 
 
 def test_two_hundred_stalled_readers_use_bounded_memory(daemon: Callable[..., Daemon]) -> None:
@@ -192,17 +192,17 @@ def test_two_hundred_stalled_readers_use_bounded_memory(daemon: Callable[..., Da
             reader.sendall(head.encode())
         for reader in readers:
             assert reader.recv(12) == b"HTTP/1.1 200"
-        told = bytearray()
+        received = bytearray()
         # Stalled readers are dropped, so one active reader is needed to see the end of the run.
         taker = open_now.enter_context(socket.create_connection(address, 30))
         taker.sendall(head.encode())
-        reading = threading.Thread(target=drain, args=(taker, told))
+        reading = threading.Thread(target=drain, args=(taker, received))
         reading.start()
         node.until(lambda: len(node.http.get("/jobs/a/runs").json()["runs"]) == 2, within=60)
         grown = read_peak_memory(node) - before
         reading.join(60)
     print(f"{READERS} readers: {grown / READERS / 1024:.0f} KiB each, of {WRITTEN / 1024:.0f} KiB written")
     assert first != second
-    assert f"id: {second}:".encode() in told
-    assert b"event: end" in told[-200:]
-    assert grown < READERS * MOST_EACH
+    assert f"id: {second}:".encode() in received
+    assert b"event: end" in received[-200:]
+    assert grown < READERS * MAX_BYTES_PER_READER

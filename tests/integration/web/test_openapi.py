@@ -42,7 +42,7 @@ CHECKS = (
 )
 
 
-class Site:
+class ApiDaemon:
     """A daemon with one finished run, and its OpenAPI document."""
 
     def __init__(self, directory: Path, port: int) -> None:
@@ -89,10 +89,10 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Site]:
-    made = Site(tmp_path_factory.mktemp("openapi"), *free_ports(1))
-    yield made
-    made.close()
+def site(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[ApiDaemon]:
+    daemon = ApiDaemon(tmp_path_factory.mktemp("openapi"), *free_ports(1))
+    yield daemon
+    daemon.close()
 
 
 ASKED = {
@@ -106,7 +106,7 @@ def resolver(document: Mapping[str, Any], answer: Mapping[str, Any]) -> jsonsche
     return jsonschema.Draft202012Validator({**answer, "components": document["components"]})
 
 
-def test_every_response_matches_its_schema_exactly(site: Site) -> None:
+def test_every_response_matches_its_schema_exactly(site: ApiDaemon) -> None:
     seen = []
     for path, operations in site.document["paths"].items():
         answers = operations.get("get", {}).get("responses", {}).get("200", {}).get("content", {})
@@ -121,7 +121,7 @@ def test_every_response_matches_its_schema_exactly(site: Site) -> None:
     assert len(seen) > 20
 
 
-def test_openapi_lists_exactly_the_documented_endpoints(site: Site) -> None:
+def test_openapi_lists_exactly_the_documented_endpoints(site: ApiDaemon) -> None:
     page = (Path(__file__).parents[3] / "docs/http-api.md").read_text("utf-8")
     documented = {
         (method.lower(), path) for method, path in re.findall(r"^\| (GET|POST) `([^`]+)`", page, re.MULTILINE)
@@ -148,7 +148,7 @@ def is_closed(operation: Mapping[str, Any]) -> bool:
     return "requestBody" not in operation and all(any(closed_values(schema)) for schema in queries)
 
 
-def test_parameters_accept_exactly_their_described_values(site: Site) -> None:
+def test_parameters_accept_exactly_their_described_values(site: ApiDaemon) -> None:
     seen = []
     for path, operations in site.document["paths"].items():
         for parameter in operations.get("get", {}).get("parameters", ()):
@@ -163,7 +163,7 @@ def test_parameters_accept_exactly_their_described_values(site: Site) -> None:
     assert len(set(seen)) >= 10
 
 
-def test_the_document_is_valid_openapi(site: Site) -> None:
+def test_the_document_is_valid_openapi(site: ApiDaemon) -> None:
     identities = [found["operationId"] for one in site.document["paths"].values() for found in one.values()]
     assert len(set(identities)) == len(identities)
     text = json.dumps(site.document)
@@ -173,7 +173,7 @@ def test_the_document_is_valid_openapi(site: Site) -> None:
         jsonschema.Draft202012Validator.check_schema(shape)
 
 
-def test_generated_requests_get_only_described_responses(site: Site) -> None:
+def test_generated_requests_get_only_described_responses(site: ApiDaemon) -> None:
     schema = schemathesis.openapi.from_dict(site.document)
     tried: list[str] = []
     limits = settings(

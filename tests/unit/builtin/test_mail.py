@@ -25,7 +25,7 @@ SECTION: Mapping[str, Json] = {"from": "Cron <cron@example.org>", "to": "ops@exa
 
 def compose(host: FakeHost, message: Message, **section: Json) -> EmailMessage | None:
     settings = parse({**SECTION, **section})
-    return make(settings, host).compose(template_variables(message))  # type: ignore[attr-defined,no-any-return]
+    return make(settings, host).compose(template_variables(message))
 
 
 def composed(host: FakeHost, message: Message, **section: Json) -> EmailMessage:
@@ -136,7 +136,7 @@ def test_the_default_settings() -> None:
 
 
 def test_tls_and_starttls_exclude_each_other() -> None:
-    with pytest.raises(InvalidSettings, match="exclude each other"):
+    with pytest.raises(InvalidSettings, match="cannot be used together"):
         parse({**SECTION, "tls": True, "starttls": True})
 
 

@@ -95,7 +95,7 @@ def test_an_event_of_the_cluster_reads_like_a_failure_of_the_node() -> None:
     ("end", "why"),
     [
         (ProcessEnd(1, output=b"no\n route"), "the command ended with 1: no route"),
-        (ProcessEnd(-15, timed_out=True), "the command was ended after 2 s"),
+        (ProcessEnd(-15, timed_out=True), "the command was terminated after 2 s"),
         (ProcessEnd(None), "the command ended with None"),
     ],
 )
@@ -119,7 +119,7 @@ def test_a_list_runs_directly_and_the_shell_is_configurable() -> None:
     assert shelled is not None
     assert listed.argv == ("logger", "a b")
     assert shelled.argv == ("/bin/bash", "-c", "x")
-    assert make(replace(listed, timeout=90.0), FakeHost(VirtualClock())).longest_send > 90  # type: ignore[attr-defined]
+    assert make(replace(listed, timeout=90.0), FakeHost(VirtualClock())).longest_send > 90
 
 
 @pytest.mark.parametrize("command", [None, "", "  ", []])

@@ -37,7 +37,7 @@ from cronstable.retry.rules.policy import Resumed, read_retry_policy
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual, until
@@ -65,10 +65,10 @@ def job(
 
 class Status:
     def __init__(self) -> None:
-        self.begun = anyio.Event()
+        self.spawned = anyio.Event()
 
     def started(self, value: None = None) -> None:
-        self.begun.set()
+        self.spawned.set()
 
 
 class Cluster:
@@ -169,7 +169,7 @@ class Node:
 
     def make_backend(self) -> LeaseBackend:
         return LeaseBackend(
-            MemoryLeaseStore(self.fleet.lease, clock=self.clock, at=self.strike),
+            MemoryLeaseStore(self.fleet.lease, clock=self.clock, at=self.inject_fault),
             self.host.context("memory"),
             self.host,
             timing=LeaseTiming.for_ttl(TTL),
@@ -190,7 +190,7 @@ class Node:
         with anyio.CancelScope() as self.electing:
             await self.backend.run(self.host, task_status=status)
 
-    async def strike(self, point: Point, operation: str) -> None:
+    async def inject_fault(self, point: Point, operation: str) -> None:
         await anyio.sleep(0.002)
         if point is Point.BEFORE_COMMIT:
             self.writes[operation] += 1
@@ -227,7 +227,7 @@ class Node:
                 async with anyio.create_task_group() as election:
                     status = Status()
                     election.start_soon(self.elect, status)
-                    await status.begun.wait()
+                    await status.spawned.wait()
                     async with anyio.create_task_group() as tasks:
                         self.working = tasks.cancel_scope
                         tasks.start_soon(self.scheduler.run)
@@ -919,7 +919,7 @@ def test_start_and_end_are_logged_promptly_and_together_if_the_run_is_short(last
         async with fleet(jobs=(job("once", "0 * * * * * *"),), lasts=lasts) as f:
             await f.node()
             await f.until_wall(lasts + 0.05)
-            assert [(len(record.begun), len(record.changes.ended)) for record in f.records()[2:]] == expected
+            assert [(len(record.spawned), len(record.changes.ended)) for record in f.records()[2:]] == expected
 
     run_virtual(scenario)
 
@@ -931,9 +931,9 @@ def test_rerun_starts_are_logged_together_unless_a_spawn_is_slow(slow: float, ex
         async with fleet(jobs=jobs, spawning_of={"slow": slow}) as f:
             await f.node()
             await f.until_wall(0.5)
-            assert [len(record.begun) for record in f.records() if record.begun] == expected[:1]
+            assert [len(record.spawned) for record in f.records() if record.spawned] == expected[:1]
             await f.until_wall(5)
-            assert [len(record.begun) for record in f.records() if record.begun] == expected
+            assert [len(record.spawned) for record in f.records() if record.spawned] == expected
 
     run_virtual(scenario)
 
@@ -973,7 +973,7 @@ def test_a_start_known_only_from_a_handover_note_is_not_repeated() -> None:
             await until(lambda: bool(f.starts), within=50)
             await first.backend.stand_down(60)
             await f.until_wall(50)
-            assert [record.begun for record in f.records() if record.begun] == [(f.starts[0].run_id,)]
+            assert [record.spawned for record in f.records() if record.spawned] == [(f.starts[0].run_id,)]
             assert [start.attempt for start in f.starts] == [0]
 
     run_virtual(scenario)
@@ -1005,7 +1005,7 @@ def test_an_exception_does_not_mark_started_runs_as_lost(monkeypatch: pytest.Mon
                 await anyio.sleep(3)
             await f.until_wall(50)
             assert [start.attempt for start in f.starts] == [0]
-            assert [run for record in f.records() for run in record.begun] == [f.starts[0].run_id]
+            assert [run for record in f.records() for run in record.spawned] == [f.starts[0].run_id]
 
     run_virtual(scenario)
 

@@ -61,7 +61,7 @@ def test_a_violation_exits_with_1_and_is_shrunk(config: Path) -> None:
         )
     assert done.return_value == 1
     assert "S2 at t=" in done.output or "L2 at t=" in done.output
-    assert "the fewest faults that it takes:" in done.output
+    assert "the smallest set of faults that reproduces it:" in done.output
     assert "an invariant did not hold" in done.output
 
 

@@ -12,6 +12,8 @@ from cronstable.api import CliCommand, hookimpl
 def cronstable_cli_commands():
     for name, target in (("health", "probe"), ("explain", "probe"), ("wrap", "wrap")):
         yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{target}")
+    yield CliCommand(name="import acme", help="Convert Acme jobs.", target="acme_probe:probe")
+    yield CliCommand(name="import broken", help="Fail to load.", target="acme_missing:probe")
 
 @click.command()
 @click.option("-h", "host")
@@ -31,12 +33,30 @@ def test_every_command_has_short_help(command, capsys):
     assert capsys.readouterr().out.startswith(f"Usage: cronstable {command}")
 
 
-def test_plugin_commands_keep_their_names_and_options(tmp_path, monkeypatch, capsys):
+@pytest.fixture
+def plugin(tmp_path, monkeypatch):
     (tmp_path / "acme_probe.py").write_text(PLUGIN)
     (info := tmp_path / "acme_probe-1.dist-info").mkdir()
     (info / "METADATA").write_text("Name: acme-probe\nVersion: 1\n")
     (info / "entry_points.txt").write_text("[cronstable.plugins]\nprobe = acme_probe\n")
     monkeypatch.syspath_prepend(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("acme -h converted", 0, "converted"),
+        ("--help", 0, "Convert Acme jobs."),
+        ("broken", 1, "acme_missing:probe did not load"),
+        ("acne", 2, "choose one of acme, broken, "),
+    ],
+)
+def test_plugins_add_importers(plugin, capsys, arguments, code, text):
+    assert run(["import", *arguments.split()]) == code
+    assert text in "".join(capsys.readouterr())
+
+
+def test_plugin_commands_keep_their_names_and_options(plugin, capsys):
     assert (run(["health", "-h", "db"]), run(["wrap", "-h"])) == (0, 0)
     assert capsys.readouterr().out == "db\n-h\n"
     assert run(["explain", "@daily"]) == 0

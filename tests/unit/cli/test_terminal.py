@@ -40,7 +40,7 @@ def test_a_length_of_time_is_a_number_with_its_unit(text: str, seconds: float) -
 
 @pytest.mark.parametrize("text", ["", "h", "-1h", "1y", "1h30m", "inf", "１h x"])
 def test_an_invalid_duration_is_rejected(text: str) -> None:
-    with pytest.raises(Exception, match="is not a length of time"):
+    with pytest.raises(Exception, match="is not a duration"):
         parse_duration(text)
 
 

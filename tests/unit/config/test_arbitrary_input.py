@@ -84,14 +84,14 @@ def test_an_imported_crontab_is_yaml_with_the_same_commands():
 
 def test_env_files():
     for text in map(decode, damage([*VARIABLES, "export C=hunter2 # a"], 2000, lines=3)):
-        said = []
+        messages = []
         try:
-            variables = parse_env_file(text, said.append)
+            variables = parse_env_file(text, messages.append)
         except EnvFileError as error:
-            said.append(str(error))
+            messages.append(str(error))
         else:
             assert all(b"\0" not in f"{name}{value}".encode() for name, value in variables.items())
-        assert all(message.startswith("line ") and "hunter2 #" not in message for message in said)
+        assert all(message.startswith("line ") and "hunter2 #" not in message for message in messages)
 
 
 def test_yaml():

@@ -40,9 +40,9 @@ def list_minutes(config):
     ],
 )
 def test_times_stay_utc_with_a_warning(read, text, zone, hour, says):
-    config, said = read(text, TZ=zone)
+    config, messages = read(text, TZ=zone)
     assert list_minutes(config) == [hour * 60]
-    assert says in said if says else not said
+    assert says in messages if says else not messages
 
 
 @pytest.mark.parametrize(
@@ -57,9 +57,9 @@ def test_times_stay_utc_with_a_warning(read, text, zone, hour, says):
     ],
 )
 def test_the_working_directory(read, line, environ, directory, says):
-    config, said = read(f"{line}\n@daily ./nightly.sh", HOME="/usr", **environ)
+    config, messages = read(f"{line}\n@daily ./nightly.sh", HOME="/usr", **environ)
     assert config.jobs[0].options.working_directory == directory
-    assert says in said if says else not said
+    assert says in messages if says else not messages
 
 
 def test_relative_paths_are_recognised():
@@ -98,9 +98,9 @@ def test_open_quotes_agree_with_the_shell(command):
     ],
 )
 def test_a_misread_line_is_named_in_both_readers(read, tmp_path, capsys, line, says, import_code):
-    said = read(f"@daily true\n{line}")[1]
+    messages = read(f"@daily true\n{line}")[1]
     assert run(["import", "crontab", str(tmp_path / "crontab")]) == import_code
-    for text in (said, capsys.readouterr().err):
+    for text in (messages, capsys.readouterr().err):
         assert "crontab:2:" in text
         assert says in text
 
@@ -117,18 +117,18 @@ def test_an_import_names_a_user_that_this_machine_lacks(tmp_path, capsys):
 
 
 def test_the_extensions_of_cronie(read):
-    config, said = read("-*/15 * * * * true\n-@hourly -n true\n10~20 3 * * * true")
-    assert (said, {job.command for job in config.jobs}) == ("", {"true"})
+    config, messages = read("-*/15 * * * * true\n-@hourly -n true\n10~20 3 * * * true")
+    assert (messages, {job.command for job in config.jobs}) == ("", {"true"})
     assert list_minutes(config) == [15, 60, *list_minutes(read("\n\nH(10-20) 3 * * * true")[0])]
 
 
 def test_random_delay_needs_the_switch_and_keeps_the_order(read, tmp_path, capsys):
     text = "RANDOM_DELAY=45\n50 3 * * * true\n0 4 * * * false\n58 23 * * * true\n10,55 * * * * true"
-    config, said = read(text)
+    config, messages = read(text)
     assert list_minutes(config) == [230, 240, 1438, 10]
-    assert SWITCH in said
-    config, said = read(f"{text}\n{SWITCH}")
-    assert (list_minutes(config), said) == ([275, 285, 1439, 14], "")
+    assert SWITCH in messages
+    config, messages = read(f"{text}\n{SWITCH}")
+    assert (list_minutes(config), messages) == ([275, 285, 1439, 14], "")
     assert run(["import", "crontab", str(tmp_path / "crontab")]) == 0
     imported = yaml.safe_load(capsys.readouterr().out)["jobs"]
     assert [job["schedule"] for job in imported] == [job.schedule.text for job in config.jobs]

@@ -1,5 +1,6 @@
 """Schema errors of disabled jobs are advisories, and they hide no other errors."""
 
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -53,3 +54,22 @@ def test_the_limit_on_errors_lets_no_job_pass_unchecked(load_files, monkeypatch)
     assert len(load_files(write_jobs(*parked, "")).config.jobs) == 5
     assert load_files(write_jobs(*parked, broken)).config is None
     assert load_files(f"defaults: {{{OFF}}}\n" + write_jobs(*["team: a"] * 4, broken)).config is None
+
+
+@pytest.mark.parametrize("name", ['""', '" "', r'"a\tb"', r'"\u200b"'])
+def test_a_job_with_an_invalid_name_is_left_out(load_files, name):
+    result = load_files(write_jobs(OFF, "").replace("j0", name))
+    assert [job.name for job in result.config.jobs] == ["j1"]
+    assert [finding.path for finding in result.findings] == [("jobs", 0, "name")]
+
+
+@pytest.mark.parametrize(("keys", "kept"), [(["", OFF], 0), ([OFF, ""], 1), ([OFF, OFF], 0), ([OFF, OFF, "", OFF], 2)])
+def test_a_duplicate_name_goes_to_the_enabled_job_or_the_first(load_files, keys, kept):
+    result = load_files(re.sub(r"j\d", "same", write_jobs(*keys)))
+    assert [job.source.rpartition(":")[2] for job in result.config.jobs] == [str(kept + 2)]
+    assert [f.path for f in result.findings] == [("jobs", i, "name") for i in range(len(keys)) if i != kept]
+
+
+@pytest.mark.parametrize("keys", [(OFF, "", ""), ("", OFF, "")])
+def test_two_enabled_jobs_still_cannot_share_a_name(load_files, keys):
+    assert load_files(re.sub(r"j\d", "same", write_jobs(*keys))).config is None

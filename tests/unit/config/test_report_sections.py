@@ -94,7 +94,7 @@ def test_a_crashing_notifier_is_named_without_its_error_text(read: Load) -> None
     ("report", "path", "words"),
     [
         ("mail: {from: a@x, to: b@x, subject: '{{ name'}", "mail.subject", "the template is not valid"),
-        ("mail: {from: a@x, to: b@x, tls: true, starttls: true}", "mail.starttls", "exclude each other"),
+        ("mail: {from: a@x, to: b@x, tls: true, starttls: true}", "mail.starttls", "cannot be used together"),
         ('mail: {from: "a@x\\nBcc: c@x", to: b@x}', "mail.from", "not a mail address"),
         ("mail: {smtpPort: 70000}", "mail.smtpPort", "at most 65535"),
         ("shell: {command: x, timeout: 0}", "shell.timeout", "more than 0"),

@@ -90,13 +90,13 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
 
 
 def test_a_crashing_plugin_check_is_a_finding(tmp_path: Path, plugins: Plugins) -> None:
-    def falls(config: Mapping[str, Json]) -> Iterable[Problem]:
+    def raise_error(config: Mapping[str, Json]) -> Iterable[Problem]:
         raise RuntimeError(f"no {len(config)}")
 
     path = tmp_path / "c.yaml"
     path.write_text("jobs: []\n")
     info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
-    result = load(str(path), plugins=structs.replace(plugins, _checks=((info, falls),)), environ={}, hostname="h")
+    result = load(str(path), plugins=structs.replace(plugins, _checks=((info, raise_error),)), environ={}, hostname="h")
     assert result.config is None
     assert "acme" in format_findings(result.findings)
 

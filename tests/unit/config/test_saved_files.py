@@ -94,9 +94,9 @@ def test_commands_are_not_changed(load_files):
     ],
 )
 def test_comments_in_an_env_file(written, value, warnings):
-    said = []
-    assert parse_env_file(f"A={written}\n", said.append) == {"A": value}
-    assert len(said) == warnings
+    messages = []
+    assert parse_env_file(f"A={written}\n", messages.append) == {"A": value}
+    assert len(messages) == warnings
 
 
 @pytest.mark.parametrize(

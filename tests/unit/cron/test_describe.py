@@ -84,8 +84,8 @@ REMARKS = [
     ("0 0 1 * */2", "one day column starts with *, so both must match: on day 1 of the month, provided it is"),
     ("0 0 31 * *", "months without a day 31 are skipped; L is the last day"),
     ("* 2 * * *", "runs in every minute of the hours it names; for once an hour write 0 2"),
-    ("*/7 * * * *", "7 does not divide 60, so the distance from 56 to 0 is 4"),
-    ("0 */5 * * *", "5 does not divide 24, so the distance from 20 to 0 is 4"),
+    ("*/7 * * * *", "7 does not divide 60, so the interval from 56 to 0 is 4"),
+    ("0 */5 * * *", "5 does not divide 24, so the interval from 20 to 0 is 4"),
     ("0 0 */2 * *", "starts again on the 1st"),
     ("*/90 * * * *", "*/90 in the minute column is only ever 0"),
 ]
@@ -107,7 +107,7 @@ def test_ordinary_schedule_has_no_warnings(line: str) -> None:
 def test_expired_schedule_gets_a_warning_if_now_is_given() -> None:
     schedule = parse("0 0 1 1 * 2020")
     assert schedule.findings() == ()
-    assert schedule.findings(1_800_000_000) == ("never fires again: every occurrence lies in the past",)
+    assert schedule.findings(1_800_000_000) == ("never fires again: every occurrence is in the past",)
 
 
 FORWARD = "when the clocks go forward in Europe/Berlin (02:00 to 03:00)"

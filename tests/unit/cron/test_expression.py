@@ -30,7 +30,7 @@ def at(text: str) -> int:
 def test_a_schedule_is_a_small_frozen_value() -> None:
     schedule = parse("0 2 * * *")
     with pytest.raises(FrozenInstanceError):
-        schedule.text = "x"  # type: ignore[misc]  # the assignment is what must fail
+        schedule.text = "x"
     assert not hasattr(schedule, "__dict__")
     assert parse("0 2 * * *") == schedule
     assert hash(parse("0 2 * * *")) == hash(schedule)

@@ -41,14 +41,14 @@ RULES: dict[str, Rule] = {
     "L,15 * *": lambda days: [days[14], days[-1]],
 }
 for _n in range(1, 31):
-    RULES[f"L-{_n} * *"] = lambda days, n=_n: days[-1 - n : -n]  # type: ignore[misc]  # the default binds n
+    RULES[f"L-{_n} * *"] = lambda days, n=_n: days[-1 - n : -n]
 for _n in range(1, 32):
-    RULES[f"{_n}W * *"] = lambda days, n=_n: nearest(days, n)  # type: ignore[misc]
+    RULES[f"{_n}W * *"] = lambda days, n=_n: nearest(days, n)
 for _w in range(7):
-    RULES[f"* * L{_w}"] = lambda days, w=_w: on(days, w)[-1:]  # type: ignore[misc]
+    RULES[f"* * L{_w}"] = lambda days, w=_w: on(days, w)[-1:]
     RULES[f"* * L{NAMES[_w]}"] = RULES[f"* * L{_w}"]
     for _n in range(1, 6):
-        RULES[f"* * {NAMES[_w]}#{_n}"] = lambda days, w=_w, n=_n: on(days, w)[n - 1 : n]  # type: ignore[misc]
+        RULES[f"* * {NAMES[_w]}#{_n}"] = lambda days, w=_w, n=_n: on(days, w)[n - 1 : n]
 
 
 def expected(rule: Rule) -> Iterator[date]:

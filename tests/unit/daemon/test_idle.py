@@ -14,8 +14,8 @@ from cronstable.testing.clock import VirtualClock, VirtualLoop
 
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 BOOT = 1231.25
-LOOKS_AT_FILES = 58.0
-"""Second of the minute: the one time of its own that an idle daemon has."""
+FILE_CHECK_SECOND = 58.0
+"""The second of each minute at which an idle daemon wakes to check its files."""
 
 
 class RecordingLoop(VirtualLoop):
@@ -59,11 +59,11 @@ def test_an_idle_daemon_wakes_every_five_seconds_and_checks_files_every_minute(
 ) -> None:
     instants = idle(3720.0)
     own = [at for at in instants if (BOOT + at) % 5.0]
-    assert [at % 60.0 for at in own] == [LOOKS_AT_FILES] * 60
+    assert [at % 60.0 for at in own] == [FILE_CHECK_SECOND] * 60
     assert len(instants) - len(own) == 3600 / 5
 
 
 def test_lateness_limits_are_checked_after_each_full_minute(config: Path, idle: Callable[[float], list[float]]) -> None:
     config.write_text(config.read_text().replace('1 *"', '1 *", sla: {maxRuntimeSeconds: 5}'))
     own = {at % 60.0 for at in idle(600.0) if (BOOT + at) % 5.0}
-    assert own == {LOOKS_AT_FILES, 0.5}
+    assert own == {FILE_CHECK_SECOND, 0.5}

@@ -36,7 +36,7 @@ from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual

@@ -30,7 +30,12 @@ async def test_deferred_ends_are_reported_before_the_shutdown_begins() -> None:
         _announce=lambda *status: None,
         _clock=SimpleNamespace(now=lambda: SimpleNamespace(boot=7.0)),
         parts=SimpleNamespace(
-            launcher=launcher, retries=do_nothing, in_flight=do_nothing, guard=do_nothing, scheduler=do_nothing
+            launcher=launcher,
+            retries=do_nothing,
+            durable=SimpleNamespace(leave_all=lambda: None),
+            in_flight=do_nothing,
+            guard=do_nothing,
+            scheduler=do_nothing,
         ),
     )
     reported: list[bool] = []

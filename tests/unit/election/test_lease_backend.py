@@ -27,7 +27,7 @@ STRANGER = Holder("stranger", "0123456789ab")
 
 
 @dataclass
-class Rig:
+class Harness:
     """A running lease driver with its store, host and clock."""
 
     lease: MemoryLease
@@ -65,7 +65,7 @@ async def start_rig(
     timing: LeaseTiming | None = None,
     capabilities: frozenset[Capability] = frozenset(),
     job_set_id: Callable[[], str] = lambda: "set-1",
-) -> AsyncIterator[Rig]:
+) -> AsyncIterator[Harness]:
     clock = VirtualClock.of_loop()
     host = FakeHost(clock, "node-a")
     lease = lease if lease is not None else MemoryLease()
@@ -76,92 +76,92 @@ async def start_rig(
     backend = LeaseBackend(
         store, context, host, timing=timing, capabilities=capabilities, lease_fields=(("path", "/lease"),)
     )
-    rig = Rig(lease, host, clock, store, backend, anyio.CancelScope(), anyio.Event())
+    harness = Harness(lease, host, clock, store, backend, anyio.CancelScope(), anyio.Event())
 
     async def run() -> None:
-        with rig.scope:
+        with harness.scope:
             await backend.run(host, task_status=Status(ready))
-        rig.ended.set()
+        harness.ended.set()
 
     ready = anyio.Event()
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(run)
         with anyio.fail_after(60):
             await ready.wait()
-        yield rig
+        yield harness
         tasks.cancel_scope.cancel()
 
 
 def test_the_driver_is_an_election_a_ledger_and_observable() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            assert isinstance(rig.backend, Election)
-            assert isinstance(rig.backend, RebootLedger)
-            assert isinstance(rig.backend, Observable)
+        async with start_rig() as harness:
+            assert isinstance(harness.backend, Election)
+            assert isinstance(harness.backend, RebootLedger)
+            assert isinstance(harness.backend, Observable)
 
     run_virtual(scenario)
 
 
 def test_the_first_view_reflects_the_acquired_lease() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            view = rig.backend.view()
+        async with start_rig() as harness:
+            view = harness.backend.view()
             assert (view.is_leader, view.quorate, view.leader, view.available) == (True, True, "node-a", True)
             assert (view.cluster_size, view.quorum, view.peers, view.settled) == (1, 1, (), True)
             assert view.lease is not None
             assert (view.lease.holder, view.lease.fence, view.lease.fields) == ("node-a", 1, (("path", "/lease"),))
             assert view.lease.identity == "node-a", "the token is for the store alone"
-            assert rig.host.logged("cluster: memory election ready (identity=node-a#")
+            assert harness.host.logged("cluster: memory election ready (identity=node-a#")
 
     run_virtual(scenario)
 
 
 def test_a_hung_store_does_not_hold_up_the_start() -> None:
     async def scenario() -> None:
-        async with start_rig(lambda operation, number: Hang()) as rig:
-            view = rig.backend.view()
+        async with start_rig(lambda operation, number: Hang()) as harness:
+            view = harness.backend.view()
             assert (view.is_leader, view.quorate, view.available) == (False, False, True)
-            assert rig.clock.now().boot - 1000 <= LeaseTiming.for_ttl(TTL).round_deadline
-            assert rig.host.logged("cluster: memory election round failed: no answer within 2.25 s")
+            assert harness.clock.now().boot - 1000 <= LeaseTiming.for_ttl(TTL).round_deadline
+            assert harness.host.logged("cluster: memory election round failed: no answer within 2.25 s")
 
     run_virtual(scenario)
 
 
 def test_expired_leadership_is_announced_while_the_store_hangs() -> None:
     async def scenario() -> None:
-        async with start_rig(lambda operation, number: Hang() if operation == "renew" else None) as rig:
-            deadline = rig.backend.view().deadline
+        async with start_rig(lambda operation, number: Hang() if operation == "renew" else None) as harness:
+            deadline = harness.backend.view().deadline
             assert deadline is not None
-            await rig.backend.wait_change()
-            assert rig.clock.now().boot == pytest.approx(deadline, abs=0.01)
-            assert not rig.backend.view().is_leader
-            assert rig.host.logged("leadership lost: the deadline passed")
+            await harness.backend.wait_change()
+            assert harness.clock.now().boot == pytest.approx(deadline, abs=0.01)
+            assert not harness.backend.view().is_leader
+            assert harness.host.logged("leadership lost: the deadline passed")
 
     run_virtual(scenario)
 
 
 def test_store_failures_are_logged_once_a_minute_and_so_is_recovery() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            rig.faults.down = True
+        async with start_rig() as harness:
+            harness.faults.down = True
             await anyio.sleep(40)
-            assert len(rig.host.logged("round failed")) == 1
+            assert len(harness.host.logged("round failed")) == 1
             await anyio.sleep(60)
-            assert len(rig.host.logged("round failed")) == 2
-            assert "more like it" in rig.host.logged("round failed")[1]
-            rig.faults.down = False
-            await until(lambda: rig.backend.view().is_leader, within=5)
-            assert rig.host.logged("rounds work again")
+            assert len(harness.host.logged("round failed")) == 2
+            assert "more like it" in harness.host.logged("round failed")[1]
+            harness.faults.down = False
+            await until(lambda: harness.backend.view().is_leader, within=5)
+            assert harness.host.logged("rounds work again")
 
     run_virtual(scenario)
 
 
 def test_a_failing_store_is_asked_at_most_twice_a_second() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            rig.faults.down = True
+        async with start_rig() as harness:
+            harness.faults.down = True
             await anyio.sleep(30)
-            failing = [at for at, _ in rig.faults.calls[5:]]
+            failing = [at for at, _ in harness.faults.calls[5:]]
             assert len(failing) > 10
             assert min(b - a for a, b in itertools.pairwise(failing)) >= 0.5
 
@@ -172,44 +172,44 @@ def test_a_store_bug_ends_leadership_but_not_the_driver() -> None:
     async def scenario() -> None:
         async with start_rig(
             lambda operation, number: Raise(KeyError("oops")) if operation == "renew" else None
-        ) as rig:
+        ) as harness:
             await anyio.sleep(2 * TTL)
-            assert not rig.backend.view().is_leader
-            assert not rig.ended.is_set()
-            assert len(rig.host.logged("a bug in the memory store")) == 1
+            assert not harness.backend.view().is_leader
+            assert not harness.ended.is_set()
+            assert len(harness.host.logged("a bug in the memory store")) == 1
 
     run_virtual(scenario)
 
 
 def test_an_unanswered_acquisition_is_adopted() -> None:
     async def scenario() -> None:
-        async with start_rig({("acquire", 1): LoseAnswer()}) as rig:
-            assert not rig.backend.view().is_leader
-            await until(lambda: rig.backend.view().is_leader, within=3)
-            assert rig.lease.last_fence == 1, "the same term, not a second one"
+        async with start_rig({("acquire", 1): LoseAnswer()}) as harness:
+            assert not harness.backend.view().is_leader
+            await until(lambda: harness.backend.view().is_leader, within=3)
+            assert harness.lease.last_fence == 1, "the same term, not a second one"
 
     run_virtual(scenario)
 
 
 def test_stopping_releases_the_lease_at_once() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
+        async with start_rig() as harness:
             await anyio.sleep(7)
-            await rig.stop()
-            assert rig.lease.released
-            assert not rig.backend.view().is_leader
-            assert rig.faults.calls[-1][1] == "release"
+            await harness.stop()
+            assert harness.lease.released
+            assert not harness.backend.view().is_leader
+            assert harness.faults.calls[-1][1] == "release"
 
     run_virtual(scenario)
 
 
 def test_stopping_over_a_hung_store_ends_within_its_deadline() -> None:
     async def scenario() -> None:
-        async with start_rig(lambda operation, number: Hang() if operation == "release" else None) as rig:
-            before = rig.clock.now().boot
-            await rig.stop()
-            assert rig.clock.now().boot - before <= 3 * LeaseTiming.for_ttl(TTL).op_timeout
-            assert rig.host.logged("was not released and runs out by itself")
+        async with start_rig(lambda operation, number: Hang() if operation == "release" else None) as harness:
+            before = harness.clock.now().boot
+            await harness.stop()
+            assert harness.clock.now().boot - before <= 3 * LeaseTiming.for_ttl(TTL).op_timeout
+            assert harness.host.logged("was not released and runs out by itself")
 
     run_virtual(scenario)
 
@@ -221,11 +221,11 @@ def test_a_release_takes_at_most_five_seconds_with_any_ttl(ttl: float) -> None:
     async def scenario() -> None:
         async with start_rig(
             lambda operation, number: Hang() if operation == "release" else None, timing=timing
-        ) as rig:
-            before = rig.clock.now().boot
-            await rig.stop()
-            assert rig.clock.now().boot - before <= 5
-            assert rig.host.logged("was not released and runs out by itself: no answer within 5 s")
+        ) as harness:
+            before = harness.clock.now().boot
+            await harness.stop()
+            assert harness.clock.now().boot - before <= 5
+            assert harness.host.logged("was not released and runs out by itself: no answer within 5 s")
 
     run_virtual(scenario)
 
@@ -237,25 +237,25 @@ def test_hurry_limits_the_release_to_one_more_second(early: bool) -> None:
     async def scenario() -> None:
         async with start_rig(
             lambda operation, number: Hang() if operation == "release" else None, timing=timing
-        ) as rig:
-            before = rig.clock.now().boot
-            rig.scope.cancel()
+        ) as harness:
+            before = harness.clock.now().boot
+            harness.scope.cancel()
             if not early:
-                await rig.clock.sleep(2)
-            rig.backend.hurry()
-            await rig.ended.wait()
-            assert rig.clock.now().boot - before == pytest.approx(1.0 if early else 3.0)
-            assert rig.host.logged("was not released and runs out by itself: there was no time left")
+                await harness.clock.sleep(2)
+            harness.backend.hurry()
+            await harness.ended.wait()
+            assert harness.clock.now().boot - before == pytest.approx(1.0 if early else 3.0)
+            assert harness.host.logged("was not released and runs out by itself: there was no time left")
 
     run_virtual(scenario)
 
 
 def test_hurry_still_releases_on_a_working_store() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            rig.backend.hurry()
-            await rig.stop()
-            assert rig.lease.released
+        async with start_rig() as harness:
+            harness.backend.hurry()
+            await harness.stop()
+            assert harness.lease.released
 
     run_virtual(scenario)
 
@@ -264,10 +264,10 @@ def test_stopping_releases_an_unanswered_acquisition() -> None:
     async def scenario() -> None:
         lease = MemoryLease()
         lease.write(LeaseRecord(STRANGER, 1, "x", TTL))
-        async with start_rig({("acquire", 1): Hang(committed=True)}, lease=lease) as rig:
+        async with start_rig({("acquire", 1): Hang(committed=True)}, lease=lease) as harness:
             lease.released = True
             await until(lambda: lease.record is not None and lease.record.holder != STRANGER, within=2)
-            await rig.stop()
+            await harness.stop()
             assert lease.released
 
     run_virtual(scenario)
@@ -275,12 +275,12 @@ def test_stopping_releases_an_unanswered_acquisition() -> None:
 
 def test_an_overwritten_lease_is_lost_in_the_next_round() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            rig.lease.write(LeaseRecord(STRANGER, 9, "x", TTL))
-            await until(lambda: not rig.backend.view().is_leader, within=6)
-            view = rig.backend.view()
+        async with start_rig() as harness:
+            harness.lease.write(LeaseRecord(STRANGER, 9, "x", TTL))
+            await until(lambda: not harness.backend.view().is_leader, within=6)
+            view = harness.backend.view()
             assert (view.leader, view.available) == ("stranger", False)
-            assert rig.host.logged("leadership lost: another node holds the lease")
+            assert harness.host.logged("leadership lost: another node holds the lease")
 
     run_virtual(scenario)
 
@@ -289,11 +289,11 @@ def test_a_store_that_removes_dead_holders_itself_is_never_taken_over() -> None:
     async def scenario() -> None:
         lease = MemoryLease()
         lease.write(LeaseRecord(STRANGER, 1, "x", TTL))
-        async with start_rig(lease=lease, capabilities=frozenset({Capability.EXPIRES_ITSELF})) as rig:
+        async with start_rig(lease=lease, capabilities=frozenset({Capability.EXPIRES_ITSELF})) as harness:
             await anyio.sleep(10 * TTL)
-            assert not rig.backend.view().is_leader
+            assert not harness.backend.view().is_leader
             lease.delete()
-            await until(lambda: rig.backend.view().is_leader, within=1)
+            await until(lambda: harness.backend.view().is_leader, within=1)
 
     run_virtual(scenario)
 
@@ -327,14 +327,14 @@ def test_a_watch_needs_few_requests_and_sees_a_release_at_once() -> None:
         timing = replace(LeaseTiming.for_ttl(TTL), watch=5.0)
         async with start_rig(
             lease=lease, wrap=lambda inner, clock: WatchingStore(inner, clock, 5.0), timing=timing
-        ) as rig:
-            store = rig.store
+        ) as harness:
+            store = harness.store
             assert isinstance(store, WatchingStore)
             await anyio.sleep(30)
             assert store.observed <= 8
-            assert rig.backend.view().quorate
+            assert harness.backend.view().quorate
             lease.released = True
-            await until(lambda: rig.backend.view().is_leader, within=0.2)
+            await until(lambda: harness.backend.view().is_leader, within=0.2)
 
     run_virtual(scenario)
 
@@ -346,9 +346,9 @@ def test_a_watch_is_cancelled_when_a_takeover_is_due() -> None:
         timing = replace(LeaseTiming.for_ttl(TTL), watch=9.0)
         async with start_rig(
             lease=lease, wrap=lambda inner, clock: WatchingStore(inner, clock, 9.0), timing=timing
-        ) as rig:
-            await until(lambda: rig.backend.view().is_leader, within=TTL + 0.2)
-            assert not rig.host.logged("round failed")
+        ) as harness:
+            await until(lambda: harness.backend.view().is_leader, within=TTL + 0.2)
+            assert not harness.host.logged("round failed")
 
     run_virtual(scenario)
 
@@ -358,19 +358,19 @@ def test_a_watch_that_never_waits_does_not_make_the_driver_spin() -> None:
         lease = MemoryLease()
         lease.write(LeaseRecord(STRANGER, 1, "x", 60.0))
         timing = replace(LeaseTiming.for_ttl(TTL), watch=5.0)
-        async with start_rig(lease=lease, timing=timing) as rig:
+        async with start_rig(lease=lease, timing=timing) as harness:
             await anyio.sleep(30)
-            assert rig.faults.count("observe") <= 30 / timing.poll + 2
+            assert harness.faults.count("observe") <= 30 / timing.poll + 2
 
     run_virtual(scenario)
 
 
 def test_a_driver_runs_once() -> None:
     async def scenario() -> None:
-        async with start_rig() as rig:
-            await rig.stop()
+        async with start_rig() as harness:
+            await harness.stop()
             with pytest.raises(RuntimeError, match="runs once"):
-                await rig.backend.run(rig.host, task_status=Status(anyio.Event()))
+                await harness.backend.run(harness.host, task_status=Status(anyio.Event()))
 
     run_virtual(scenario)
 
@@ -384,12 +384,12 @@ def use_unwrapped(inner: LeaseStore, clock: VirtualClock) -> LeaseStore:
 
 def test_a_reboot_job_is_marked_once_in_the_store() -> None:
     async def scenario() -> None:
-        async with start_rig(wrap=use_unwrapped) as rig:
-            assert rig.backend.reboot_ran("job") is False
-            assert await rig.backend.mark_reboot_ran("job") is True
-            assert rig.backend.reboot_ran("job") is True
-            assert await rig.backend.mark_reboot_ran("job") is False
-            assert list(rig.lease.marks) == [("set-1", "job")]
+        async with start_rig(wrap=use_unwrapped) as harness:
+            assert harness.backend.reboot_ran("job") is False
+            assert await harness.backend.mark_reboot_ran("job") is True
+            assert harness.backend.reboot_ran("job") is True
+            assert await harness.backend.mark_reboot_ran("job") is False
+            assert list(harness.lease.marks) == [("set-1", "job")]
 
     run_virtual(scenario)
 
@@ -397,11 +397,11 @@ def test_a_reboot_job_is_marked_once_in_the_store() -> None:
 def test_marks_of_another_job_set_do_not_count() -> None:
     async def scenario() -> None:
         current = ["set-1"]
-        async with start_rig(wrap=use_unwrapped, job_set_id=lambda: current[0]) as rig:
-            await rig.backend.mark_reboot_ran("job")
+        async with start_rig(wrap=use_unwrapped, job_set_id=lambda: current[0]) as harness:
+            await harness.backend.mark_reboot_ran("job")
             current[0] = "set-2"
-            assert rig.backend.reboot_ran("job") is None, "not known before it was read"
-            await until(lambda: rig.backend.reboot_ran("job") is False, within=6)
+            assert harness.backend.reboot_ran("job") is None, "not known before it was read"
+            await until(lambda: harness.backend.reboot_ran("job") is False, within=6)
 
     run_virtual(scenario)
 
@@ -410,8 +410,8 @@ def test_a_follower_cannot_mark() -> None:
     async def scenario() -> None:
         lease = MemoryLease()
         lease.write(LeaseRecord(STRANGER, 1, "x", TTL))
-        async with start_rig(lease=lease, wrap=use_unwrapped) as rig:
-            assert await rig.backend.mark_reboot_ran("job") is False
+        async with start_rig(lease=lease, wrap=use_unwrapped) as harness:
+            assert await harness.backend.mark_reboot_ran("job") is False
             assert not lease.marks
 
     run_virtual(scenario)
@@ -421,16 +421,16 @@ def test_a_new_leader_reads_the_marks_of_its_predecessor_before_it_answers() -> 
     async def scenario() -> None:
         lease = MemoryLease()
         lease.write(LeaseRecord(STRANGER, 1, "x", TTL))
-        async with start_rig(lease=lease, wrap=use_unwrapped) as rig:
-            assert rig.backend.reboot_ran("job") is False
+        async with start_rig(lease=lease, wrap=use_unwrapped) as harness:
+            assert harness.backend.reboot_ran("job") is False
             lease.marks[("set-1", "job")] = "theirs"
             lease.released = True
             answers = []
-            while not rig.backend.view().is_leader:
-                await rig.backend.wait_change()
-            answers.append(rig.backend.reboot_ran("job"))
-            await until(lambda: rig.backend.reboot_ran("job") is not None, within=1)
-            answers.append(rig.backend.reboot_ran("job"))
+            while not harness.backend.view().is_leader:
+                await harness.backend.wait_change()
+            answers.append(harness.backend.reboot_ran("job"))
+            await until(lambda: harness.backend.reboot_ran("job") is not None, within=1)
+            answers.append(harness.backend.reboot_ran("job"))
             assert False not in answers
             assert answers[-1] is True
 
@@ -451,13 +451,13 @@ def test_a_retry_recognises_its_own_unanswered_mark() -> None:
             inner.at = lose_first_answer
             return inner
 
-        async with start_rig(wrap=wrap) as rig:
-            assert await rig.backend.mark_reboot_ran("job") is False
-            assert ("set-1", "job") in rig.lease.marks
+        async with start_rig(wrap=wrap) as harness:
+            assert await harness.backend.mark_reboot_ran("job") is False
+            assert ("set-1", "job") in harness.lease.marks
             await anyio.sleep(70)
-            assert rig.backend.reboot_ran("job") is False, "the unanswered mark did not start the job"
-            assert await rig.backend.mark_reboot_ran("job") is True
-            assert rig.backend.reboot_ran("job") is True
+            assert harness.backend.reboot_ran("job") is False, "the unanswered mark did not start the job"
+            assert await harness.backend.mark_reboot_ran("job") is True
+            assert harness.backend.reboot_ran("job") is True
 
     run_virtual(scenario)
 
@@ -465,13 +465,13 @@ def test_a_retry_recognises_its_own_unanswered_mark() -> None:
 def test_marks_are_kept_in_memory_if_the_store_has_none() -> None:
     async def scenario() -> None:
         current = ["set-1"]
-        async with start_rig(job_set_id=lambda: current[0]) as rig:
-            assert rig.backend.reboot_ran("job") is False
-            assert await rig.backend.mark_reboot_ran("job") is True
-            assert await rig.backend.mark_reboot_ran("job") is False
-            assert rig.backend.reboot_ran("job") is True
+        async with start_rig(job_set_id=lambda: current[0]) as harness:
+            assert harness.backend.reboot_ran("job") is False
+            assert await harness.backend.mark_reboot_ran("job") is True
+            assert await harness.backend.mark_reboot_ran("job") is False
+            assert harness.backend.reboot_ran("job") is True
             current[0] = "set-2"
-            assert rig.backend.reboot_ran("job") is False
+            assert harness.backend.reboot_ran("job") is False
 
     run_virtual(scenario)
 
@@ -480,17 +480,17 @@ def test_marks_are_kept_in_memory_if_the_store_has_none() -> None:
 def test_a_store_that_only_reads_stays_failed_until_a_node_writes(winner: str) -> None:
     async def scenario() -> None:
         faults = {"acquire": Raise(StoreUnavailable("No space left on device"))}
-        async with start_rig(lambda operation, number: faults.get(operation)) as rig:
+        async with start_rig(lambda operation, number: faults.get(operation)) as harness:
             for _ in range(150):
-                assert rig.backend.view().store_error == "No space left on device"
-                await rig.clock.sleep(1)
-            assert len(rig.host.logged("election round")) == 3
+                assert harness.backend.view().store_error == "No space left on device"
+                await harness.clock.sleep(1)
+            assert len(harness.host.logged("election round")) == 3
             if winner == "node-a":
                 faults.clear()
             else:
-                await MemoryLeaseStore(rig.lease, clock=rig.clock).acquire(STRANGER, TTL, nonce="n")
-            await until(lambda: rig.backend.view().leader == winner, within=5)
-            assert rig.backend.view().store_error is None
-            assert len(rig.host.logged("rounds work again")) == 1
+                await MemoryLeaseStore(harness.lease, clock=harness.clock).acquire(STRANGER, TTL, nonce="n")
+            await until(lambda: harness.backend.view().leader == winner, within=5)
+            assert harness.backend.view().store_error is None
+            assert len(harness.host.logged("rounds work again")) == 1
 
     run_virtual(scenario)

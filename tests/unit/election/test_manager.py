@@ -107,23 +107,23 @@ class Harness:
 
 def scenario(body: Callable[[Harness], Awaitable[None]]) -> Harness:
     async def run() -> Harness:
-        bench = Harness()
+        harness = Harness()
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(bench.listen)
+            tasks.start_soon(harness.listen)
             await anyio.lowlevel.checkpoint()
-            bench.manager.bind(tasks)
-            await body(bench)
+            harness.manager.bind(tasks)
+            await body(harness)
             await anyio.sleep(1)
             tasks.cancel_scope.cancel()
-        return bench
+        return harness
 
     return run_virtual(run)
 
 
 def test_a_failed_backend_start_closes_the_gate_and_reports_the_reason() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection(fails=RuntimeError("locks are fiction"))]
-        await bench.manager.reconcile(CONFIG)
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection(fails=RuntimeError("locks are fiction"))]
+        await harness.manager.reconcile(CONFIG)
 
     manager = scenario(body).manager
     assert manager.elects
@@ -132,23 +132,23 @@ def test_a_failed_backend_start_closes_the_gate_and_reports_the_reason() -> None
 
 
 def test_a_start_that_failed_is_tried_again_at_the_next_pass() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection(fails=RuntimeError("not mounted yet")), FakeElection(leader=True)]
-        await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(CONFIG)
-        view = bench.manager.view()
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection(fails=RuntimeError("not mounted yet")), FakeElection(leader=True)]
+        await harness.manager.reconcile(CONFIG)
+        await harness.manager.reconcile(CONFIG)
+        view = harness.manager.view()
         assert view is not None
         assert view.is_leader
-        assert bench.manager.error is None
+        assert harness.manager.error is None
 
     assert scenario(body).logged() == ["quorate", "leader"]
 
 
 def test_an_unchanged_section_keeps_the_election() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection()]
-        await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(structs.replace(CONFIG))
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection()]
+        await harness.manager.reconcile(CONFIG)
+        await harness.manager.reconcile(structs.replace(CONFIG))
 
     assert len(scenario(body).created) == 1
 
@@ -168,15 +168,15 @@ class AdjustableElection(FakeElection):
 def test_editing_service_keys_adjusts_the_election_without_a_rebuild(make: type[FakeElection]) -> None:
     edited = structs.replace(CONFIG, service_sections={"observability": {"shareNodeStats": True}})
 
-    async def body(bench: Harness) -> None:
-        bench.queue += [make()]
-        await bench.manager.reconcile(CONFIG)
-        assert bench.manager.keeps(edited)
-        await bench.manager.reconcile(edited)
-        await bench.manager.reconcile(edited)
-        assert not bench.manager.keeps(structs.replace(edited, settings={"ttl": 20}))
-        assert not bench.manager.keeps(None)
-        (election,) = bench.created
+    async def body(harness: Harness) -> None:
+        harness.queue += [make()]
+        await harness.manager.reconcile(CONFIG)
+        assert harness.manager.keeps(edited)
+        await harness.manager.reconcile(edited)
+        await harness.manager.reconcile(edited)
+        assert not harness.manager.keeps(structs.replace(edited, settings={"ttl": 20}))
+        assert not harness.manager.keeps(None)
+        (election,) = harness.created
         assert not election.released
         if isinstance(election, AdjustableElection):
             assert election.received == [edited.service_sections]
@@ -184,7 +184,7 @@ def test_editing_service_keys_adjusts_the_election_without_a_rebuild(make: type[
     scenario(body)
 
 
-class HastyElection(FakeElection):
+class FastStopElection(FakeElection):
     """An election whose shutdown blocks until ``hurry`` is called."""
 
     def __init__(self, error: Exception | None = None) -> None:
@@ -208,69 +208,69 @@ class HastyElection(FakeElection):
 @pytest.mark.parametrize("error", [None, RuntimeError("a plugin's bug")])
 @pytest.mark.parametrize("first", ["stop", "hurry"])
 def test_a_stopping_election_can_be_hurried(first: str, error: Exception | None) -> None:
-    async def body(bench: Harness) -> None:
-        election = HastyElection(error)
-        bench.queue += [election]
-        await bench.manager.reconcile(CONFIG)
-        begun = bench.clock.now().boot
+    async def body(harness: Harness) -> None:
+        election = FastStopElection(error)
+        harness.queue += [election]
+        await harness.manager.reconcile(CONFIG)
+        started_at = harness.clock.now().boot
         async with anyio.create_task_group() as tasks:
             if first == "stop":
-                tasks.start_soon(bench.manager.stop, "the daemon is stopping")
-                await bench.clock.sleep(1)
-            bench.manager.hurry()
+                tasks.start_soon(harness.manager.stop, "the daemon is stopping")
+                await harness.clock.sleep(1)
+            harness.manager.hurry()
             if first == "hurry":
-                tasks.start_soon(bench.manager.stop, "the daemon is stopping")
-        assert bench.clock.now().boot - begun <= 1
+                tasks.start_soon(harness.manager.stop, "the daemon is stopping")
+        assert harness.clock.now().boot - started_at <= 1
         assert election.hurried.is_set()
 
     scenario(body)
 
 
 def test_an_election_stuck_in_its_first_round_can_be_hurried() -> None:
-    class Slow(HastyElection):
+    class Slow(FastStopElection):
         async def run(self, host: Host, *, task_status: Started) -> None:
             with anyio.CancelScope(shield=True):
                 await self.hurried.wait()
 
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = Slow()
-        bench.queue += [election]
-        begun = bench.clock.now().boot
+        harness.queue += [election]
+        started_at = harness.clock.now().boot
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(bench.manager.reconcile, CONFIG)
-            await bench.clock.sleep(0.5)
+            tasks.start_soon(harness.manager.reconcile, CONFIG)
+            await harness.clock.sleep(0.5)
             tasks.cancel_scope.cancel()
-            bench.manager.hurry()
-        assert bench.clock.now().boot - begun <= 1
+            harness.manager.hurry()
+        assert harness.clock.now().boot - started_at <= 1
 
     scenario(body)
 
 
 def test_an_election_without_hurry_is_awaited() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue += [FakeElection(leader=True)]
-        await bench.manager.reconcile(CONFIG)
-        bench.manager.hurry()
-        await bench.manager.stop("the daemon is stopping")
-        assert bench.created[0].released
+    async def body(harness: Harness) -> None:
+        harness.queue += [FakeElection(leader=True)]
+        await harness.manager.reconcile(CONFIG)
+        harness.manager.hurry()
+        await harness.manager.stop("the daemon is stopping")
+        assert harness.created[0].released
 
     scenario(body)
 
 
 def test_a_changed_section_releases_first_and_counts_the_transitions() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         old, new = FakeElection(leader=True), FakeElection()
-        bench.queue = [old, new]
-        await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
+        harness.queue = [old, new]
+        await harness.manager.reconcile(CONFIG)
+        await harness.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
         assert old.released
 
-    bench = scenario(body)
-    assert bench.logged() == ["quorate", "leader", "no quorum", "follower", "quorate"]
-    assert (bench.manager.leader_transitions, bench.manager.quorum_transitions) == (2, 3)
+    harness = scenario(body)
+    assert harness.logged() == ["quorate", "leader", "no quorum", "follower", "quorate"]
+    assert (harness.manager.leader_transitions, harness.manager.quorum_transitions) == (2, 3)
 
 
-class RehearsedElection(FakeElection):
+class PreflightElection(FakeElection):
     """An election whose certificate check lasts ``takes`` seconds and can fail."""
 
     def __init__(self, *, refuses: Exception | None = None, takes: float = 0.0) -> None:
@@ -287,14 +287,14 @@ class RehearsedElection(FakeElection):
 @pytest.mark.parametrize(
     ("new", "why"),
     [
-        (RehearsedElection(refuses=OSError("node.pem does not load")), "node.pem does not load"),
-        (RehearsedElection(refuses=ZeroDivisionError()), "ZeroDivisionError"),
-        (RehearsedElection(takes=1e9), "TimeoutError"),
+        (PreflightElection(refuses=OSError("node.pem does not load")), "node.pem does not load"),
+        (PreflightElection(refuses=ZeroDivisionError()), "ZeroDivisionError"),
+        (PreflightElection(takes=1e9), "TimeoutError"),
     ],
     ids=["refuses", "a bug", "hangs"],
 )
 def test_the_old_election_stays_until_new_certificates_load(
-    new: RehearsedElection, why: str, caplog: pytest.LogCaptureFixture
+    new: PreflightElection, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     edited = structs.replace(CONFIG, node_name="node-b", elect_leader=False)
     asked: list[str] = []
@@ -302,10 +302,10 @@ def test_the_old_election_stays_until_new_certificates_load(
     async def before_stop() -> None:
         asked.append("before the stop")
 
-    async def body(bench: Harness) -> None:
-        old, good = FakeElection(leader=True), RehearsedElection()
-        bench.queue = [old, new, new, good]
-        manager = bench.manager
+    async def body(harness: Harness) -> None:
+        old, good = FakeElection(leader=True), PreflightElection()
+        harness.queue = [old, new, new, good]
+        manager = harness.manager
         await manager.reconcile(CONFIG)
         for _ in range(2):
             await manager.reconcile(edited, before_stop)
@@ -318,66 +318,66 @@ def test_the_old_election_stays_until_new_certificates_load(
         await manager.reconcile(edited, before_stop)
         assert (old.released, manager.elects, manager.wanted, manager.postponed) == (True, False, edited, None)
 
-    bench = scenario(body)
+    harness = scenario(body)
     assert asked == ["before the stop"]
-    assert len(bench.created) == 4
+    assert len(harness.created) == 4
     assert sum(why in record.message for record in caplog.records) == 1, "once, not each minute"
 
 
 def test_a_reverted_edit_is_not_retried() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection(), RehearsedElection(refuses=OSError("does not load"))]
-        await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(structs.replace(CONFIG, node_name="node-b"))
-        await bench.manager.reconcile(CONFIG)
-        assert bench.manager.postponed is None
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection(), PreflightElection(refuses=OSError("does not load"))]
+        await harness.manager.reconcile(CONFIG)
+        await harness.manager.reconcile(structs.replace(CONFIG, node_name="node-b"))
+        await harness.manager.reconcile(CONFIG)
+        assert harness.manager.postponed is None
 
     scenario(body)
 
 
 def test_a_removed_or_unbuildable_section_ends_the_election_without_rehearsal() -> None:
-    class Unmakeable(Harness):
+    class FailingFactory(Harness):
         def _make(self, config: ClusterConfig, context: ElectionContext, host: Host) -> Election:
             if not self.queue:
                 raise ValueError("no such mount")
             return super()._make(config, context, host)
 
     async def run() -> None:
-        bench = Unmakeable()
+        harness = FailingFactory()
         async with anyio.create_task_group() as tasks:
-            bench.manager.bind(tasks)
+            harness.manager.bind(tasks)
             for edited in (None, structs.replace(CONFIG, node_name="node-b")):
-                old = RehearsedElection(refuses=OSError("does not load"))
-                bench.queue = [old]
-                await bench.manager.reconcile(CONFIG)
-                await bench.manager.reconcile(edited)
+                old = PreflightElection(refuses=OSError("does not load"))
+                harness.queue = [old]
+                await harness.manager.reconcile(CONFIG)
+                await harness.manager.reconcile(edited)
                 assert old.released
-                assert bench.manager.wanted == edited
-            assert bench.manager.error == "no such mount"
+                assert harness.manager.wanted == edited
+            assert harness.manager.error == "no such mount"
             tasks.cancel_scope.cancel()
 
     run_virtual(run)
 
 
 def test_a_backend_remembers_what_it_noted_before_a_reload() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection(), FakeElection()]
-        await bench.manager.reconcile(CONFIG)
-        bench.contexts[0].memory["store"] = "abc"
-        await bench.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
-        assert bench.contexts[1].memory == {"store": "abc"}
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection(), FakeElection()]
+        await harness.manager.reconcile(CONFIG)
+        harness.contexts[0].memory["store"] = "abc"
+        await harness.manager.reconcile(structs.replace(CONFIG, settings={"ttl": 5}))
+        assert harness.contexts[1].memory == {"store": "abc"}
 
     scenario(body)
 
 
 def test_a_change_of_the_view_is_an_event_at_once() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = FakeElection()
-        bench.queue = [election]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [election]
+        await harness.manager.reconcile(CONFIG)
         election.become(leader=True)
         await anyio.sleep(0.01)
-        assert bench.logged()[-1] == "leader"
+        assert harness.logged()[-1] == "leader"
         election.become(leader=False, quorate=False)
         await anyio.sleep(0.01)
 
@@ -385,10 +385,10 @@ def test_a_change_of_the_view_is_an_event_at_once() -> None:
 
 
 def test_an_uncertain_view_is_not_a_loss_of_leadership() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = FakeElection(leader=True)
-        bench.queue = [election]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [election]
+        await harness.manager.reconcile(CONFIG)
         election.answer = replace(election.answer, stale=True)
         election.become(leader=False, quorate=False)
         await anyio.sleep(2)
@@ -400,10 +400,10 @@ def test_an_uncertain_view_is_not_a_loss_of_leadership() -> None:
 
 
 def test_an_unannounced_change_without_a_lease_is_noticed_within_seconds() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = FakeElection()
-        bench.queue = [election]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [election]
+        await harness.manager.reconcile(CONFIG)
         election.answer = replace(election.answer, is_leader=True)
         await anyio.sleep(6)
 
@@ -419,29 +419,29 @@ def test_a_refresh_ends_after_the_connect_timeout_and_never_raises() -> None:
         async def refresh(self) -> None:
             raise RuntimeError("broken plugin")
 
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         for election in (Refreshing(), Failing(), FakeElection()):
-            bench.queue = [election]
-            await bench.manager.reconcile(CONFIG)
+            harness.queue = [election]
+            await harness.manager.reconcile(CONFIG)
             with anyio.fail_after(CONFIG.connect_timeout + 1):
-                await bench.manager.refresh()
-            await bench.manager.reconcile(None)
-        await bench.manager.refresh()
+                await harness.manager.refresh()
+            await harness.manager.reconcile(None)
+        await harness.manager.refresh()
 
     assert scenario(body).manager.view() is None
 
 
 def test_an_election_that_crashes_closes_the_gate_and_is_rebuilt() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         first, second = FakeElection(leader=True), FakeElection()
-        bench.queue = [first, second]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [first, second]
+        await harness.manager.reconcile(CONFIG)
         first.crash.set()
         await anyio.sleep(0.5)
-        assert bench.manager.view() is None
-        assert bench.manager.error is not None
-        await bench.manager.reconcile(CONFIG)
-        assert bench.manager.view() is not None
+        assert harness.manager.view() is None
+        assert harness.manager.error is not None
+        await harness.manager.reconcile(CONFIG)
+        assert harness.manager.view() is not None
 
     assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower", "quorate"]
 
@@ -463,16 +463,16 @@ class BrokenElection(FakeElection):
 
 
 def test_a_view_exception_ends_leadership_but_not_the_daemon(caplog: pytest.LogCaptureFixture) -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = BrokenElection(leader=True)
-        bench.queue = [election]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [election]
+        await harness.manager.reconcile(CONFIG)
         election.broken = True
         await anyio.sleep(1)
-        assert bench.logged()[-1] == "follower"
+        assert harness.logged()[-1] == "follower"
         election.broken = False
         await anyio.sleep(1)
-        await bench.manager.reconcile(None)
+        await harness.manager.reconcile(None)
         assert election.released
 
     assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"] * 2
@@ -481,18 +481,18 @@ def test_a_view_exception_ends_leadership_but_not_the_daemon(caplog: pytest.LogC
 
 
 def test_a_stop_gets_through_to_an_election_whose_view_fails() -> None:
-    async def body(bench: Harness) -> None:
+    async def body(harness: Harness) -> None:
         election = BrokenElection(leader=True)
-        bench.queue = [election]
-        await bench.manager.reconcile(CONFIG)
+        harness.queue = [election]
+        await harness.manager.reconcile(CONFIG)
         election.broken = True
-        await bench.manager.reconcile(None)
+        await harness.manager.reconcile(None)
         assert election.released
 
     assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"]
 
 
-class RestlessElection(FakeElection):
+class AlwaysChangingElection(FakeElection):
     """An election that announces changes continuously."""
 
     async def wait_change(self) -> None:
@@ -500,35 +500,35 @@ class RestlessElection(FakeElection):
 
 
 def test_an_election_that_announces_changes_without_end_lets_the_others_run() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [RestlessElection(leader=True)]
-        await bench.manager.reconcile(CONFIG)
+    async def body(harness: Harness) -> None:
+        harness.queue = [AlwaysChangingElection(leader=True)]
+        await harness.manager.reconcile(CONFIG)
         await anyio.lowlevel.checkpoint()
-        await bench.manager.reconcile(None)
+        await harness.manager.reconcile(None)
 
     assert scenario(body).logged() == ["quorate", "leader", "no quorum", "follower"]
 
 
 def test_removing_the_section_stops_electing() -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue = [FakeElection(leader=True)]
-        await bench.manager.reconcile(CONFIG)
-        await bench.manager.reconcile(None)
+    async def body(harness: Harness) -> None:
+        harness.queue = [FakeElection(leader=True)]
+        await harness.manager.reconcile(CONFIG)
+        await harness.manager.reconcile(None)
 
-    bench = scenario(body)
-    assert not bench.manager.elects
-    assert bench.manager.view() is None
-    assert bench.created[0].released
+    harness = scenario(body)
+    assert not harness.manager.elects
+    assert harness.manager.view() is None
+    assert harness.created[0].released
 
 
 def test_an_election_without_a_lease_logs_its_transitions(caplog: pytest.LogCaptureFixture) -> None:
-    async def body(bench: Harness) -> None:
-        bench.queue.append(election := FakeElection(leader=True))
-        await bench.manager.reconcile(CONFIG)
+    async def body(harness: Harness) -> None:
+        harness.queue.append(election := FakeElection(leader=True))
+        await harness.manager.reconcile(CONFIG)
         for healthy in (False, True):
             election.become(leader=healthy, quorate=healthy)
-            await bench.clock.sleep(1)
-        await bench.manager.stop("the daemon is stopping")
+            await harness.clock.sleep(1)
+        await harness.manager.stop("the daemon is stopping")
 
     with caplog.at_level(logging.INFO, LOG.name):
         scenario(body)

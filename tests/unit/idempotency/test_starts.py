@@ -55,10 +55,10 @@ class World(MemoryKeys):
         return await self.rng.choice(self.nodes).start(command, self.launch)
 
 
-def simulate(story, seed=0):
+def simulate(scenario, seed=0):
     async def main():
         async with anyio.create_task_group() as tasks:
-            await story(World(tasks, seed))
+            await scenario(World(tasks, seed))
             tasks.cancel_scope.cancel()
 
     run_virtual(main)
@@ -66,7 +66,7 @@ def simulate(story, seed=0):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_senders_that_retry_get_one_run_despite_losses_refusals_and_cancellations(seed):
-    async def story(world):
+    async def scenario(world):
         world.loss, answers = 0.3, []
 
         async def send():
@@ -83,7 +83,7 @@ def test_senders_that_retry_get_one_run_despite_losses_refusals_and_cancellation
         assert [answer.detail for answer in answers] == world.runs * 6
         assert sum(answer.duplicate for answer in answers) == 5
 
-    simulate(story, seed)
+    simulate(scenario, seed)
 
 
 @pytest.mark.parametrize(
@@ -98,17 +98,17 @@ def test_senders_that_retry_get_one_run_despite_losses_refusals_and_cancellation
     ],
 )
 def test_what_counts_as_a_repetition(first, second, hours, runs):
-    async def story(world):
+    async def scenario(world):
         await world.deliver(first)
         await anyio.sleep(hours * 3600)
         await world.deliver(second)
         assert len(world.runs) == runs
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_an_unconfirmed_start_is_neither_repeated_nor_called_a_success():
-    async def story(world):
+    async def scenario(world):
         async def launch_and_lose_the_store(run_id):
             world.loss = 1.0
             return Done(run_id)
@@ -118,11 +118,11 @@ def test_an_unconfirmed_start_is_neither_repeated_nor_called_a_success():
         world.loss = 0.0
         assert await world.deliver() == Done(first.detail, duplicate=True, idempotency_scope="cluster")
 
-    simulate(story)
+    simulate(scenario)
 
 
 def test_a_full_store_refuses_new_keys_for_an_hour():
-    async def story(world):
+    async def scenario(world):
         world.start_keys_limit = 100
         commands = [StartRun("job", str(number)) for number in range(keys.SHARDS + 1)]
         refused = [command for command in commands if isinstance(await world.deliver(command), Refused)]
@@ -131,14 +131,14 @@ def test_a_full_store_refuses_new_keys_for_an_hour():
         await anyio.sleep(3601)
         assert not (await world.deliver(refused[0])).duplicate
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("damage", [b"\xff", b"[]", b'{"v":1,"keys":{"a":[]}}'])
 def test_a_damaged_shard_is_logged_and_reset(damage, caplog):
-    async def story(world):
+    async def scenario(world):
         await world.swap_start_keys(keys.locate_shard(keys.hash_key("job", "key", None)), b"", damage)
         assert [(await world.deliver()).duplicate for _ in range(2)] == [False, True]
 
-    simulate(story)
+    simulate(scenario)
     assert caplog.text.count("is damaged") == 1

@@ -68,7 +68,7 @@ def test_default_of_an_omitted_key_can_be_looked_up() -> None:
 
 
 SECRET = "correct horse"
-HIDERS: list[dict[str, Any]] = [
+OPTIONS_WITH_SECRETS: list[dict[str, Any]] = [
     {"environment": (("PIN", SECRET), ("B", "2"))},
     {"raw": {"onFailure": {"report": {"mail": {"password": {"value": SECRET}, "to": "x"}}}}},
     {"raw": {"onFailure": {"report": {"mail": {"password": SECRET}}}}},
@@ -123,7 +123,7 @@ HIDERS: list[dict[str, Any]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("given", HIDERS)
+@pytest.mark.parametrize("given", OPTIONS_WITH_SECRETS)
 def test_no_secret_is_in_a_definition_or_its_repr(given: dict[str, Any]) -> None:
     found = define(**given)
     shown = json.dumps(found.keys)

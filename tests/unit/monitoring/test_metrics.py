@@ -15,7 +15,7 @@ from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.events import Decided, LeaderChanged, RunFinished, RunStarted
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
-from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilder, JobTally, NotifierTally
+from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilder, JobMetrics, NotifierMetrics
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.monitoring.metrics import LAG_SAMPLE_INTERVAL, LAG_SAMPLES, MetricsCollector, parse_duration_bounds
 from cronstable.monitoring.reports import Counts
@@ -106,7 +106,7 @@ def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
     assert (seen.catch_ups, seen.leader_transitions, seen.quorum_transitions) == (1, 4, 5)
     assert seen.claims == {"won": 1, "unknown": 1}
     assert sum(seen.claim_delay.counts) == 2
-    assert seen.notifiers == {"mail": NotifierTally(3, 1, 2)}
+    assert seen.notifiers == {"mail": NotifierMetrics(3, 1, 2)}
 
 
 def test_a_reload_drops_removed_jobs_and_reuses_unchanged_metrics() -> None:
@@ -128,7 +128,7 @@ def test_new_buckets_reset_only_the_duration_histogram() -> None:
     metrics.record_event(finished(took=10.0))
     seen = metrics.view()
     assert seen.bounds == (1.0, 10.0)
-    assert seen.jobs["a"] == JobTally(success=2, duration=Histogram((1.0, 10.0), (0, 1, 0), 10.0), last_success=NOON)
+    assert seen.jobs["a"] == JobMetrics(success=2, duration=Histogram((1.0, 10.0), (0, 1, 0), 10.0), last_success=NOON)
 
 
 @pytest.mark.parametrize(

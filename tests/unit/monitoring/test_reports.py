@@ -290,13 +290,13 @@ def test_a_hung_send_times_out_and_is_counted() -> None:
     async def body(world: World) -> None:
         world.hang.add("stuck")
         over(world, job(onFailure=to("stuck")))
-        await until(lambda: world.logged("no end within"), within=SEND_TIMEOUT + 1)
+        await until(lambda: world.logged("timed out after"), within=SEND_TIMEOUT + 1)
         world.hang.clear()
         over(world, job(onFailure=to("stuck")), "2")
         await world.delivered(1)
 
     done = world(body)
-    assert done.logged("could not be told") == ["job job: onFailure: post could not be told: no end within 60 s"]
+    assert done.logged("could not be told") == ["job job: onFailure: post could not be told: timed out after 60 s"]
     assert done.reports.counts["post"].failed == 1
     assert done.reported == [("stuck", "job onFailure 2")]
 
@@ -392,7 +392,8 @@ def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
     done = world(body)
     assert done.reports.counts["post"].dropped == 2
     assert (
-        done.logged("was not notified")[-1] == "job job: onFailure: post was not notified, 1000 others wait (2 dropped)"
+        done.logged("was not notified")[-1]
+        == "job job: onFailure: post was not notified, 1000 others are queued (2 dropped)"
     )
     assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in range(3, QUEUE_LIMIT + 3)]
 
@@ -434,7 +435,7 @@ def test_transient_errors_are_retried_with_backoff() -> None:
     first, second, third = (at for _, at in done.tries)
     assert 0.75 <= second - first <= 1.25
     assert 3 <= third - second <= 5
-    assert done.logged("tried again in")
+    assert done.logged("retrying in")
     assert done.reports.counts["post"].failed == 0
 
 
@@ -522,7 +523,7 @@ def test_shutdown_waits_at_most_the_grace_period() -> None:
 
     done = world(body)
     assert done.reports.counts["post"].dropped == 2
-    assert len(done.logged("the daemon stops")) == 3
+    assert len(done.logged("the daemon is stopping")) == 3
 
 
 def test_shutdown_with_empty_queues_is_immediate() -> None:

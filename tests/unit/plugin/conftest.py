@@ -33,7 +33,7 @@ def only_throw_away_distributions(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install]:
     """``install("dist-name", code, name="entry", version="1.0")`` returns the name of the module it wrote.
 
-    Distributions come to lie on the path in the order in which they were installed.
+    Distributions appear on the path in the order in which they were installed.
     """
     modules = set(sys.modules)
     monkeypatch.setattr(sys, "path", list(sys.path))

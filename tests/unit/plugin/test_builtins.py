@@ -14,7 +14,7 @@ def plugins() -> Plugins:
     return load_plugins({})
 
 
-def provided(plugins: Plugins) -> list[Provided]:  # type: ignore[type-arg]  # one of each kind
+def provided(plugins: Plugins) -> list[Provided]:
     by_name = (plugins.election_backends, plugins.state_stores, plugins.notifiers, plugins.services)
     return [one for mapping in (*by_name, plugins.cli_commands) for one in mapping.values()] + list(plugins.fragments)
 

@@ -50,7 +50,7 @@ def backend(name: str, module: str = "acme_riak") -> str:
 
 
 def load(environ: dict[str, str] | None = None, **kwargs: object) -> Plugins:
-    return load_plugins(environ or {}, builtins=(), **kwargs)  # type: ignore[arg-type]
+    return load_plugins(environ or {}, builtins=(), **kwargs)
 
 
 def health(plugins: Plugins, name: str) -> PluginHealth:
@@ -109,7 +109,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> No
         ("@hookimpl\ndef cronstable_services():\n    yield ServiceProvider()", "TypeError: "),
         (
             "@hookimpl\ndef cronstable_services():\n    yield ServiceProvider(name='a', factory='b:c', api=(3, 1))",
-            "service a: it was written for plugin API 3.1, this host speaks 2.1",
+            "service a: it was written for plugin API 3.1, this host supports 2.1",
         ),
         (
             "@hookimpl\ndef cronstable_notifiers():\n"
@@ -124,7 +124,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> No
         (
             "@hookimpl\ndef cronstable_config_fragments():\n"
             "    yield ConfigFragment(id='urn:f', schemas={'team': {'$ref': 'urn:other', 'examples': ['a']}})",
-            "configuration fragment urn:f: the schema of team reaches outside itself: $ref 'urn:other'",
+            "configuration fragment urn:f: the schema of team is not self-contained: $ref 'urn:other'",
         ),
     ],
 )
@@ -257,7 +257,7 @@ def test_disabled_plugins_are_listed_and_provide_nothing(install: Install) -> No
     plugins = load({"CRONSTABLE_DISABLED_PLUGINS": " acme-riak , ,ghost"})
     one = health(plugins, "acme-riak")
     assert (one.ok, one.disabled, one.error) == (False, True, None)
-    assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which no installed plugin is called" in plugins.list_warnings()
+    assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which is not an installed plugin" in plugins.list_warnings()
 
 
 def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> None:

@@ -75,7 +75,7 @@ def test_jsonschema_agrees_with_accepted_schemas(schema: object) -> None:
 @given(SCHEMAS, _VALUES)
 def test_jsonschema_agrees_with_accepted_values(schema: object, value: object) -> None:
     if _is_schema(schema):
-        assert not is_surely_valid(value, schema) or Draft202012Validator(schema).is_valid(value)  # type: ignore[arg-type]
+        assert not is_surely_valid(value, schema) or Draft202012Validator(schema).is_valid(value)
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,7 @@ def backend(**changes: object) -> ElectionBackend:
     sound = ElectionBackend(
         name="redis", factory="acme.redis:make", schema=SCHEMA, capabilities=frozenset({Capability.LEASE})
     )
-    return replace(sound, **changes)  # type: ignore[arg-type]
+    return replace(sound, **changes)
 
 
 def with_schema(**changes: object) -> ElectionBackend:
@@ -76,7 +76,7 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
 @pytest.mark.parametrize(
     ("descriptor", "said"),
     [
-        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host speaks 2.1; install a release"),
+        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host supports 2.1; install a release"),
         (backend(api=(3, 0)), "it was written for plugin API 3.0"),
         (backend(api=2), "api is 2; it must be (major, minor)"),
         (backend(api=("2", "0")), "it must be (major, minor)"),
@@ -90,16 +90,16 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
         (backend(capabilities={"lease"}), "it must be a frozenset of Capability"),
         (backend(capabilities=frozenset({"lease"})), "it must be a frozenset of Capability"),
         (backend(schema="{}"), "its schema is a str; it must be a mapping or None"),
-        (with_schema(**{"$id": None}), "its schema has no $id; give it a URI of its own"),
+        (with_schema(**{"$id": None}), "its schema has no $id; give it a unique URI"),
         (with_schema(examples=None), "its schema has no examples; give at least one valid section"),
-        (with_schema(additionalProperties=None), "leaves an object open (keys: url); say additionalProperties: false"),
+        (with_schema(additionalProperties=None), "leaves an object open (keys: url); set additionalProperties: false"),
         (with_schema(additionalProperties=True), "leaves an object open"),
         (with_schema(properties={"tls": {"type": "object"}}), "leaves an object open (keys: none)"),
         (with_schema(properties={"tls": {"type": ["object", "null"]}}), "leaves an object open"),
         (with_schema(properties={"tls": {"items": {"properties": {"ca": {}}}}}), "leaves an object open (keys: ca)"),
-        (with_schema(properties={"tls": {"$ref": "urn:acme:tls"}}), "reaches outside itself: $ref 'urn:acme:tls'"),
-        (with_schema(anyOf=[{"$ref": "other.json#/x"}]), "reaches outside itself: $ref 'other.json#/x'"),
-        (with_schema(properties={"tls": {"$dynamicRef": "urn:x"}}), "reaches outside itself: $dynamicRef 'urn:x'"),
+        (with_schema(properties={"tls": {"$ref": "urn:acme:tls"}}), "is not self-contained: $ref 'urn:acme:tls'"),
+        (with_schema(anyOf=[{"$ref": "other.json#/x"}]), "is not self-contained: $ref 'other.json#/x'"),
+        (with_schema(properties={"tls": {"$dynamicRef": "urn:x"}}), "is not self-contained: $dynamicRef 'urn:x'"),
         (ServiceProvider(name="a", factory="b:c", section="a b"), "the name 'a b' is not"),
         (ConfigFragment(id="", schemas={}), "a configuration fragment has no id"),
         (fragment("jobs[0].team", type="boolean"), "'jobs[0].team' is not a key path such as"),
@@ -108,10 +108,10 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
         (fragment(type="object", examples=[{}]), "the schema of jobs[].team leaves an object open"),
         (
             ConfigFragment(id="urn:f", schemas={"a": {"$ref": "#/$defs/job", "examples": [1]}}),
-            "but no $id, so that it would reach outside itself",
+            "but no $id to resolve it against",
         ),
         (
-            ConfigFragment(id="urn:f", schemas={"a": "string"}),  # type: ignore[dict-item]
+            ConfigFragment(id="urn:f", schemas={"a": "string"}),
             "the schema of a is a str; it must be a mapping",
         ),
         (
@@ -132,8 +132,8 @@ def test_the_structure_of_a_descriptor_is_checked(descriptor: Descriptor, said: 
         ({"type": "text"}, "its schema is not a JSON Schema: $.type: 'text' is not valid"),
         ({"examples": [{"url": 1}]}, "example 0 of its schema is not valid: $.url: 1 is not of type 'string'"),
         ({"examples": [{}, {"port": 1}]}, "example 1 of its schema is not valid: $: Additional properties"),
-        ({"properties": {"a": {"$ref": "#/$defs/a"}}, "examples": [{}]}, "$ref '#/$defs/a' is nowhere in it"),
-        ({"properties": {"a": {"$ref": "#a"}}, "examples": [{}]}, "$ref '#a' is nowhere in it"),
+        ({"properties": {"a": {"$ref": "#/$defs/a"}}, "examples": [{}]}, "$ref '#/$defs/a' is not defined in it"),
+        ({"properties": {"a": {"$ref": "#a"}}, "examples": [{}]}, "$ref '#a' is not defined in it"),
     ],
 )
 def test_schemas_and_examples_are_validated(schema: JsonSchema, said: str) -> None:

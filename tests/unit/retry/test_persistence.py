@@ -29,7 +29,7 @@ from cronstable.retry.scan import RetryScan, ScanContext
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.state.rules import records
 from cronstable.state.rules.records import WriteKind

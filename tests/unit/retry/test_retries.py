@@ -27,7 +27,7 @@ from cronstable.plugin.contract.commands import Actor, CancelRun, Done, Pause, R
 from cronstable.retry.retries import Retries
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual

@@ -16,7 +16,7 @@ from cronstable.model.runs import LiveRun, Outcome, RunRecord, Trigger
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.clock import VirtualClock, run_virtual
 

@@ -26,7 +26,7 @@ from cronstable.plugin.contract.state_store import StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler.missed import MissedRuns
 from cronstable.scheduler.pauses import Pauses
 from cronstable.scheduler.rules.missed import Checkpoint
@@ -186,7 +186,7 @@ class World:
         self.cluster.answer = ClusterView("x", "node-a", "id", quorate=True, leader=leader, is_leader=is_leader)
 
 
-Scene = Callable[[World], Awaitable[None]]
+Scenario = Callable[[World], Awaitable[None]]
 
 
 async def do_nothing(world: World) -> None:
@@ -198,7 +198,7 @@ def live(
     jobs: list[Job],
     at: float,
     seconds: float,
-    scenario: Scene = do_nothing,
+    scenario: Scenario = do_nothing,
     *,
     before: Callable[[World], None] = lambda world: None,
     node: str = "node-a",
@@ -372,13 +372,13 @@ def test_a_pause_applies_to_all_nodes_that_share_the_store() -> None:
         world.store.topology = Topology.SHARED
 
     async def other(world: World) -> None:
-        there = World(contents, [one], NOON - 20, node="node-b", fail_closed=False)
-        there.scheduler.load([one])
+        other_node = World(contents, [one], NOON - 20, node="node-b", fail_closed=False)
+        other_node.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(there.client.run)
-            await there.client.wait_first_open(5)
-            await there.commands.do(Pause("a", NOON + 7200), OPERATOR)
-            await there.client.flush()
+            tasks.start_soon(other_node.client.run)
+            await other_node.client.wait_first_open(5)
+            await other_node.commands.do(Pause("a", NOON + 7200), OPERATOR)
+            await other_node.client.flush()
             tasks.cancel_scope.cancel()
 
     world = live(contents, [one], NOON - 30, 100, other, before=shared)
@@ -392,7 +392,7 @@ def test_pauses_and_resumes_keep_their_order_despite_clock_skew(ahead: int) -> N
     def shared(world: World) -> None:
         world.store.topology = Topology.SHARED
 
-    async def there(at: float, command: Pause | Resume) -> None:
+    async def other_node(at: float, command: Pause | Resume) -> None:
         other = World(contents, [one], at, node="node-b", fail_closed=False)
         other.scheduler.load([one])
         async with anyio.create_task_group() as tasks:
@@ -403,10 +403,10 @@ def test_pauses_and_resumes_keep_their_order_despite_clock_skew(ahead: int) -> N
             tasks.cancel_scope.cancel()
 
     async def scenario(world: World) -> None:
-        await there(NOON + ahead, Pause("a", NOON + 7200))
+        await other_node(NOON + ahead, Pause("a", NOON + 7200))
         await world.clock.sleep(3600)
         assert world.on_time() == []
-        await there(NOON + 3600 - ahead, Resume("a"))
+        await other_node(NOON + 3600 - ahead, Resume("a"))
 
     world = live(contents, [one], NOON - 30, 7000, scenario, before=shared)
     assert world.on_time()[-1] == NOON + 6960

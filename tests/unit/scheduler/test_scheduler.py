@@ -21,7 +21,7 @@ from cronstable.plugin.contract.commands import Pause
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.scheduler import scheduler as scheduler_module
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.system.event_bus import EventBus
@@ -216,7 +216,7 @@ def test_a_view_that_raises_closes_the_gate_and_the_scheduler_goes_on(caplog: py
     record = world.launcher.decisions.get("a", NOON)
     assert record is not None
     assert record.decision.reason is Reason.GATE_ERROR
-    assert "the gate failed" in caplog.text
+    assert "the leadership check failed" in caplog.text
 
 
 def test_leadership_lost_between_decision_and_spawn_stops_the_spawn() -> None:
@@ -346,8 +346,8 @@ def test_five_hundred_jobs_due_at_once_all_start_in_configuration_order() -> Non
     assert world.offsets() == [(f"j{i:03d}", 0.0) for i in range(500)]
 
 
-DOUBT = ClusterView("gossip", "node-a", "0", stale=True)
-SURE = ClusterView("gossip", "node-a", "0", quorate=True, leader="node-a", is_leader=True)
+STALE_VIEW = ClusterView("gossip", "node-a", "0", stale=True)
+LEADER_VIEW = ClusterView("gossip", "node-a", "0", quorate=True, leader="node-a", is_leader=True)
 OTHERS = ClusterView("gossip", "node-a", "0", quorate=True, leader="node-b")
 POLICIES = [
     job("leaders", cluster_policy=ClusterPolicy.LEADER),
@@ -355,9 +355,9 @@ POLICIES = [
 ]
 
 
-def doubting(after: ClusterView | None) -> World:
+def run_with_stale_view(after: ClusterView | None) -> World:
     async def main() -> World:
-        world = World(cluster=Cluster(DOUBT, elects=True))
+        world = World(cluster=Cluster(STALE_VIEW, elects=True))
         world.cluster.after_refresh = after
         world.scheduler.load(POLICIES)
         await world.run(5)
@@ -367,13 +367,13 @@ def doubting(after: ClusterView | None) -> World:
 
 
 def test_only_leader_jobs_wait_for_a_refresh_of_an_uncertain_view() -> None:
-    world = doubting(SURE)
+    world = run_with_stale_view(LEADER_VIEW)
     assert world.offsets() == [("everybody", 0.0), ("leaders", 1.0)]
     assert world.cluster.refreshed == 1
 
 
 def test_a_refresh_that_shows_another_leader_skips() -> None:
-    world = doubting(OTHERS)
+    world = run_with_stale_view(OTHERS)
     assert world.offsets() == [("everybody", 0.0)]
     record = world.launcher.decisions.get("leaders", NOON)
     assert record is not None
@@ -381,7 +381,7 @@ def test_a_refresh_that_shows_another_leader_skips() -> None:
 
 
 def test_a_view_still_uncertain_after_a_refresh_skips_the_run() -> None:
-    world = doubting(None)
+    world = run_with_stale_view(None)
     assert world.offsets() == [("everybody", 0.0)]
     record = world.launcher.decisions.get("leaders", NOON)
     assert record is not None
@@ -392,8 +392,8 @@ def test_a_view_still_uncertain_after_a_refresh_skips_the_run() -> None:
 
 def test_a_job_removed_during_the_refresh_does_not_run() -> None:
     async def main() -> World:
-        world = World(cluster=Cluster(DOUBT, elects=True))
-        world.cluster.after_refresh = SURE
+        world = World(cluster=Cluster(STALE_VIEW, elects=True))
+        world.cluster.after_refresh = LEADER_VIEW
         world.scheduler.load(POLICIES)
 
         async def reload() -> None:
@@ -410,7 +410,7 @@ def test_a_job_removed_during_the_refresh_does_not_run() -> None:
 def test_an_occurrence_of_before_the_term_is_skipped() -> None:
     async def main() -> World:
         clock = VirtualClock.of_loop(wall=NOON - 0.5)
-        world = World(cluster=Cluster(replace(SURE, since=clock.now().boot + 1), elects=True))
+        world = World(cluster=Cluster(replace(LEADER_VIEW, since=clock.now().boot + 1), elects=True))
         world.scheduler.load(POLICIES[:1])
         await world.run(5)
         return world

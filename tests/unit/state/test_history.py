@@ -28,7 +28,7 @@ from cronstable.plugin.contract.state_store import RecordsUnreadable, StoredReco
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.output_archive import MAX_ARCHIVED_BYTES, Archive, keep_tail
@@ -249,12 +249,12 @@ def test_daily_counts_include_evicted_and_restored_rows() -> None:
         contents.streams[make_stream_name("runs", "a")]["9"] = encode(encode_run(foreign, "node-b"))
 
     async def after(world: World) -> None:
-        begun = world.clock.now()
+        started_at = world.clock.now()
         await world.clock.sleep(1)
         await world.once(one, at=6000)
         await until(lambda: world.reported, within=10)
         day = world.launcher.get_daily_counts()["a"]
-        assert day.since(world.clock.now()) < begun.wall
+        assert day.since(world.clock.now()) < started_at.wall
         assert counted(world, "a") in range(19, 22)  # 20 rows were read at most, and one ran since
         seen = counted(world, "a")
         world.launcher.merge_history("a", [foreign])
@@ -265,7 +265,7 @@ def test_daily_counts_include_evicted_and_restored_rows() -> None:
         await world.clock.sleep(5)
         await world.once(one, at=6060)
         # The counts do not claim to cover discarded runs.
-        assert world.launcher.get_daily_counts()["a"].since(world.clock.now()) > begun.wall
+        assert world.launcher.get_daily_counts()["a"].since(world.clock.now()) > started_at.wall
         assert counted(world, "a") == 1
 
     live(contents, [one, idle], before)

@@ -30,7 +30,7 @@ from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.observer import RunObserver
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight, find_open_runs
@@ -54,7 +54,7 @@ class Machine:
         self.signals: list[tuple[int, int]] = []
         self.deaf = False
         self.children: set[int] = set()
-        """Leaders of groups in which somebody is left who heeds no SIGTERM."""
+        """The leaders of process groups that still have a member that ignores SIGTERM."""
         self._ids = itertools.count(100 if boot == "boot" else 5000)
 
     def spawn(self) -> int:
@@ -148,7 +148,7 @@ class World:
         self.inflight = InFlight(
             tasks=self.tasks, resolve=lambda run: resolver.resolve(run), table=machine, threads=Mock(), **common
         )
-        resolver = Interruptions(follower=self.inflight, leads=Mock(), on_claim_adopted=Mock(), report=Mock(), **common)
+        resolver = Interruptions(follower=self.inflight, on_claim_adopted=Mock(), report=Mock(), **common)
         self.observers = [self.history, lists, self.inflight]
 
     async def _execute(
@@ -442,15 +442,15 @@ def test_a_slot_takeover_closes_only_the_previous_holders_run(hostname: str) -> 
 
     async def other() -> None:
         # This daemon starts its run after the first one's recovery scan. It dies, but its machine stays up.
-        there = World(contents, machine, [one], hostname)
-        there.store.topology = Topology.SHARED
-        async with there.tasks as tasks:
-            tasks.start_soon(there.client.run)
-            tasks.start_soon(there.inflight.run)
-            assert await is_restored(there, 5)
-            await die_during_a_run(there)
+        other_node = World(contents, machine, [one], hostname)
+        other_node.store.topology = Topology.SHARED
+        async with other_node.tasks as tasks:
+            tasks.start_soon(other_node.client.run)
+            tasks.start_soon(other_node.inflight.run)
+            assert await is_restored(other_node, 5)
+            await die_during_a_run(other_node)
             tasks.cancel_scope.cancel()
-        del machine.marks[there.pid]
+        del machine.marks[other_node.pid]
 
     live(contents, machine, [one], after, topology=Topology.SHARED)
     assert kinds(contents) == ["open", "closed"]

@@ -26,10 +26,10 @@ class Ids:
 
 
 class Connection:
-    """One process's store connection. If ``deaf`` is set, calls take effect but their answers are lost."""
+    """One process's store connection. If ``loses_answers`` is set, calls take effect but their answers are lost."""
 
     def __init__(self, store: MemoryStateStore, clock: VirtualClock, name: str) -> None:
-        self.deaf = False
+        self.loses_answers = False
         self.open = True
         self._store = store
         self.leases = StoreLeases(
@@ -41,17 +41,17 @@ class Connection:
             return None
         lease, connection = self._store.lease(name), self
 
-        class Through:
+        class LeaseProxy:
             def __getattr__(self, what: str) -> Any:
                 async def call(*args: Any, **more: Any) -> Any:
                     answer = await getattr(lease, what)(*args, **more)
-                    if connection.deaf:
+                    if connection.loses_answers:
                         raise StoreUnavailable("lost", ambiguous=True)
                     return answer
 
                 return call
 
-        return Through()
+        return LeaseProxy()
 
     async def lock(self) -> Lock | Busy | None:
         return await self.leases.lock("retry-claim/job", TTL)
@@ -93,9 +93,9 @@ def test_an_unrenewed_lock_is_taken_over() -> None:
 
 def test_a_lock_whose_answer_was_lost_is_found_again_by_its_own_process() -> None:
     async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
-        a.deaf = True
+        a.loses_answers = True
         assert await a.lock() is None
-        a.deaf = False
+        a.loses_answers = False
         assert isinstance(await b.lock(), Busy)
         assert isinstance(await a.lock(), Lock)
 
@@ -117,9 +117,9 @@ def test_a_store_that_is_not_open_answers_nothing() -> None:
 
 def test_an_unconfirmed_lock_can_be_released_but_a_foreign_one_cannot() -> None:
     async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
-        a.deaf = True
+        a.loses_answers = True
         assert await a.leases.acquire("slots/job", TTL) is None
-        a.deaf = False
+        a.loses_answers = False
         await b.leases.release_own("slots/job")
         assert not isinstance(await b.leases.acquire("slots/job", TTL), Vacant)
         assert isinstance(await b.leases.lock("slots/job", TTL), Busy)

@@ -16,7 +16,7 @@ from cronstable.config.model import StateConfig
 from cronstable.cron.expression import Schedule
 from cronstable.model.events import RunFinished
 from cronstable.model.job import ClusterPolicy, Job, JobOptions
-from cronstable.model.metrics import Histogram, JobTally
+from cronstable.model.metrics import Histogram, JobMetrics
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.monitoring.metrics import MetricsCollector
 from cronstable.plugin.descriptors import StateStoreBackend
@@ -131,8 +131,8 @@ def test_a_manifest_names_every_job_and_comes_every_six_hours() -> None:
 
 
 COUNT, SECONDS = st.integers(0, 2**40), st.floats(0, 1e9)
-TALLIES = st.builds(
-    JobTally,
+JOB_METRICS = st.builds(
+    JobMetrics,
     success=COUNT,
     skipped=COUNT,
     retries=COUNT,
@@ -144,8 +144,8 @@ TALLIES = st.builds(
 )
 
 
-@given(st.dictionaries(st.text(), TALLIES, max_size=4))
-def test_counters_round_trip(jobs: dict[str, JobTally]) -> None:
+@given(st.dictionaries(st.text(), JOB_METRICS, max_size=4))
+def test_counters_round_trip(jobs: dict[str, JobMetrics]) -> None:
     data = decode(encode(encode_counters(jobs)))
     assert data is not None
     assert decode_counters(data) == jobs

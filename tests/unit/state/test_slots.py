@@ -22,7 +22,7 @@ from cronstable.plugin.contract.host import SlotView
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.state.client import Newest
 from cronstable.state.locks import StoreLeases
 from cronstable.state.rules import records
@@ -414,13 +414,13 @@ def test_a_surviving_run_reacquires_and_releases_its_slot() -> None:
         (again,) = world.nodes("a")
         await anyio.sleep(1)
         key = RunKey(run_id, "job", None)
-        flight = again.launcher.adopt(job(ConcurrencyPolicy.FORBID), LiveRun(key, 4711, world.clock.now().wall))
+        adopted_run = again.launcher.adopt(job(ConcurrencyPolicy.FORBID), LiveRun(key, 4711, world.clock.now().wall))
         await anyio.sleep(TTL + 5)
         assert again.slots.view() == {"job": SlotView(True, "a", 1)}
         b.start()
         await anyio.sleep(5 * TTL)
         assert b.outcomes == ["slot-held"]
-        again.launcher.release(flight, None)
+        again.launcher.release(adopted_run, None)
         await anyio.sleep(1)
         b.start()
         await anyio.sleep(1)
@@ -439,9 +439,9 @@ def test_a_surviving_run_that_ends_before_reacquiring_keeps_no_slot() -> None:
         (again,) = world.nodes("a")
         await anyio.sleep(1)
         live = LiveRun(RunKey("r", "job", None), 4711, world.clock.now().wall)
-        flight = again.launcher.adopt(job(ConcurrencyPolicy.FORBID), live)
+        adopted_run = again.launcher.adopt(job(ConcurrencyPolicy.FORBID), live)
         await anyio.sleep(5)
-        again.launcher.release(flight, None)
+        again.launcher.release(adopted_run, None)
         await anyio.sleep(2 * TTL)
         assert again.slots.view() == {}
         b.start()

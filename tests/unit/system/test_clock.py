@@ -61,14 +61,14 @@ def test_a_sleep_that_is_cancelled_leaves_no_timer_behind() -> None:
 
 
 def test_a_sleep_that_is_cancelled_as_it_ends_is_no_error() -> None:
-    complaints: list[dict[str, Any]] = []
+    loop_errors: list[dict[str, Any]] = []
 
     async def scenario() -> bool:
-        asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
+        asyncio.get_running_loop().set_exception_handler(lambda loop, context: loop_errors.append(context))
         with anyio.move_on_after(5.0) as scope:
             await SystemClock().sleep(5.0)
         await SystemClock().sleep(1.0)
         return scope.cancelled_caught
 
     assert run_virtual(scenario)
-    assert complaints == []
+    assert loop_errors == []

@@ -102,6 +102,7 @@ async def test_a_line_without_an_end_is_refused(client: HttpxClient, server: Ser
             await anext(stream.lines)
 
 
+@pytest.mark.idle_time
 async def test_requests_and_streams_time_out(client: HttpxClient, server: Server) -> None:
     async with server(close=False) as url:
         with pytest.raises(TimeoutError):

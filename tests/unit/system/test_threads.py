@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import threading
 import weakref
@@ -28,9 +29,11 @@ async def test_an_error_of_a_call_comes_back_as_itself() -> None:
         await ThreadLanes().run(fail, timeout=10)
 
 
-async def test_a_hung_call_times_out_and_the_loop_goes_on_meanwhile() -> None:
+async def test_a_hung_call_times_out_and_the_loop_goes_on_meanwhile(monkeypatch) -> None:
     release = threading.Event()
-    ticks = 0
+    ticks, start = 0, anyio.current_time()
+    # Only ticks move the clock, so a stalled process cannot use up the timeout.
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: start + ticks / 1000)
 
     async def tick() -> None:
         nonlocal ticks
@@ -50,10 +53,10 @@ async def test_a_hung_call_times_out_and_the_loop_goes_on_meanwhile() -> None:
 async def hang_calls(lanes, release, count=WORKERS_PER_LANE + PROMPT_REPLACEMENTS, lane="mount"):
     """Abandon ``count`` calls, each after it has started."""
     for _ in range(count):
-        begun = threading.Event()
+        entered = threading.Event()
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(partial(lanes.run, lambda e=begun: e.set() or release.wait(60), timeout=30, lane=lane))
-            await until(begun.is_set, within=30, every=0.001)
+            tasks.start_soon(partial(lanes.run, lambda e=entered: e.set() or release.wait(60), timeout=30, lane=lane))
+            await until(entered.is_set, within=30, every=0.001)
             tasks.cancel_scope.cancel()
 
 
@@ -86,9 +89,9 @@ async def test_a_lane_full_of_hung_calls_refuses_by_timeout_and_never_starts_the
 
 async def test_a_hung_lane_does_not_touch_another_lane() -> None:
     lanes, release = ThreadLanes(), threading.Event()
-    for _ in range(2):
-        with pytest.raises(TimeoutError):
-            await lanes.run(lambda: release.wait(30), timeout=0.01, lane="mount")
+    await hang_calls(lanes, release)
+    with pytest.raises(TimeoutError):
+        await lanes.run(int, timeout=0.01, lane="mount")
     assert await lanes.run(lambda: "fine", timeout=10, lane="config") == "fine"
     release.set()
 
@@ -99,27 +102,27 @@ async def test_a_rare_call_gets_a_short_lived_thread() -> None:
 
     lanes, local = ThreadLanes(), threading.local()
 
-    def look() -> weakref.ref[Probe]:
+    def make_probe() -> weakref.ref[Probe]:
         local.probe = probe = Probe()
         return weakref.ref(probe)
 
     with anyio.fail_after(IDLE_EXIT * 0.9):
         for _ in range(2):
-            seen = await lanes.run(look, timeout=IDLE_EXIT, lane="config")
+            seen = await lanes.run(make_probe, timeout=IDLE_EXIT, lane="config")
             while seen() is not None:
                 await anyio.lowlevel.checkpoint()
 
 
 async def test_long_calls_run_serially_and_block_no_other_lane() -> None:
-    lanes, release, begun, second = ThreadLanes(), threading.Event(), threading.Event(), threading.Event()
+    lanes, release, entered, second = ThreadLanes(), threading.Event(), threading.Event(), threading.Event()
 
     def long() -> None:
-        begun.set()
+        entered.set()
         release.wait(30)
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(partial(lanes.run, long, timeout=30, lane="definitions"))
-        assert await lanes.run(lambda: begun.wait(10), timeout=10, lane="web")
+        assert await lanes.run(lambda: entered.wait(10), timeout=10, lane="web")
         with pytest.raises(TimeoutError):
             await lanes.run(second.set, timeout=0.01, lane="definitions")
         assert await lanes.run(lambda: "packed", timeout=10, lane="web") == "packed"
@@ -148,11 +151,11 @@ async def test_a_lane_recovers_from_a_failed_thread_start(monkeypatch: pytest.Mo
 async def test_a_call_uses_an_existing_thread_if_none_can_be_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    lanes, release, begun = ThreadLanes(), threading.Event(), threading.Event()
+    lanes, release, entered = ThreadLanes(), threading.Event(), threading.Event()
     results: list[int] = []
 
     def busy() -> bool:
-        begun.set()
+        entered.set()
         return release.wait(30)
 
     async def second() -> None:
@@ -160,7 +163,7 @@ async def test_a_call_uses_an_existing_thread_if_none_can_be_started(
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(partial(lanes.run, busy, timeout=10, lane="mount"))
-        while not begun.is_set():
+        while not entered.is_set():
             await anyio.lowlevel.checkpoint()
         with monkeypatch.context() as patch:
             patch.setattr("cronstable.system.threads.start_new_thread", no_threads)

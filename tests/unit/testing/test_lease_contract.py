@@ -13,19 +13,19 @@ from cronstable.testing.memory import MemoryHarness
 
 class TestMemoryLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
 class TestMemoryMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
 class TestMemoryClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 

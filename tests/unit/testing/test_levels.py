@@ -23,7 +23,7 @@ ALL = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, C
 
 class TestMemoryLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
@@ -31,25 +31,25 @@ class TestMemoryLeaseFaults(LeaseFaultContract):
     expires_itself = True
 
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
 class TestMemoryClaims(ClaimLogContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
 class TestMemoryClaimFaults(ClaimFaultContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 
 class TestMemoryMarks(RebootMarksContract):
     @pytest.fixture
-    def door(self) -> MemoryHarness:
+    def harness(self) -> MemoryHarness:
         return MemoryHarness()
 
 

@@ -18,7 +18,7 @@ EXAMPLE = Path(__file__).parents[3] / "example/plugin-runner/src/cronstable_batc
 
 class TestMemoryRunner(RunnerContract):
     @pytest.fixture
-    def door(self):
+    def harness(self):
         return MemoryEngine()
 
 

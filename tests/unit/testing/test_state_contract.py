@@ -101,13 +101,13 @@ class LeaseHarness:
 
 class TestMemoryState(StateStoreContract):
     @pytest.fixture
-    def door(self) -> StateHarness:
+    def harness(self) -> StateHarness:
         return StateHarness()
 
 
 class TestMemoryStateLease(LeaseStoreContract):
     @pytest.fixture
-    def door(self) -> LeaseHarness:
+    def harness(self) -> LeaseHarness:
         return LeaseHarness()
 
 

@@ -1,5 +1,6 @@
 """The kit catches stores that fail only in real threads, after a clock step or on a silent server."""
 
+import asyncio
 import json
 import socket
 import socketserver
@@ -9,12 +10,13 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from cronstable.api import Seen, Taken
+from cronstable.api import Seen, Taken, Vacant
 from cronstable.leadership import CasStore, LeaseTiming
+from cronstable.system.threads import WORKERS_PER_LANE, ThreadLanes
 from cronstable.testing.cas import CasHarness, CasServerHarness
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.clock import VirtualClock
-from cronstable.testing.election_contract import ElectionContract, LeaseWorld
+from cronstable.testing.election_contract import ElectionContract, LeaseWorld, Member, in_virtual_time
 from cronstable.testing.kit import violations
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.marks_contract import RebootMarksContract
@@ -123,11 +125,18 @@ def test_entries_that_stay_forever_are_caught():
 
 
 @pytest.fixture
-def proxy():
+def accepted():
+    """A semaphore that counts the connections that have reached the server."""
+    return threading.Semaphore(0)
+
+
+@pytest.fixture
+def proxy(accepted):
     """A proxy to a server that answers each byte. The stores below make one round trip per call."""
 
     class Echo(socketserver.BaseRequestHandler):
         def handle(self):
+            accepted.release()
             with suppress(OSError):
                 while self.request.recv(1):
                     self.request.sendall(b"!")
@@ -209,11 +218,26 @@ def test_a_store_that_opens_new_connections_passes(proxy, kind, name):
     assert anyio.run(getattr(LeaseStoreContract(), name), harness_of(kind, proxy)) is None
 
 
-@pytest.mark.parametrize("kind", [KeepsADeadConnection, BlocksWithoutTimeout])
-def test_a_dead_connection_or_a_host_that_keeps_hung_threads_is_caught(proxy, kind, monkeypatch):
+def test_a_dead_connection_is_caught(proxy):
+    with pytest.raises(pytest.fail.Exception, match="did not recover"):
+        anyio.run(Impatient().test_a_handle_recovers_from_a_silent_server, harness_of(KeepsADeadConnection, proxy))
+
+
+def test_a_host_that_keeps_hung_threads_is_caught(proxy, accepted, monkeypatch):
+    class ConnectsInTime(BlocksWithoutTimeout):
+        unanswered = 0
+
+        async def call(self):
+            if self.unanswered < WORKERS_PER_LANE:
+                # Block the loop, so that the silence cannot end before this call's thread has connected.
+                asyncio.get_running_loop().call_soon(lambda: accepted.acquire(timeout=30))
+            self.unanswered += 1
+            await super().call()
+            self.unanswered -= 1
+
     monkeypatch.setattr("cronstable.system.threads.MAX_REPLACEMENTS", 0)
     with pytest.raises(pytest.fail.Exception, match="did not recover"):
-        anyio.run(Impatient().test_a_handle_recovers_from_a_silent_server, harness_of(kind, proxy))
+        anyio.run(Impatient().test_a_handle_recovers_from_a_silent_server, harness_of(ConnectsInTime, proxy))
 
 
 @pytest.mark.anyio
@@ -234,3 +258,17 @@ def test_an_election_in_virtual_time_waits_for_a_real_server(proxy):
     world = LeaseWorld(lambda host: Reconnects(host, data, proxy.port), real_io=True)
     ElectionContract().test_a_stopped_leader_hands_over_at_once_and_leads_no_more(lambda: world)
     assert json.loads(data["lease"])["holder"] is None
+
+
+def test_a_stalled_server_uses_little_virtual_time():
+    class Stalls(MemoryLeaseStore):
+        async def observe(self):
+            await ThreadLanes().run(lambda: threading.Event().wait(0.6), timeout=0.5)
+            return await super().observe()
+
+    async def story(fleet):
+        Member(world, "a")
+        assert isinstance(await world.stores["a"].observe(), Vacant)
+
+    world = LeaseWorld(lambda host: Stalls(MemoryLease(), clock=host.clock), real_io=True)
+    in_virtual_time(lambda: world, story=story)

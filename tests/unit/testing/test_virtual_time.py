@@ -104,7 +104,7 @@ def test_until_names_the_condition_on_timeout() -> None:
     async def scenario() -> None:
         await until(lambda: False, within=3, what="the moon")
 
-    with pytest.raises(AssertionError, match="the moon did not come true within 3 s"):
+    with pytest.raises(AssertionError, match="the moon did not become true within 3 s"):
         run_virtual(scenario)
 
 

@@ -12,11 +12,11 @@ class ActivityDocument:
     """The body of GET /activity. A job's entry is cached until a run ends or the next quarter hour begins."""
 
     def __init__(self) -> None:
-        self._entries: dict[str, tuple[_Facts, bytes, bytes]] = {}
+        self._entries: dict[str, tuple[_Facts, bytes, bytes, bool]] = {}
 
     def render(self, snapshot: HostSnapshot, limit: int | None, now: Instant) -> bytes:
         """Return the activity document with at most ``limit`` runs per job. Thread-safe."""
-        previous, entries = self._entries, dict[str, tuple[_Facts, bytes, bytes]]()
+        previous, entries = self._entries, dict[str, tuple[_Facts, bytes, bytes, bool]]()
         for name in snapshot.jobs:
             last, day = snapshot.last_runs.get(name), snapshot.days.get(name)
             if last is None and day is None:
@@ -26,12 +26,13 @@ class ActivityDocument:
             entry = previous.get(name)
             entries[name] = entry if entry is not None and entry[0] == facts else _encode_entry(name, facts, now)
         self._entries = entries
-        runs = b",".join(runs for _, runs, _ in entries.values() if runs)
-        days = b",".join(day for _, _, day in entries.values() if day)
-        return b'{"jobs":{%b},"days":{%b}}' % (runs, days)
+        runs = b",".join(runs for _, runs, _, _ in entries.values() if runs)
+        days = b",".join(day for _, _, day, _ in entries.values() if day)
+        mark = b',"truncated":true' if any(is_cut for _, _, _, is_cut in entries.values()) else b""
+        return b'{"jobs":{%b},"days":{%b}%b}' % (runs, days, mark)
 
 
-def _encode_entry(name: str, facts: _Facts, now: Instant) -> tuple[_Facts, bytes, bytes]:
+def _encode_entry(name: str, facts: _Facts, now: Instant) -> tuple[_Facts, bytes, bytes, bool]:
     limit, times, rows, last, day = facts
     key = dumps(name)
     # Skips may have pushed the last real run out of the history.
@@ -52,4 +53,5 @@ def _encode_entry(name: str, facts: _Facts, now: Instant) -> tuple[_Facts, bytes
         facts,
         b"%b:%b" % (key, encoded_runs) if runs else b"",
         b'%b:{"since":%b,"quarters":[%b]}' % (key, since, b",".join(quarters)) if quarters else b"",
+        limit is not None and len(runs) > limit,
     )

@@ -20,6 +20,7 @@ from cronstable.api import (
     Lateness,
     LeaderChanged,
     LeaseView,
+    Metrics,
     Outcome,
     Pause,
     PeerView,
@@ -30,7 +31,6 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     RunStarted,
-    Tally,
     describe,
     hrw_owner,
 )
@@ -82,7 +82,13 @@ def describe_run(record: RunRecord) -> dict[str, Json]:
         "skip_reason": record.skip_reason,
         "resources": _describe_usage(record.resources),
         "ranAt": format_time(record.finished_at),
+        **describe_handle(record.handle),
     }
+
+
+def describe_handle(handle: str | None) -> dict[str, Json]:
+    """Return the field ``handle``, which the runs of commands lack."""
+    return {} if handle is None else {"handle": handle}
 
 
 def _describe_usage(used: Resources | None) -> Json:
@@ -209,7 +215,7 @@ def describe_event(event: Event) -> dict[str, Json]:
             return {
                 "job": run.key.job,
                 **describe_key(run.key),
-                "pid": run.pid,
+                "pid": run.pid or None,
                 "started_at": format_time(run.started_at),
             }
         case RunFinished(record):
@@ -270,6 +276,8 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
     jobs = snapshot.jobs.values()
     enabled = [job for job in jobs if job.options.enabled]
     due = [(t, job.name) for job in enabled if (t := snapshot.next_fires.get(job.name)) is not None]
+    lasts = filter(None, (snapshot.last_runs.get(job.name) for job in enabled))
+    interrupted = sum(last.run.interrupted and not last.failing for last in lasts)
     soonest = min(due, default=None, key=lambda pair: pair[0])
     return {
         "version": snapshot.version,
@@ -282,6 +290,7 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             "running": sum(1 for job in jobs if snapshot.live.get(job.name)),
             "paused": sum(1 for job in jobs if job.name in snapshot.paused),
             "failing": sum(1 for job in enabled if _is_failing(snapshot, job)),
+            **({"interrupted": interrupted} if interrupted else {}),
             "never_fires": sum(1 for job in enabled if _has_no_future_run(snapshot, job)),
         },
         "next_fire": None
@@ -350,7 +359,7 @@ def _find_own_stats(fleet: FleetReport | None) -> Json:
     return None if own is None else own.get("node_stats")
 
 
-def _describe_claims(counters: Tally) -> dict[str, Json]:
+def _describe_claims(counters: Metrics) -> dict[str, Json]:
     """Return this node's counts of claim log appends and catch-up runs since its start."""
     won = counters.claims.get("won", 0)
     return {"won": won, "other": sum(counters.claims.values()) - won, "catch_ups": counters.catch_ups}
@@ -443,7 +452,9 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
             "holder": None if slot is None else slot.holder,
             "refs": 0 if slot is None else slot.refs,
         }
-    if options.priority != "normal":
+    if job.runner is not None:
+        entry["runner"] = job.runner
+    elif options.priority != "normal":
         entry["priority"] = options.priority
     if snapshot.election_configured:
         entry["clusterPolicy"] = options.cluster_policy.value

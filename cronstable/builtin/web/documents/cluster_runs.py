@@ -9,6 +9,7 @@ from typing import Final
 from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
 from cronstable.builtin.web.documents.as_json import (
     SPREAD,
+    describe_handle,
     describe_history,
     describe_key,
     describe_run,
@@ -129,6 +130,7 @@ def _describe_progress(runs: JobRuns) -> dict[str, Json]:
     if runs.running:
         fields["running_on"] = [
             {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
+            | describe_handle(run.handle)
             for node, run in runs.running
         ]
     if runs.streak and runs.last is not None and (failed := runs.last.judged) is not None:

@@ -11,7 +11,7 @@ from cronstable.api import (
     Histogram,
     HostSnapshot,
     Job,
-    JobTally,
+    JobMetrics,
     Lateness,
     OpCount,
     Outcome,
@@ -60,7 +60,7 @@ class JobFacts(Struct, frozen=True):
     """The inputs of one job's samples. Equal facts produce equal samples."""
 
     job: Job
-    counters: JobTally | None
+    counters: JobMetrics | None
     running: int
     paused: bool
     due: int | None
@@ -90,7 +90,7 @@ def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iter
 def collect_job(facts: JobFacts) -> Iterator[Sample]:
     """Yield the metric samples of one job."""
     job, name = facts.job, (facts.job.name,)
-    counters = facts.counters or JobTally()
+    counters = facts.counters or JobMetrics()
     for status in (Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, Outcome.SKIPPED, Outcome.UNKNOWN):
         yield f.RUNS, (job.name, status.value), getattr(counters, status.value)
     yield f.DURATION, name, counters.duration or Histogram.empty(facts.bounds)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, tzinfo
 from typing import Final, TypeAlias
@@ -141,8 +142,7 @@ def find_duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
     commands: dict[str | tuple[str, ...], list[Job]] = {}
     for job in jobs:
         if job.options.enabled:
-            work = job.command if job.runner is None else (job.runner, repr(job.options.raw[job.runner]))
-            commands.setdefault(work, []).append(job)
+            commands.setdefault(_identify_work(job), []).append(job)
     groups: list[Json] = []
     for group in commands.values():
         if len(group) > 1:
@@ -150,6 +150,11 @@ def find_duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
             command = group[0].command if isinstance(group[0].command, str) else " ".join(group[0].command)
             groups.append({"command": command, "jobs": [job.name for job in group], "same_schedule": len(times) == 1})
     return {"groups": groups}
+
+
+def _identify_work(job: Job) -> str | tuple[str, ...]:
+    """Return the command, or the runner's whole section. ``job.command`` is only a summary of that section."""
+    return job.command if job.runner is None else (job.runner, json.dumps(job.options.raw[job.runner], sort_keys=True))
 
 
 def explain_time(job: Job, t: int) -> dict[str, Json]:

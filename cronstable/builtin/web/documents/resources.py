@@ -15,7 +15,7 @@ def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRe
     """Return the resource samples of the job's active runs and of ``records``, newest record first."""
     setting = job.options.raw.get("monitorResources", False)
     detailed = setting if isinstance(setting, dict) else {}
-    monitored = bool(setting) and detailed.get("enabled", True) is True
+    monitored = job.runner is None and bool(setting) and detailed.get("enabled", True) is True
     return {
         "name": job.name,
         "monitored": monitored,

@@ -135,7 +135,7 @@ def _parse_pause(job: str, body: Mapping[str, Json], now: float, label: str) -> 
         fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(_PAUSE_KEYS)}")
     duration, moment = body.get("durationSeconds"), body.get("until")
     if duration is not None and moment is not None:
-        fail(400, "durationSeconds and until exclude each other")
+        fail(400, "durationSeconds and until cannot be used together")
     until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
     by = _parse_text(body, "by", MAX_NAME_LENGTH) or label
     return Pause(job, until, _parse_text(body, "note", MAX_NOTE_LENGTH), since=now, by=by, channel="api")
@@ -158,7 +158,7 @@ def _parse_until(value: Json, now: float) -> float:
         fail(400, "until must be a time with its offset, such as 2026-01-01T00:00:00Z")
     until = moment.timestamp()
     if not 1 <= until - now <= MAX_PAUSE_SECONDS:
-        fail(400, f"until must lie ahead, by at most {MAX_PAUSE_SECONDS} seconds")
+        fail(400, f"until must be in the future, by at most {MAX_PAUSE_SECONDS} seconds")
     return until
 
 

@@ -108,7 +108,7 @@ class LogStreamEndpoints:
         is_this_node = request.query.get("node", snapshot.node_name) == snapshot.node_name
         runs = snapshot.cluster_runs
         if runs is None or not is_this_node or _is_run_of_other_job(self._context.host, snapshot, run, job.name):
-            fail(404, f"{run!r} is no run of the job {job.name!r} on {snapshot.node_name}")
+            fail(404, f"{run!r} is not a run of the job {job.name!r} on {snapshot.node_name}")
         page = await runs.read_own_output(job.name, run, after, saved=parse_flag(request, "saved"))
         return respond_json(to_builtins(page))
 
@@ -165,7 +165,7 @@ def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, request: 
         if not requested or len(requested) > _MAX_ID_LENGTH:
             fail(400, "run must be the id of a run")
         if _is_run_of_other_job(host, snapshot, requested, job.name):
-            fail(404, f"{requested!r} is no run of the job {job.name!r}")
+            fail(404, f"{requested!r} is not a run of the job {job.name!r}")
         return Position(requested, after, from_record) if run in ("", requested) else Position(requested, 0)
     if run and len(run) <= _MAX_ID_LENGTH and after and not _is_run_of_other_job(host, snapshot, run, job.name):
         return Position(run, after, from_record)

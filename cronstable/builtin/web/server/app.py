@@ -34,6 +34,7 @@ from cronstable.builtin.web.settings import WebSettings
 
 MAX_BODY: Final = 64 * 1024
 """Maximum size of a request body in bytes. A larger body gets 413."""
+LARGE_RESPONSE: Final = 128 * 1024
 READ_TIMEOUT: Final = 10.0
 """Seconds for a request body to arrive."""
 WRITE_TIMEOUT: Final = 30.0
@@ -122,6 +123,9 @@ class Api:
     async def _send(self, request: web.Request, response: web.StreamResponse) -> None:
         try:
             await response.prepare(request)
+            if (response.content_length or 0) >= LARGE_RESPONSE:
+                # An empty write sends the head. aiohttp would otherwise copy the whole body to join the two.
+                await response.write(b"")
             await response.write_eof()
         except ConnectionError:
             self._host.log.debug("web: %s disconnected before its response", request.remote or "a client")

@@ -194,7 +194,7 @@ def bind_unix(path: str, mode: int | None) -> tuple[socket.socket, int]:
     try:
         existing = os.lstat(path)
     except FileNotFoundError:
-        pass
+        pass  # there is no stale socket to replace
     else:
         if not stat.S_ISSOCK(existing.st_mode):
             raise OSError(errno.EEXIST, f"{path} exists and is not a socket")

@@ -85,7 +85,7 @@ class Streams:
                 await response.prepare(request)
                 await self._send_chunks(request, response, source)
             except ConnectionError:
-                self._log.debug("web: the reader of %s left", request.rel_url.raw_path)
+                self._log.debug("web: the client of %s disconnected", request.rel_url.raw_path)
             finally:
                 self._scopes.discard(scope)
         return response

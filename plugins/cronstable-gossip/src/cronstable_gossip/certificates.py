@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import ssl
-from collections.abc import Iterator
-from datetime import datetime
 from pathlib import Path
 
 from msgspec import Struct
 
+from cronstable.api import parse_expiry_times
 from cronstable_gossip.settings import TlsFiles
 
 
@@ -51,52 +50,14 @@ def load(files: TlsFiles, section: str = "cluster") -> TlsContexts:
             ) from error
     if hash_files(files) != before:
         raise OSError(f"the files under {section}.tls changed while they were being read")
-    expires = [(path, at) for path in (files.ca, files.cert) for at in read_expiries(Path(path).read_bytes())]
+    expires = [
+        (path, at)
+        for path in (files.ca, files.cert)
+        for at in parse_expiry_times(Path(path).read_text("ascii", "replace"))
+    ]
     return TlsContexts(server, client, before, tuple(expires))
 
 
 def _reject_passphrase() -> str:
     """Reject an encrypted key. Otherwise OpenSSL would block the daemon with a passphrase prompt."""
     raise ValueError("the key is encrypted; use a key without a passphrase")
-
-
-def read_expiries(pem: bytes) -> Iterator[float]:
-    """Yield the Unix expiry time of each readable certificate in a PEM file."""
-    for block in pem.decode("ascii", "replace").split("-----BEGIN CERTIFICATE-----")[1:]:
-        body, end, _ = block.partition("-----END CERTIFICATE-----")
-        if not end:
-            continue
-        try:
-            yield _read_not_after(ssl.PEM_cert_to_DER_cert(f"-----BEGIN CERTIFICATE-----{body}{end}"))
-        except (ValueError, IndexError):
-            continue
-
-
-def _read_not_after(der: bytes) -> float:
-    """Return the notAfter field of a DER certificate (RFC 5280, section 4.1) as a Unix time."""
-    _, outer, _ = _read_element(der, 0)
-    _, at, _ = _read_element(der, outer)
-    tag, start, end = _read_element(der, at)
-    skip = 4 if tag == 0xA0 else 3  # [0] version, serial number, signature, issuer
-    for _ in range(skip):
-        tag, start, end = _read_element(der, at)
-        at = end
-    _, validity, _ = _read_element(der, at)
-    _, _, not_before = _read_element(der, validity)
-    tag, start, end = _read_element(der, not_before)
-    text = der[start:end].decode("ascii")
-    if tag == 0x17:  # UTCTime: two digits, up to 2049
-        text = ("20" if text < "50" else "19") + text
-    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
-
-
-def _read_element(der: bytes, at: int) -> tuple[int, int, int]:
-    """Return the tag of the DER element at offset ``at``, and the start and end of its content."""
-    tag, length, start = der[at], der[at + 1], at + 2
-    if length & 0x80:
-        count = length & 0x7F
-        length = int.from_bytes(der[start : start + count], "big")
-        start += count
-    if start + length > len(der):
-        raise ValueError("truncated")
-    return tag, start, start + length

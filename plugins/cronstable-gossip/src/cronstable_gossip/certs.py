@@ -34,14 +34,14 @@ def certs(directory: Path, nodes: tuple[str, ...], days: int) -> None:
     """
     program = shutil.which("openssl")
     if program is None:
-        raise click.ClickException("the program openssl is not installed; it makes the keys")
+        raise click.ClickException("the program openssl is not installed; it is needed to generate the keys")
     wanted = [_parse_node(text) for text in nodes]
     os.umask(0o077)
     try:
         _create_certificates(program, directory, wanted, days)
     except OSError as error:
         path, why = error.filename or directory, error.strerror or str(error)
-        raise click.ClickException(f"{path}: {why}; name a directory that you can write to, or can make") from error
+        raise click.ClickException(f"{path}: {why}; name a directory that you can write to or create") from error
     click.echo(f"{len(wanted)} certificates for {days} days in {directory}, for trying out only. For each node:\n")
     for name, _ in wanted:
         where = directory.absolute()

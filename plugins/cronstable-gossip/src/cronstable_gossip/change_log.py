@@ -59,7 +59,7 @@ class ChangeLog:
         if state.swapped != self._swapped:
             self._swapped = state.swapped
             for text in state.swapped:
-                self._log.warning("%s: nodes list different members of the same number: %s", self._prefix, text)
+                self._log.warning("%s: the member lists have the same size but different nodes: %s", self._prefix, text)
         if bool(state.truncated) != self._truncated:
             self._truncated = bool(state.truncated)
             if state.truncated:

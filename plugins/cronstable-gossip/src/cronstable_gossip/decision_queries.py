@@ -32,7 +32,7 @@ class _Round(Struct):
 
 
 class DecisionQueries:
-    """A rate-limited client for ``GET /decisions``. ``name`` is this node's name, which no peer may use."""
+    """A rate-limited client for ``GET /decisions``. Peers that share this node's ``name`` are not asked."""
 
     def __init__(self, clock: Clock, transport: Transport, peers: Callable[[], Sequence[Peer]], name: str) -> None:
         self._clock = clock

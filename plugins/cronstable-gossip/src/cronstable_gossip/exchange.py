@@ -14,7 +14,7 @@ EXCHANGE_TIMEOUT: Final[Seconds] = 3.0
 
 
 class Exchange:
-    """Implements ``cronstable.api.PeerExchange``. ``name`` is this node's name, which no peer may use."""
+    """Implements ``cronstable.api.PeerExchange``. Peers that share this node's ``name`` are not asked."""
 
     def __init__(self, transport: Transport, peers: Callable[[], Sequence[Peer]], name: str) -> None:
         self._transport = transport

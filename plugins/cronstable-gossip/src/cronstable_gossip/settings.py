@@ -222,7 +222,11 @@ def _check_tls(tls: Json, missing: Sequence[str]) -> Iterator[Problem]:
         if path is None:
             yield Problem(("cluster", "tls"), f"`tls` needs `{key}`", hint="give the path of a PEM file")
         elif not isinstance(path, str) or not path.strip():
-            yield Problem(("cluster", "tls", key), "the path is blank", hint="is the variable behind it set?")
+            yield Problem(
+                ("cluster", "tls", key),
+                "the path is blank",
+                hint="if it comes from a variable, check that the variable is set",
+            )
 
 
 def _check_addresses(section: Mapping[str, Json]) -> Iterator[Problem]:

@@ -269,10 +269,10 @@ def client_for() -> type[Client]:
 def run_service() -> Callable[..., AbstractAsyncContextManager[None]]:
     @asynccontextmanager
     async def running(host: FakeHost, section: dict[str, Any]) -> AsyncIterator[None]:
-        service = make(parse(section), host)  # type: ignore[arg-type]  # the API uses no more of a host than this
+        service = make(parse(section), host)
         with anyio.fail_after(DEADLINE):
             async with anyio.create_task_group() as tasks:
-                await tasks.start(lambda *, task_status: service.run(host, task_status=task_status))  # type: ignore[arg-type]
+                await tasks.start(lambda *, task_status: service.run(host, task_status=task_status))
                 yield
                 tasks.cancel_scope.cancel()
 

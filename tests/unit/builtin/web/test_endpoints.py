@@ -21,6 +21,7 @@ from cronstable.api import (
     LastRun,
     LeaseView,
     LiveRun,
+    Metrics,
     Outcome,
     Pause,
     PeerStatus,
@@ -30,7 +31,6 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     StartRun,
-    Tally,
 )
 
 pytestmark = pytest.mark.anyio
@@ -417,10 +417,10 @@ async def test_fleet_works_when_the_election_failed_to_start(serve: Any, host: A
     nodes: tuple[dict[str, Json], ...] = ({"node_name": "a", "jobs": {}}, {"node_name": "b", "jobs": None})
     async with serve() as call:
         host.set(cluster_configured=True, cluster_error="etcd: refused", fleet=FleetReport("observability", nodes, 5.0))
-        told = await call("GET", "/fleet")
-    assert told.json["enabled"] is True
-    assert (told.json["backend"], told.json["interval"]) == ("observability", 5.0)
-    assert told.json["nodes"] == [*nodes]
+        document = await call("GET", "/fleet")
+    assert document.json["enabled"] is True
+    assert (document.json["backend"], document.json["interval"]) == ("observability", 5.0)
+    assert document.json["nodes"] == [*nodes]
 
 
 async def test_the_gossip_view_has_the_documented_fields(serve: Any, host: Any) -> None:
@@ -510,7 +510,7 @@ async def test_claim_counts_update_while_the_view_is_unchanged(serve: Any, host:
     host.set(cluster_configured=True, cluster=ClusterView("filesystem", "a", "v1:x", leader="a", lease=lease))
     async with serve() as call:
         await call("GET", "/cluster")
-        host.set(tally=Tally(claims={"won": 3, "taken": 1, "unknown": 1}, catch_ups=2))
+        host.set(tally=Metrics(claims={"won": 3, "taken": 1, "unknown": 1}, catch_ups=2))
         document = (await call("GET", "/cluster")).json
     assert document["claims"] == {"won": 3, "other": 2, "catch_ups": 2}
 

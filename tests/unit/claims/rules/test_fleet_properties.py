@@ -258,8 +258,8 @@ class World:
     def execute(self, node: Node, command: Command) -> None:
         match command:
             case Append(number, data):
-                assert node.state.flight is not None
-                record = node.state.flight.record
+                assert node.state.pending_append is not None
+                record = node.state.pending_append.record
                 at_stake = sum(not claim.queued for claim in node.state.pending) + len(record.starts)
                 assert at_stake <= CLAIMS_PER_APPEND, "a crash would lose more than one chunk"
                 early = [s for s in record.starts if s.at > record.head.at and s.attempt == 0 and not s.late]
@@ -308,7 +308,9 @@ class World:
 
     def crash(self, node: Node) -> None:
         unspawned = [claim for claim in node.state.pending if not claim.queued]
-        self.lost_claims += len(unspawned) + (len(node.state.flight.record.starts) if node.state.flight else 0)
+        self.lost_claims += len(unspawned) + (
+            len(node.state.pending_append.record.starts) if node.state.pending_append else 0
+        )
         node.alive = False
 
     def stop(self, node: Node) -> None:
@@ -322,18 +324,18 @@ class World:
             for command in commands:
                 self.execute(node, command)
         node.spawning.clear()
-        flight = node.state.flight
+        pending_append = node.state.pending_append
         node.state, ids = give_back(node.state)
         node.alive = False
         if node.term == self.term and self.holder == node.name:
             self.until = self.t
             self.returned = ids
-        elif flight is not None:
-            self.lost_claims += len(flight.record.starts)
+        elif pending_append is not None:
+            self.lost_claims += len(pending_append.record.starts)
 
     def clone(self, node: Node) -> None:
         """Add a copy of ``node`` with the same memory, unless it has a pending append or claim."""
-        if node.state.flight is None and not node.state.pending and not node.spawning and len(self.nodes) < 5:
+        if node.state.pending_append is None and not node.state.pending and not node.spawning and len(self.nodes) < 5:
             twin = copy(node)
             twin.horizon, twin.retry, twin.spawning = DueOccurrences(WINDOW), [], []
             node.retry.clear()
@@ -483,7 +485,7 @@ def retries_an_unknown_append_with_a_new_nonce(patch: pytest.MonkeyPatch) -> Opt
 
     def forgets(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
         if isinstance(event.appended, Unknown):
-            return structs.replace(state, flight=None), ()
+            return structs.replace(state, pending_append=None), ()
         return real(state, event, now)
 
     substitute(patch, claim_log._handle_answer, forgets)
@@ -494,9 +496,9 @@ def skips_the_number_of_an_unknown_append(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
 
     def gives_up(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
-        if isinstance(event.appended, Unknown) and state.flight is not None:
+        if isinstance(event.appended, Unknown) and state.pending_append is not None:
             return structs.replace(
-                state, flight=None, ledger=structs.replace(state.ledger, last=state.flight.number)
+                state, pending_append=None, ledger=structs.replace(state.ledger, last=state.pending_append.number)
             ), ()
         return real(state, event, now)
 
@@ -573,12 +575,16 @@ def trusts_the_listing(patch: pytest.MonkeyPatch) -> Options:
     real = claim_log._handle_answer
 
     def takes_the_next_number(state: ClaimState, event: AppendAnswered, now: Instant) -> claim_log.Result:
-        flight = state.flight
-        if flight is None or not isinstance(event.appended, Taken) or event.appended.record == flight.data:
+        pending_append = state.pending_append
+        if (
+            pending_append is None
+            or not isinstance(event.appended, Taken)
+            or event.appended.record == pending_append.data
+        ):
             return real(state, event, now)
-        after = structs.replace(state.ledger, last=flight.number)
-        term = state.term and structs.replace(state.term, cursor=flight.number + 1)
-        return structs.replace(state, flight=None, ledger=after, term=term), ()
+        after = structs.replace(state.ledger, last=pending_append.number)
+        term = state.term and structs.replace(state.term, cursor=pending_append.number + 1)
+        return structs.replace(state, pending_append=None, ledger=after, term=term), ()
 
     substitute(patch, claim_log._handle_answer, takes_the_next_number)
     return Options(stale=0.5)
@@ -601,7 +607,7 @@ def recognises_records_by_node_name(patch: pytest.MonkeyPatch) -> Options:
     substitute(
         patch,
         claim_log.is_own_record,
-        lambda data, flight: claim_records.decode(data).head.node == flight.record.head.node,
+        lambda data, pending_append: claim_records.decode(data).head.node == pending_append.record.head.node,
     )
     return Options(stale=0.5)
 

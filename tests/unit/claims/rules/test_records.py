@@ -126,7 +126,7 @@ def test_started_ids_settle_their_claims() -> None:
     first = Record(make_head(1), (Start("a", 100), Start("b", 100)))
     ledger = apply(Ledger(), 1, first)
     assert set(ledger.unstarted.values()) == {("a", 100), ("b", 100)}
-    ledger = apply(ledger, 2, Record(make_head(2), begun=(first.derive_run_id(1), "unknown")))
+    ledger = apply(ledger, 2, Record(make_head(2), spawned=(first.derive_run_id(1), "unknown")))
     assert set(ledger.unstarted.values()) == {("a", 100)}
     mark = ledger.get_mark("b", 100)
     assert mark is not None

@@ -66,7 +66,7 @@ def test_a_full_log_refuses_the_first_try_of_an_append() -> None:
     leader = Leader()
     leader.run_to_append(DUE)
     assert any(isinstance(command, Refused) for command in leader.answer(Full()))
-    assert leader.state.flight is None
+    assert leader.state.pending_append is None
 
 
 def test_a_full_log_does_not_settle_a_resent_append() -> None:
@@ -92,13 +92,13 @@ def test_each_unanswered_try_restarts_the_late_write_limit() -> None:
     assert leader.run_to_append(DUE) == first
     leader.now += 2
     assert any(isinstance(command, Refused) for command in leader.answer(Full()))
-    assert leader.state.flight is None
+    assert leader.state.pending_append is None
 
 
 def test_a_stop_returns_the_run_ids_of_an_unanswered_append() -> None:
     leader = Leader()
     leader.run_to_append(DUE)
-    flight = leader.state.flight
-    assert flight is not None
+    pending_append = leader.state.pending_append
+    assert pending_append is not None
     _, ids = give_back(leader.state)
-    assert ids == (flight.record.derive_run_id(0),)
+    assert ids == (pending_append.record.derive_run_id(0),)

@@ -26,14 +26,14 @@ FAILS = {"producesStdout": False, "producesStderr": True, "nonzeroReturn": True,
 def jobs(tmp_path: Path) -> Any:
     plugins = load_plugins({})
 
-    def made(*written: dict[str, Any], **top: Any) -> tuple[Job, ...]:
+    def load_jobs(*written: dict[str, Any], **top: Any) -> tuple[Job, ...]:
         file = tmp_path / "cron.yaml"
         file.write_text(yaml.safe_dump({**top, "jobs": list(written)}, sort_keys=False), encoding="utf-8")
         result = load(str(file), plugins=plugins, environ={}, hostname="node-a")
         assert result.config is not None, result.findings
         return result.config.jobs
 
-    return made
+    return load_jobs
 
 
 def running(jobs: tuple[Job, ...], token: str | None = None) -> dict[str, Any]:
@@ -138,7 +138,7 @@ def test_different_job_set_ids_alone_are_a_difference(jobs: Any) -> None:
 
 def test_a_malformed_response_counts_as_no_jobs(jobs: Any) -> None:
     for answer in ({}, {"jobs": None}, {"jobs": [3, {"name": "a"}], "nonce": 4}):
-        found: Difference = compare(answer, jobs(BASE), "new", "t")  # type: ignore[arg-type]  # what a stranger may send
+        found: Difference = compare(answer, jobs(BASE), "new", "t")
         assert found
 
 

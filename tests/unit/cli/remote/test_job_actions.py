@@ -21,7 +21,7 @@ IDLE: Mapping[str, Any] = {"running": False}
 class ScriptedNode:
     """A node whose streams send "hello" and close. ``marks``, ``entries`` and ``rows`` have one item per request.
 
-    The last item of each goes on for good.
+    The last item of each is repeated.
     """
 
     def __init__(self) -> None:
@@ -46,16 +46,16 @@ class ScriptedNode:
 @pytest.fixture
 def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
     monkeypatch.setattr(job_actions, "RECONNECT_INTERVAL", 0.0)
-    made = ScriptedNode()
+    node = ScriptedNode()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            self.say(*made.answer(self.path))
+            self.respond(*node.answer(self.path))
 
         def do_POST(self) -> None:
-            self.say("application/json", b'{"started": "a", "run_id": "r1"}')
+            self.respond("application/json", b'{"started": "a", "run_id": "r1"}')
 
-        def say(self, kind: str, body: bytes) -> None:
+        def respond(self, kind: str, body: bytes) -> None:
             self.send_response(200)
             self.send_header("Content-Type", kind)
             self.end_headers()
@@ -65,10 +65,10 @@ def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
             """Suppress the request log, because the tests check stderr."""
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    made.url = f"http://127.0.0.1:{server.server_port}"
+    node.url = f"http://127.0.0.1:{server.server_port}"
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()
-    yield made
+    yield node
     server.shutdown()
     server.server_close()
     thread.join()

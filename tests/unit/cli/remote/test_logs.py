@@ -55,7 +55,7 @@ def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
     monkeypatch.setattr(logs, "RECONNECT_INTERVAL", 0.0)
     # Time out as soon as a connection has no data.
     monkeypatch.setattr(logs, "IDLE_TIMEOUT", 1e-6)
-    made = ScriptedNode()
+    node = ScriptedNode()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -64,23 +64,23 @@ def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
             self.send_header("Content-Type", "text/event-stream" if tail else "application/json")
             self.end_headers()
             if not tail:
-                self.wfile.write(json.dumps(made.document(self.path)).encode())
+                self.wfile.write(json.dumps(node.document(self.path)).encode())
                 return
-            made.asked.append((self.path, self.headers.get("Last-Event-ID", "")))
-            body = made.streams.pop(0)
+            node.asked.append((self.path, self.headers.get("Last-Event-ID", "")))
+            body = node.streams.pop(0)
             self.wfile.write(body)
             if b"event: end" not in body:
-                made.over.wait()
+                node.over.wait()
 
         def log_message(self, format: str, *args: Any) -> None:
             """Suppress the request log, because the tests check stderr."""
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    made.url = f"http://127.0.0.1:{server.server_port}"
+    node.url = f"http://127.0.0.1:{server.server_port}"
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()
-    yield made
-    made.over.set()
+    yield node
+    node.over.set()
     server.shutdown()
     server.server_close()
     thread.join()
@@ -133,7 +133,7 @@ def test_output_evicted_while_reading_is_reported_as_incomplete(scripted: Script
     scripted.rows = [{"run_id": "r1"}]
     result = run_logs(scripted)
     assert (result.exit_code, result.stdout) == (0, "one\n")
-    assert result.stderr == "cronstable: run r1: what followed is not kept any more\n"
+    assert result.stderr == "cronstable: run r1: the rest of the output is no longer kept\n"
 
 
 class RecordingSocket(socket.socket):

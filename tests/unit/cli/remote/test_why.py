@@ -212,7 +212,7 @@ def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual"), decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
-        "backup, asked for by hand or at boot",
+        "backup, requested manually or at boot",
         "  ran on node-a: it was started manually (manual)",
     ]
 
@@ -290,7 +290,7 @@ def test_a_missing_decision_shows_how_far_back_the_history_goes(served: FakeNode
 
 def test_a_future_time_and_a_disabled_job_are_explained(served: FakeNode) -> None:
     ahead = why("backup", "13:00", "--url", served.url)
-    assert "'backup' at 2026-01-01T13:00:00Z: that time has not come; it is due next at" in ahead.stderr
+    assert "'backup' at 2026-01-01T13:00:00Z: that time is in the future; it is due next at" in ahead.stderr
     served.job = {"enabled": False, "timezone": None, "scheduled_in": None}
     disabled = why("backup", "--url", served.url)
     assert disabled.stderr == f"Error: {served.url} has not decided about 'backup' yet; the job is disabled\n"
@@ -560,7 +560,7 @@ def test_a_forgotten_occurrence_is_not_reported_as_not_due(served: FakeNode, cha
 
 def test_the_schedule_is_not_queried_for_a_future_time(served: FakeNode) -> None:
     served.schedule = scheduled()
-    assert "that time has not come" in why("backup", "13:00", "--url", served.url).stderr
+    assert "that time is in the future" in why("backup", "13:00", "--url", served.url).stderr
 
 
 def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
@@ -573,13 +573,13 @@ def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
     assert result.stdout.splitlines()[:3] == [
         "backup, 02:30",
         "  was not due, by the schedule it has now: 30 2 * * 1 (at 02:30 on Mondays)",
-        "  clocks are set forward on that day and leave this time out",
+        "  clocks go forward on that day and skip this time",
     ]
     assert result.stdout.splitlines()[4:] == [
-        "  due after: 2026-03-29T01:00:00Z (2026-03-29T03:00:00+02:00, moved to the end of what clocks leave out)"
+        "  due after: 2026-03-29T01:00:00Z (2026-03-29T03:00:00+02:00, clocks go forward: moved to the end of the gap)"
     ]
     served.schedule = scheduled()
     with_offset = why("backup", "2026-03-29T02:30:00+01:00", "--url", served.url, wall=noon)
-    assert "  clocks are set forward on that day and leave this time out" in with_offset.stdout.splitlines()
+    assert "  clocks go forward on that day and skip this time" in with_offset.stdout.splitlines()
     elsewhere = why("backup", "2026-03-29T02:30:00Z", "--url", served.url, wall=noon)
-    assert "leave this time out" not in elsewhere.stdout
+    assert "skip this time" not in elsewhere.stdout

@@ -36,30 +36,30 @@ class SlowStore(MemoryStateStore):
         return await super().append(stream, data)
 
 
-def play(scene: Callable[[VirtualClock], Awaitable[None]]) -> None:
+def play(scenario: Callable[[VirtualClock], Awaitable[None]]) -> None:
     async def main() -> None:
-        await scene(VirtualClock.of_loop())
+        await scenario(VirtualClock.of_loop())
 
     run_virtual(main)
 
 
 def test_items_are_copied_concurrently_with_records_in_order() -> None:
-    async def scene(clock: VirtualClock) -> None:
+    async def scenario(clock: VirtualClock) -> None:
         store, copied, steps = SlowStore(clock, Contents()), CopyResult(), [0]
-        begun = clock.now().boot
+        started_at = clock.now().boot
         await copy_all(iterate_async(ITEMS), store, copied, lambda: steps.append(1), replace=False)
         records = sum(len(item.data) for item in ITEMS)
         assert (copied.written, copied.existing, copied.conflicts, sum(steps)) == (records, 0, [], len(ITEMS))
         assert store.most == MAX_ITEMS
-        assert clock.now().boot - begun < records / 4
+        assert clock.now().boot - started_at < records / 4
         assert [item async for item in read_items(store)] == sorted(ITEMS, key=lambda i: (i.kind != "stream", i.name))
         assert await verify(copied, store, lambda: None) == []
 
-    play(scene)
+    play(scenario)
 
 
 def test_a_failing_target_raises_one_error_and_the_copy_can_resume() -> None:
-    async def scene(clock: VirtualClock) -> None:
+    async def scenario(clock: VirtualClock) -> None:
         contents = Contents()
         with pytest.raises(StoreUnavailable, match="down"):
             await copy_all(
@@ -72,11 +72,11 @@ def test_a_failing_target_raises_one_error_and_the_copy_can_resume() -> None:
         assert copied.written + copied.existing == sum(len(item.data) for item in ITEMS)
         assert await verify(copied, store, lambda: None) == []
 
-    play(scene)
+    play(scenario)
 
 
 def test_a_failing_source_raises_one_error() -> None:
-    async def scene(clock: VirtualClock) -> None:
+    async def scenario(clock: VirtualClock) -> None:
         async def source() -> AsyncIterator[Item]:
             yield ITEMS[0]
             raise StoreUnavailable("the source is down")
@@ -84,11 +84,11 @@ def test_a_failing_source_raises_one_error() -> None:
         with pytest.raises(StoreUnavailable, match="the source is down"):
             await copy_all(source(), SlowStore(clock, Contents()), CopyResult(), lambda: None, replace=False)
 
-    play(scene)
+    play(scenario)
 
 
 def test_a_large_item_is_copied_alone() -> None:
-    async def scene(clock: VirtualClock) -> None:
+    async def scenario(clock: VirtualClock) -> None:
         large = b"x" * (MAX_BYTES // 2 + 1)
         store = SlowStore(clock, Contents())
         found = [Item("stream", f"logs/{n}", (large,)) for n in range(4)]
@@ -96,4 +96,4 @@ def test_a_large_item_is_copied_alone() -> None:
             await copy_all(iterate_async(found), store, CopyResult(), lambda: None, replace=False)
         assert store.most == 1
 
-    play(scene)
+    play(scenario)

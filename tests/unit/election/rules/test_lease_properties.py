@@ -93,7 +93,7 @@ class World:
         self.faults_end = FAULTS_END if faults else 0.0
         self.nodes = [self.node(f"n{number}", skew) for number in range(nodes)]
         for node in self.nodes:
-            self.at(self.rng.random() * 2, lambda node=node: self.ready(node))  # type: ignore[misc]
+            self.at(self.rng.random() * 2, lambda node=node: self.ready(node))
 
     def node(self, name: str, skew: float) -> Node:
         draw = self.rng.random

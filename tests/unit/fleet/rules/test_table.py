@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.fleet.rules.messages import Request, decode
 from cronstable.fleet.rules.table import RETIRED_AFTER, RunTable
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord
 
 
 def make_row(node, at, outcome, run_id=None):
@@ -35,6 +35,15 @@ def test_order_and_duplicates_do_not_matter(seed):
 def test_a_skip_does_not_hide_the_run_of_another_node():
     ran = make_row("a", 10, "failure")
     assert fill([ran, make_row("b", 10.5, "skipped")]).get("j").history == (ran,)
+
+
+@pytest.mark.parametrize(("lost", "successor"), [("a", "b"), ("b", "a")])
+def test_a_run_that_was_taken_over_is_shown_once(lost, successor):
+    table, run = RunTable(), LiveRun(RunKey("r", "j", 10), 0, 10.0)
+    table.set_running(successor, {"other": [LiveRun(RunKey("o", "other", 5), 0, 5.0)]})
+    for node in (lost, successor):
+        table.set_running(node, {"j": [run]})
+    assert table.get("j").running == ((successor, run),)
 
 
 def test_the_real_result_replaces_an_interruption():

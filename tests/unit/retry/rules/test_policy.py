@@ -276,7 +276,7 @@ def test_in_any_order_of_events_no_budget_is_exceeded_and_one_attempt_at_most_is
 
 def view(**facts: object) -> ClusterView:
     base: dict[str, object] = {"quorate": True, "settled": True, "available": False}
-    return ClusterView(backend="x", node_name="a", job_set_id="v1:0", **{**base, **facts})  # type: ignore[arg-type]
+    return ClusterView(backend="x", node_name="a", job_set_id="v1:0", **{**base, **facts})
 
 
 @pytest.mark.parametrize(

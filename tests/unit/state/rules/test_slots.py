@@ -59,8 +59,8 @@ class ScriptedStore:
         self.boot = 0.0
         self.wrote = wrote
 
-    def enter(self, policy: WhenOccupied, standing: ObservedRecord | None = None) -> Any:
-        move = acquire_slot(policy, TTL, standing, self.wrote, at(0))
+    def enter(self, policy: WhenOccupied, observed: ObservedRecord | None = None) -> Any:
+        move = acquire_slot(policy, TTL, observed, self.wrote, at(0))
         ask = next(move)
         while True:
             self.asked.append(ask)
@@ -77,7 +77,7 @@ class ScriptedStore:
             try:
                 ask = move.send(Answer(observation, self.boot, at(self.boot)))
             except StopIteration as end:
-                entry, self.standing = end.value
+                entry, self.observed = end.value
                 return entry
 
     def _now(self, over: Seen | None) -> Observation | None:
@@ -115,7 +115,7 @@ def test_forbid_gives_up_when_the_holder_turns_out_to_live() -> None:
     store = ScriptedStore((0, Seen(record(expires=-5))), (10, Seen(record(expires=40, nonce="x2"))))
     assert store.enter(FORBID) == Occupied("node-b")
     assert store.boot == 10
-    assert store.standing == ObservedRecord(record(expires=40, nonce="x2"), 10.0)
+    assert store.observed == ObservedRecord(record(expires=40, nonce="x2"), 10.0)
 
 
 def test_replace_cancels_the_current_fence_and_then_acquires() -> None:
@@ -220,31 +220,31 @@ def test_only_the_holder_of_the_named_fence_is_asked_to_end() -> None:
 class Lease:
     """A linearisable lease, as in a state store."""
 
-    stands: LeaseRecord | None = None
+    stored: LeaseRecord | None = None
     fence: int = 0
     writes: int = 0
     answers: int = 0
 
     def try_for(self, me: Holder, nonce: str, over: Seen | None, wall: float) -> Observation:
-        if self.stands is not None and (over is None or over.record.mark != self.stands.mark):
-            return Seen(self.stands)
-        if self.stands is None and over is not None:
+        if self.stored is not None and (over is None or over.record.mark != self.stored.mark):
+            return Seen(self.stored)
+        if self.stored is None and over is not None:
             return Vacant(self.fence)
         self.fence += 1
         return self._hold(Grant(me, self.fence, nonce, TTL), wall)
 
     def renew(self, grant: Grant, nonce: str, wall: float) -> Observation:
-        if self.stands is None:
+        if self.stored is None:
             return Vacant(self.fence)
-        return self._hold(replace(grant, nonce=nonce), wall) if grant.owns(self.stands) else Seen(self.stands)
+        return self._hold(replace(grant, nonce=nonce), wall) if grant.owns(self.stored) else Seen(self.stored)
 
     def release(self, grant: Grant) -> None:
-        if self.stands is not None and grant.owns(self.stands):
-            self.stands = None
+        if self.stored is not None and grant.owns(self.stored):
+            self.stored = None
 
     def _hold(self, grant: Grant, wall: float) -> Held:
         self.writes += 1
-        self.stands = LeaseRecord(grant.holder, grant.fence, grant.nonce, TTL, wall + TTL, f"m{self.writes}")
+        self.stored = LeaseRecord(grant.holder, grant.fence, grant.nonce, TTL, wall + TTL, f"m{self.writes}")
         return Held(grant)
 
 
@@ -258,7 +258,7 @@ class Node:
     skew: float
     boot: float = 0.0
     slot: Slot = field(default_factory=Slot)
-    standing: ObservedRecord | None = None
+    observed: ObservedRecord | None = None
     wrote: set[str] = field(default_factory=set)
     doing: Generator[None, None, None] | None = None
 
@@ -275,7 +275,7 @@ class Node:
             self.doing = None
 
     def die(self) -> None:
-        self.slot, self.standing, self.doing, self.wrote = Slot(), None, None, set()
+        self.slot, self.observed, self.doing, self.wrote = Slot(), None, None, set()
 
     def _nonce(self) -> str:
         nonce = f"{self.name}{self.chance.random()}"
@@ -302,7 +302,7 @@ class Node:
 
     def _enter(self) -> Generator[None, None, None]:
         policy = self.chance.choice(tuple(WhenOccupied))
-        move = acquire_slot(policy, TTL, self.standing, self.wrote, self._now())
+        move = acquire_slot(policy, TTL, self.observed, self.wrote, self._now())
         ask = next(move)
         while True:
             sent, found = self.boot, None
@@ -318,7 +318,7 @@ class Node:
             try:
                 ask = move.send(Answer(found, sent, self._now()))
             except StopIteration as end:
-                entry, self.standing = end.value
+                entry, self.observed = end.value
                 if isinstance(entry, Acquired):
                     self.slot = add_run(self.slot, entry)
                 return

@@ -44,7 +44,7 @@ def make_setup(jobs: tuple[Job, ...]) -> Callable[..., Setup]:
 
     def make(seed: int | str, **more: object) -> Setup:
         given = {"backend": "filesystem", "seconds": 240.0, "kinds": ALL_KINDS, "every": 15.0, **more}
-        return Setup(jobs, seed=str(seed), **given)  # type: ignore[arg-type]
+        return Setup(jobs, seed=str(seed), **given)
 
     return make
 

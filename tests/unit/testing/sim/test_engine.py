@@ -118,8 +118,8 @@ def test_livelock_is_an_error() -> None:
 def test_a_timer_waits_for_a_clock_that_was_slowed() -> None:
     harness = Harness()
     clock = NodeClock(0.0, 0.0)
-    harness.machine.now = lambda: clock.read(harness.engine.at)  # type: ignore[method-assign]
-    harness.machine.seconds_until = lambda boot: clock.seconds_until(boot, harness.engine.at)  # type: ignore[method-assign]
+    harness.machine.now = lambda: clock.read(harness.engine.at)
+    harness.machine.seconds_until = lambda boot: clock.seconds_until(boot, harness.engine.at)
 
     def sleeper() -> Steps[None]:
         yield Sleep(10.0)

@@ -10,10 +10,10 @@ from cronstable.testing.sim.simulation import Simulation
 
 def test_killed_process_starts_no_new_fiber() -> None:
     world = Simulation(Setup(jobs=(), nodes=1)).world
-    begun = []
+    entered = []
 
     def steps(name: str) -> Steps[None]:
-        begun.append(name)
+        entered.append(name)
         yield Sleep(0.0)
 
     alive, dead = (Process(world.nodes[0], number, send=lambda *_: None) for number in (1, 2))
@@ -21,4 +21,4 @@ def test_killed_process_starts_no_new_fiber() -> None:
     alive.start(steps("alive"))
     dead.start(steps("dead"))
     world.engine.run(1.0)
-    assert begun == ["alive"]
+    assert entered == ["alive"]

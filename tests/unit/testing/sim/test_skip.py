@@ -59,7 +59,7 @@ def quiet() -> Callable[..., Setup]:
 
     def make(seed: int, **more: object) -> Setup:
         given = {"backend": "filesystem", "seconds": 2400.0, "kinds": ALL_KINDS, "every": 400.0, **more}
-        return Setup(jobs, seed=str(seed), **given)  # type: ignore[arg-type]
+        return Setup(jobs, seed=str(seed), **given)
 
     return make
 

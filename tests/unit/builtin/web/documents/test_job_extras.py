@@ -47,7 +47,7 @@ def entry(raw: dict[str, Json] | None = None, **facts: object) -> dict[str, Json
         "job_set_id": "v1:0",
         "reload": ReloadHealth(ok=True, at=0.0, last_success=0.0),
     }
-    return describe_job(HostSnapshot(**{**base, **facts}), job, 100.0)  # type: ignore[arg-type]  # the test's own keywords
+    return describe_job(HostSnapshot(**{**base, **facts}), job, 100.0)
 
 
 def test_a_plain_job_has_no_optional_fields() -> None:
@@ -120,13 +120,13 @@ async def test_resources_endpoint_returns_run_samples(serve: Any, host: Any, mak
         history={"a": (*done, RunRecord(KEY, Outcome.SUCCESS, 0, 0.0, 3.0, 1.0))},
     )
     async with serve() as call:
-        told = (await call("GET", "/jobs/a/resources")).json
+        document = (await call("GET", "/jobs/a/resources")).json
         one = (await call("GET", "/jobs/a/resources?limit=1")).json
         none = (await call("GET", "/jobs/b/resources")).json
         lost = await call("GET", "/jobs/zz/resources")
     series = [[60.0, 0.25, 1024], [60.5, 0.5, 2048]]
-    assert (told["monitored"], told["interval"]) == (True, 0.5)
-    assert told["live"] == [
+    assert (document["monitored"], document["interval"]) == (True, 0.5)
+    assert document["live"] == [
         {
             "started_at": "1970-01-01T00:01:00+00:00",
             "pid": 7,
@@ -134,8 +134,8 @@ async def test_resources_endpoint_returns_run_samples(serve: Any, host: Any, mak
             "series": series,
         }
     ]
-    assert [run["finished_at"][-8:-6] for run in told["runs"]] == ["02", "01"]
-    assert told["runs"][0]["resources"]["series"] == series
+    assert [run["finished_at"][-8:-6] for run in document["runs"]] == ["02", "01"]
+    assert document["runs"][0]["resources"]["series"] == series
     assert len(one["runs"]) == 1
     assert none == {"name": "b", "monitored": False, "interval": None, "live": [], "runs": []}
     assert lost.status == 404

@@ -77,11 +77,11 @@ async def test_a_pause_lasts_an_hour_by_default(serve: Any, host: Any, make_job:
         ('{"durationSeconds": 2592001}', "from 1 to 2592000"),
         ('{"durationSeconds": true}', "from 1 to 2592000"),
         ('{"durationSeconds": NaN}', "from 1 to 2592000"),
-        ('{"durationSeconds": 5, "until": "2027-01-15T09:00:00Z"}', "exclude each other"),
+        ('{"durationSeconds": 5, "until": "2027-01-15T09:00:00Z"}', "cannot be used together"),
         ('{"until": "2027-01-15T09:00:00"}', "with its offset"),
         ('{"until": 5}', "with its offset"),
-        ('{"until": "2027-01-15T07:00:00Z"}', "must lie ahead"),
-        ('{"until": "2028-01-15T07:00:00Z"}', "must lie ahead"),
+        ('{"until": "2027-01-15T07:00:00Z"}', "must be in the future"),
+        ('{"until": "2028-01-15T07:00:00Z"}', "must be in the future"),
         (json.dumps({"note": "x" * 501}), "at most 500"),
         (json.dumps({"by": "x" * 101}), "at most 100"),
         ('{"for": 5}', "unknown key 'for'"),
@@ -149,9 +149,23 @@ async def test_activity_has_the_runs_of_every_job_newest_first_and_an_entity_tag
             ]
         },
         "days": {},
+        "truncated": True,
     }
+    assert "truncated" not in full.json
     assert (same.status, same.body) == (304, b"")
     assert wrong.status == 400
+
+
+async def test_the_summary_counts_an_interrupted_job_once(serve, host, make_job):
+    host.add(make_job("a"), make_job("b"))
+    failed = RunRecord(RunKey("r0", "b", None), Outcome.FAILURE, 1, NOON, NOON, 0.0)
+    a, b = (
+        RunRecord(RunKey(job, job, None), Outcome.UNKNOWN, None, NOON, NOON + 1, None, "interrupted") for job in "ab"
+    )
+    host.set(history={"a": (a,), "b": (failed, b)})
+    async with serve() as call:
+        counts = (await call("GET", "/summary")).json["jobs"]
+    assert (counts["failing"], counts["interrupted"]) == (1, 1)
 
 
 def make_decided(
@@ -185,7 +199,7 @@ OTHERS = (
         (
             (make_decided(Verdict.SKIP, Reason.STORE_UNAVAILABLE, what="slot"),),
             409,
-            "not started: the store did not answer, so that it could not be claimed or looked up",
+            "not started: the store did not answer, so it could not be claimed or looked up",
         ),
         ((), 200, "run-7"),
     ],

@@ -141,8 +141,8 @@ async def test_a_history_row_names_its_attempt_and_occurrence(serve: Any, host: 
     async with serve() as call:
         runs = (await call("GET", "/jobs/a/runs")).json["runs"]
         last_run = (await call("GET", "/jobs/a")).json["last_run"]
-    told = [[row[key] for key in ("run_id", "scheduled_at", "attempt", "trigger", "node")] for row in runs]
-    assert told == [
+    summary = [[row[key] for key in ("run_id", "scheduled_at", "attempt", "trigger", "node")] for row in runs]
+    assert summary == [
         [None, "2027-01-15T08:00:00+00:00", None, None, "node-a"],
         ["beef", "2027-01-15T07:59:00+00:00", 2, "retry", "node-a"],
         ["cafe", None, 0, "manual", "node-a"],
@@ -179,8 +179,8 @@ async def test_fleet_decisions_are_grouped_by_scheduled_time(serve: Any, host: A
         whole = (await call("GET", "/jobs/a/decisions?fleet=true&limit=7")).json
     assert list(plain) == ["job", "decisions"]
     assert asked == [("a", 7)], "peers are asked only with fleet=true"
-    told = [(one["scheduled_at"][14:19], one["node"], one["verdict"]) for one in whole["decisions"]]
-    assert told == [
+    summary = [(one["scheduled_at"][14:19], one["node"], one["verdict"]) for one in whole["decisions"]]
+    assert summary == [
         ("01:00", "node-b", "run"),
         ("01:00", "node-a", "skip"),
         ("00:00", "node-b", "run"),

@@ -17,12 +17,13 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from cronstable.api import (
     ClusterView,
     Histogram,
-    JobTally,
+    JobMetrics,
     Lateness,
     LeaseView,
     LiveRun,
     LockCount,
-    NotifierTally,
+    Metrics,
+    NotifierMetrics,
     OpCount,
     Outcome,
     Pause,
@@ -33,11 +34,11 @@ from cronstable.api import (
     RunRecord,
     StateStatus,
     StoreInfo,
-    Tally,
     Topology,
+    parse_expiry_times,
 )
 from cronstable.builtin.web.documents import metric_families, metric_samples
-from cronstable.builtin.web.server.certificates import Certificates, parse_expiry_times
+from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.settings import Tls
 from cronstable.state.rules.records import WriteKind
 
@@ -82,10 +83,10 @@ def fill(host: Any, make_job: Any) -> None:
             dropped=MappingProxyType({"retry": 2}),
             locks=LockCount(7, 1.5),
         ),
-        tally=Tally(
+        tally=Metrics(
             jobs=MappingProxyType(
                 {
-                    "a": JobTally(
+                    "a": JobMetrics(
                         success=3,
                         failure=1,
                         unknown=1,
@@ -101,7 +102,7 @@ def fill(host: Any, make_job: Any) -> None:
             ),
             decisions=MappingProxyType({("run", "leader", True): 4}),
             claims=MappingProxyType({"won": 4}),
-            notifiers=MappingProxyType({"mail": NotifierTally(3, 2, 1)}),
+            notifiers=MappingProxyType({"mail": NotifierMetrics(3, 2, 1)}),
             leader_transitions=1,
         ),
     )

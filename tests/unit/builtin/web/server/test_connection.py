@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.builtin.web.server import connection
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.idle_time]
 
 GET = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_WITH_BODY = b"GET /version HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nhi"

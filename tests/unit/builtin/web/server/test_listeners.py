@@ -74,6 +74,7 @@ async def test_excess_connections_are_closed_and_logged_once_a_minute(
     assert [re.findall(r"\d+", line) for line in messages] == [["3", "0"], ["3", "4"]]
 
 
+@pytest.mark.idle_time
 async def test_a_handshake_counts_as_a_connection_until_it_fails(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, monkeypatch: Any
 ) -> None:
@@ -84,6 +85,7 @@ async def test_a_handshake_counts_as_a_connection_until_it_fails(
         silent, silent_writer = await plain.open()
         other, other_writer = await plain.open()
         assert await other.read() == b"", "closed at once, while the first one says nothing"
+        assert not silent.at_eof()
         assert await silent.read() == b"", "its time for the handshake is over"
         assert (await call("GET", "/version")).status == 200
         for writer in (silent_writer, other_writer):

@@ -126,8 +126,8 @@ async def test_a_tail_has_old_lines_then_new_ones_then_the_end(
     host.hub.open("r1")
     live(host, "r1")
     write_lines(host, 1, "one", "two\rlines?")
-    mine = {"X-Mine": "yes", "Content-Type": "text/html"}
-    async with serve(headers=mine) as call, stream(call, "/jobs/a/logs") as tail:
+    custom_headers = {"X-Mine": "yes", "Content-Type": "text/html"}
+    async with serve(headers=custom_headers) as call, stream(call, "/jobs/a/logs") as tail:
         assert {
             "content-type: text/event-stream",
             "x-accel-buffering: no",
@@ -293,7 +293,7 @@ async def test_the_run_of_another_job_is_not_shown(
             events = await tail.rest()
         async with stream(call, "/jobs/b/logs?run=r2", "r2:1") as tail:
             assert (await tail.event())[1]["line"] == "of b, too"
-    assert (refused.status, refused.json) == (404, {"error": "'r2' is no run of the job 'a'"})
+    assert (refused.status, refused.json) == (404, {"error": "'r2' is not a run of the job 'a'"})
     assert events[0] == ("run", {"run_id": "r1", "started_at": "2027-01-15T08:00:00+00:00"})
     assert [data["line"] for kind, data in events if kind == "line"] == ["of a", "of a, too"]
 
@@ -348,9 +348,9 @@ async def test_a_stalled_reader_is_dropped_without_blocking_others(
     host.hub.open("r1")
     live(host, "r1")
     async with serve() as call:
-        _, deaf = await call.open()
-        deaf.transport.pause_reading()
-        deaf.write(b"GET /jobs/a/logs HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        _, stalled_writer = await call.open()
+        stalled_writer.transport.pause_reading()
+        stalled_writer.write(b"GET /jobs/a/logs HTTP/1.1\r\nHost: localhost\r\n\r\n")
         async with stream(call, "/jobs/a/logs") as tail:
             await tail.event()
             number = 0
@@ -359,7 +359,7 @@ async def test_a_stalled_reader_is_dropped_without_blocking_others(
                 write_lines(host, number, "x" * 20_000)
                 while (await tail.event())[1].get("number") != number:
                     pass
-        deaf.close()
+        stalled_writer.close()
     assert [record.levelname for record in caplog.records if "does not read" in record.message] == ["INFO"]
 
 

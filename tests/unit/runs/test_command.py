@@ -17,7 +17,8 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
 from cronstable.runs.capture import LineBatch
-from cronstable.runs.runner import FORCED_KILL_GRACE, Cancellation, RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.testing.clock import VirtualClock, run_virtual
 
 T = TypeVar("T")
@@ -142,7 +143,7 @@ class RunHarness:
     async def run(self) -> RunRecord:
         tools = RunTools(self, self.clock, self.threads, self.sink, LOG, {"PATH": "/bin"})
         request = RunRequest(KEY, self.job, self.cancellation)
-        return await run_job(request, tools, on_started=self.started.append)
+        return await run_command(request, tools, on_started=self.started.append)
 
     async def run_beside(self, other: Callable[[], Coroutine[object, object, None]]) -> RunRecord:
         """Execute the run concurrently with ``other``."""

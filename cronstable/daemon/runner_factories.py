@@ -1,0 +1,83 @@
+"""Creates runners. A plugin's module is imported and its lifespan is entered on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Final, cast
+
+import anyio
+from anyio.abc import TaskGroup, TaskStatus
+
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.runner import Runner
+from cronstable.plugin.descriptors import RunnerBackend
+from cronstable.plugin.errors import PluginError
+from cronstable.plugin.manager import Provided, load_factory
+
+OPEN_TIMEOUT: Final[Seconds] = 60.0
+
+
+class RunnerFactories:
+    """The installed runners. Their lifespans last until ``tasks`` is cancelled."""
+
+    def __init__(self, *, tasks: TaskGroup, backends: Mapping[str, Provided[RunnerBackend]], host: Host) -> None:
+        self._tasks = tasks
+        self._backends = backends
+        self._host = host
+        self._factories: dict[str, Callable[[object], object]] = {}
+        self._opening = {name: anyio.Lock() for name in backends}
+
+    def get_backend(self, name: str) -> RunnerBackend:
+        """Return the descriptor of the runner ``name``."""
+        return self._backends[name].descriptor
+
+    async def create(self, name: str, settings: object) -> Runner:
+        """Return a runner for one run, or raise ``PluginError``."""
+        provided = self._backends[name]
+        try:
+            if name not in self._factories:
+                with anyio.fail_after(OPEN_TIMEOUT):
+                    async with self._opening[name]:
+                        if name not in self._factories:
+                            await self._open(name)
+            return cast(Runner, self._factories[name](settings))
+        except PluginError:
+            raise
+        except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
+            raise PluginError(f"plugin {provided.plugin} cannot create its runner: {type(error).__name__}") from None
+
+    async def _open(self, name: str) -> None:
+        backend = self.get_backend(name)
+        factory = await self._import(name, backend.factory)
+        if backend.lifespan is None:
+            self._factories[name] = lambda settings: factory(settings, self._host)
+        else:
+            lifespan = await self._import(name, backend.lifespan)
+            await self._tasks.start(self._keep_open, name, factory, lifespan(self._host))
+
+    async def _import(self, name: str, target: str) -> Callable[..., object]:
+        return await self._host.threads.run(partial(load_factory, target, self._backends[name]), timeout=OPEN_TIMEOUT)
+
+    async def _keep_open(
+        self,
+        name: str,
+        factory: Callable[..., object],
+        lifespan: AbstractAsyncContextManager[object],
+        *,
+        task_status: TaskStatus[None],
+    ) -> None:
+        """Stay inside a lifespan. If it fails, the next run enters a new one."""
+        try:
+            async with lifespan as shared:
+                self._factories[name] = lambda settings: factory(settings, self._host, shared)
+                task_status.started()
+                await anyio.sleep_forever()
+        except Exception as error:
+            if name not in self._factories:
+                raise
+            self._host.log.error("the lifespan of the runner %s failed: %s", name, type(error).__name__)
+        finally:
+            self._factories.pop(name, None)

@@ -1,0 +1,101 @@
+"""The request to execute a run, and the request to end it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from types import MappingProxyType
+from typing import Final
+
+import anyio
+from msgspec import Struct, field
+
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Job
+from cronstable.model.runs import RunKey
+from cronstable.plugin.contract.runner import Occurrence, StartRequest
+
+START_TIMEOUT: Final[Seconds] = 30.0
+"""How long an engine or the exec helper may take to start a run."""
+FORCED_KILL_GRACE: Final[Seconds] = 1.0
+"""The grace period between SIGTERM and SIGKILL in a forced shutdown."""
+
+
+class Cancellation:
+    """A request to end one run. It may be made before, during or after the run."""
+
+    def __init__(self) -> None:
+        self._requested = False
+        self._interrupt: Callable[[], None] | None = None
+        self._on_grace: Callable[[Seconds], None] = lambda grace: None
+        self.reason = ""
+        self.grace: Seconds | None = None
+
+    @property
+    def requested(self) -> bool:
+        """True once the end of the run has been requested."""
+        return self._requested
+
+    def request(self, reason: str, *, grace: Seconds | None = None) -> None:
+        """Request the end of the run. The first request's reason is kept.
+
+        ``grace`` limits the seconds until SIGKILL, counted from now or from SIGTERM, whichever is later. None allows
+        the full ``killTimeout``. With several requests, the earliest deadline applies.
+        """
+        if grace is not None and (self.grace is None or grace < self.grace):
+            self.grace = grace
+        if not self._requested:
+            self.reason = reason
+            self._requested = True
+            if self._interrupt is not None:
+                self._interrupt()
+        if grace is not None:
+            self._on_grace(grace)
+
+    @contextmanager
+    def scope(self) -> Iterator[None]:
+        """Cancel the enclosed block when the end is requested, or at once if it already was. For one task only."""
+        with anyio.CancelScope() as scope:
+            self._on_request(scope.cancel)
+            yield
+        self._interrupt = None
+
+    @contextmanager
+    def watch(self, call: Callable[[], None]) -> Iterator[None]:
+        """Inside the block, call ``call`` when the end is requested, and again when a grace period is given."""
+        self._on_request(call)
+        self._on_grace = lambda grace: call()
+        try:
+            yield
+        finally:
+            self._interrupt, self._on_grace = None, lambda grace: None
+
+    def _on_request(self, call: Callable[[], None]) -> None:
+        """Set the one callback for the request. It is called at once if the request was already made."""
+        self._interrupt = call
+        if self._requested:
+            call()
+
+    def on_new_grace(self, call: Callable[[Seconds], None]) -> None:
+        """Set the callback that receives the ``grace`` of later requests while the run is being ended."""
+        self._on_grace = call
+
+
+class RunRequest(Struct, frozen=True):
+    """A run to execute.
+
+    ``variables`` override every other source of environment variables. For a retry, ``first_run_id`` is the run id of
+    attempt 0.
+    """
+
+    key: RunKey
+    job: Job
+    cancellation: Cancellation = field(default_factory=Cancellation)
+    variables: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    first_run_id: str | None = None
+
+    def to_start_request(self) -> StartRequest:
+        """Return the run as its runner sees it."""
+        key = self.key
+        occurrence_id = self.variables.get("CRONSTABLE_OCCURRENCE_ID", key.run_id)
+        return StartRequest(Occurrence(key.job, occurrence_id, key.attempt, key.nominal_time), self.variables)

@@ -1,0 +1,1 @@
+"""Moves durable runs, which outlive their daemon in an engine, between daemons. See docs/design/takeover.md."""

@@ -1,0 +1,32 @@
+"""The command runner passes the contract of all runners on real processes."""
+
+import pytest
+
+from cronstable.api import RunnerBackend
+from cronstable.runs.command import CommandRunner
+from cronstable.testing.runner_contract import RunnerContract
+
+pytestmark = pytest.mark.integration
+
+# It ignores SIGTERM, so only a shortened grace period ends it in time.
+COMMAND = "trap '' TERM; until [ -s $$.code ]; do sleep 0.02; done; cat $$.out; exit $(cat $$.code)"
+
+
+class Processes:
+    backend = RunnerBackend(name="command", factory="", schema={}, durable=False)
+
+    def __init__(self, job, tools, directory):
+        self.job, self.tools, self.directory = job, tools, directory
+
+    def runner(self):
+        return CommandRunner(self.job, self.tools, lambda: None, lambda pid, at: None)
+
+    async def finish(self, handle, exit_code, output):
+        (self.directory / f"{handle}.out").write_bytes(output)
+        (self.directory / f"{handle}.code").write_text(str(exit_code))
+
+
+class TestCommandRunner(RunnerContract):
+    @pytest.fixture
+    def harness(self, job_of, tools, tmp_path):
+        return Processes(job_of(COMMAND, capture_stdout=True, working_directory=str(tmp_path)), tools, tmp_path)

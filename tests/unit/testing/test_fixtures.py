@@ -1,0 +1,39 @@
+"""The suites find a harness under both fixture names, wherever it is defined."""
+
+import subprocess
+import sys
+
+SUITE = """
+import pytest
+from cronstable.testing.marks_contract import RebootMarksContract
+
+class TestMarks(RebootMarksContract):
+    pass
+"""
+FIXTURE = """
+import pytest
+from cronstable.testing.memory import MemoryHarness
+
+@pytest.fixture(params=[1, 2])
+async def {name}(request):
+    return MemoryHarness()
+"""
+UNRELATED = """
+@pytest.fixture
+def harness():
+    raise AssertionError("this fixture belongs to other tests")
+"""
+
+
+def test_both_names_work_in_a_module_and_in_a_conftest(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+    for name in ("harness", "door"):
+        fixture = FIXTURE.format(name=name) + (UNRELATED if name == "door" else "")
+        (tmp_path / f"test_{name}.py").write_text(SUITE + fixture)
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "conftest.py").write_text(fixture)
+        (tmp_path / name / f"test_{name}_in_conftest.py").write_text(SUITE)
+    command = [sys.executable, "-m", "pytest", "-v", "-Werror", "--tb=short"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert len({line.split("::")[0] for line in result.stdout.splitlines() if "[2] PASSED" in line}) == 4
