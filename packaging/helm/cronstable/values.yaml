@@ -31,8 +31,10 @@ serviceAccount:
   name: ""
   annotations: {}
 rbac:
-  # Create the Role for the kubernetes backend's Lease, and one for extraRules.
+  # Create the Roles for the kubernetes backend's Lease, for each kubernetesJob in `jobs`, and for extraRules.
   create: true
+  # Further namespaces in which kubernetesJob may create Jobs, for example for the jobs in existingConfigMaps.
+  jobNamespaces: []
   # Further permissions in the release's namespace, for jobs that use the Kubernetes API.
   extraRules: []
 

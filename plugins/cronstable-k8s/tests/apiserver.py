@@ -24,7 +24,7 @@ GROUP = "/apis/coordination.k8s.io/v1"
 ALL_VERBS = frozenset({"get", "list", "watch", "create", "update", "patch", "delete"})
 MICRO_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(?:Z|[+-]\d\d:\d\d)")
 NAME = re.compile(r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*")
-MOST_ANNOTATIONS = 256 * 1024
+MAX_ANNOTATION_BYTES = 256 * 1024
 
 
 class Refusal(Exception):
@@ -101,7 +101,7 @@ class ApiServer:
         if gone is not None:
             self.version += 1
             gone["metadata"]["resourceVersion"] = str(self.version)
-            self._tell("DELETED", gone)
+            self._record_event("DELETED", gone)
 
     def compact(self) -> None:
         """Drop the history, so that a watch from an earlier version fails."""
@@ -259,8 +259,8 @@ class ApiServer:
         if len(name) > 253 or not NAME.fullmatch(name):
             wrong.append(f'metadata.name: Invalid value: "{name}"')
         annotations = lease["metadata"].get("annotations") or {}
-        if sum(len(k.encode()) + len(v.encode()) for k, v in annotations.items()) > MOST_ANNOTATIONS:
-            wrong.append(f"metadata.annotations: Too long: must have at most {MOST_ANNOTATIONS} bytes")
+        if sum(len(k.encode()) + len(v.encode()) for k, v in annotations.items()) > MAX_ANNOTATION_BYTES:
+            wrong.append(f"metadata.annotations: Too long: must have at most {MAX_ANNOTATION_BYTES} bytes")
         if spec.get("leaseDurationSeconds", 1) <= 0:
             wrong.append("spec.leaseDurationSeconds: must be greater than 0")
         if spec.get("leaseTransitions", 0) < 0:
@@ -280,10 +280,10 @@ class ApiServer:
         self.version += 1
         lease["metadata"]["resourceVersion"] = str(self.version)
         self.leases[namespace, name] = lease
-        self._tell(kind, self.lease(name, namespace))
+        self._record_event(kind, self.lease(name, namespace))
         return self.lease(name, namespace)
 
-    def _tell(self, kind: str, lease: dict[str, Any]) -> None:
+    def _record_event(self, kind: str, lease: dict[str, Any]) -> None:
         self.history.append((self.version, kind, lease))
         del self.history[:-1000]
         self._changed.set()

@@ -363,7 +363,7 @@ def test_official_client_reloads_a_changed_kubeconfig(tmp_path: Path, monkeypatc
 
     def created(settings: Any) -> Any:
         client = Client(settings)
-        return official_client.LoadedClient(client, client, official_client.stat_files([str(path)]), None, ())  # type: ignore[arg-type]
+        return official_client.LoadedClient(client, client, official_client.stat_files([str(path)]), None, ())
 
     monkeypatch.setattr(official_client, "make", created)
     monkeypatch.setattr(official_client, "is_installed", lambda: True)

@@ -61,9 +61,9 @@ class Fleet:
 
     async def replaced(self, old: Member, within: float) -> float:
         """Return the seconds until another node leads."""
-        begun = self.now
+        started_at = self.now
         await until(lambda: any(m.leads for m in self.others(old)), within=within, what="another leader")
-        return self.now - begun
+        return self.now - started_at
 
 
 @pytest.fixture
@@ -133,11 +133,11 @@ def test_release_is_retried_until_a_hung_apiserver_answers(scenario: Any) -> Non
 
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
-        begun, calls = fleet.now, len(old.line.calls)
+        started_at, calls = fleet.now, len(old.line.calls)
         old.line.cut = "silent"
         old.scope.cancel()
         await old.clock.sleep(3)
-        assert len(old.line.calls) - calls <= 2 * (fleet.now - begun) + 1
+        assert len(old.line.calls) - calls <= 2 * (fleet.now - started_at) + 1
         old.line.cut = None
         await fleet.replaced(old, within=RETRY + 1)
 
@@ -166,7 +166,7 @@ def test_followers_wait_one_duration_after_the_lease_is_deleted(scenario: Any, w
 
     async def main(fleet: Fleet) -> None:
         (old,) = fleet.leaders
-        fence = old.claims.term.fence  # type: ignore[union-attr]
+        fence = old.claims.term.fence
         old.line.cut = "silent"
         fleet.server.delete()
         took = await fleet.replaced(old, 2 * DURATION)
@@ -212,10 +212,10 @@ def test_an_apiserver_that_fails_is_asked_twice_a_second_at_most(scenario: Any, 
             member.line.cut = cut
         before = [len(member.line.calls) for member in fleet.members]
         await until(lambda: not fleet.leaders, within=DURATION)
-        begun = fleet.now
+        started_at = fleet.now
         await fleet.members[0].clock.sleep(60)
         for member, count in zip(fleet.members, before, strict=True):
-            assert len(member.line.calls) - count <= 2 * (fleet.now - begun + DURATION)
+            assert len(member.line.calls) - count <= 2 * (fleet.now - started_at + DURATION)
             view = member.election.view()
             assert not view.quorate
             assert view.available

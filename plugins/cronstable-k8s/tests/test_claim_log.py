@@ -37,7 +37,7 @@ def test_malformed_annotation_is_reported(text: str) -> None:
     assert damage
 
 
-SPOIL: list[Callable[[str], str]] = [
+CORRUPTIONS: list[Callable[[str], str]] = [
     lambda packed: packed[:-8],
     lambda packed: "!" + packed,
     lambda packed: packed[:9] + "AAAA" + packed[13:],
@@ -45,7 +45,7 @@ SPOIL: list[Callable[[str], str]] = [
 ]
 
 
-@pytest.mark.parametrize("spoil", SPOIL)
+@pytest.mark.parametrize("spoil", CORRUPTIONS)
 def test_damaged_records_keep_their_numbers(spoil: Callable[[str], str]) -> None:
     head, _, packed = claim_log.encode(Log(7, (b"record seven", b"record eight"))).rpartition(" ")
     found, damage = claim_log.decode(f"{head} {spoil(packed)}")
@@ -73,6 +73,6 @@ def test_a_window_of_a_thousand_jobs_a_minute_fits() -> None:
             starts = ",".join(
                 f'["nightly-report-{chunk * 50 + i:04d}",{1_800_000_000 + 60 * minute},0]' for i in range(50)
             )
-            begun = ",".join(f'"{hashlib.sha256(f"{nonce}{i}".encode()).hexdigest()[:16]}"' for i in range(50))
-            records.append(f'{{"b":[{begun}],"n":"{nonce}","s":[{starts}],"v":1}}'.encode())
+            started_at = ",".join(f'"{hashlib.sha256(f"{nonce}{i}".encode()).hexdigest()[:16]}"' for i in range(50))
+            records.append(f'{{"b":[{started_at}],"n":"{nonce}","s":[{starts}],"v":1}}'.encode())
     assert len(claim_log.encode(Log(1, tuple(records)))) < 100 * 1024

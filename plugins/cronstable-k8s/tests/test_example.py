@@ -39,7 +39,7 @@ def loaded(path: Path, environ: Mapping[str, str]) -> Any:
     return result.config
 
 
-@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("name", [*FILES, "rbac-jobs"])
 def test_every_manifest_is_valid(name: str) -> None:
     found = documents(name)
     assert found

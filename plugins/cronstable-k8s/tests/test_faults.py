@@ -62,9 +62,9 @@ def test_faulted_acquire_is_held_or_recoverable(server: Any, node: Any, fault: H
     async def scenario() -> None:
         api = server()
         one = node(api, "a")
-        struck = FaultyTransport(one, fault, number)
+        was_injected = FaultyTransport(one, fault, number)
         answer = await get_outcome(one.store.acquire(one.me, 15.0, nonce="n1"))
-        assert len(struck.http.requests) >= number
+        assert len(was_injected.http.requests) >= number
         found = await node(api, "b").store.observe()
         if isinstance(answer, Held):
             assert isinstance(found, Seen)
@@ -107,10 +107,10 @@ def test_faulted_call_never_reports_a_false_result(
                 assert isinstance(answer, StoreUnavailable)
                 assert answer.ambiguous
         elif call is mark:
-            stands_there = "job" in await other.reboot_marks("set")
+            is_marked = "job" in await other.reboot_marks("set")
             assert answer is not False
-            assert stands_there or answer is not True
-            if stands_there and answer is not True:
+            assert is_marked or answer is not True
+            if is_marked and answer is not True:
                 assert isinstance(answer, StoreUnavailable)
                 assert answer.ambiguous
         elif isinstance(found, Vacant):

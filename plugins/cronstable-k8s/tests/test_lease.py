@@ -154,9 +154,9 @@ def test_a_retry_after_is_waited_out_before_the_next_request(server: Any, node: 
         with pytest.raises(StoreUnavailable):
             await one.store.renew(grant, nonce="n1")
         one.line.before = lambda method, url, content: None
-        begun = one.host.clock.now().boot
+        started_at = one.host.clock.now().boot
         await one.renewed(grant)
-        assert one.host.clock.now().boot == pytest.approx(begun + 3)
+        assert one.host.clock.now().boot == pytest.approx(started_at + 3)
 
     scenario(main)
 
@@ -195,10 +195,10 @@ def test_a_release_that_the_apiserver_denies_is_not_tried_again(server: Any, nod
         one = node(server(), "a")
         grant = await one.win()
         one.line.before = lambda method, url, content: status(code)
-        asked, begun = len(one.line.calls), one.host.clock.now().boot
+        asked, started_at = len(one.line.calls), one.host.clock.now().boot
         with pytest.raises(StoreUnavailable, match=str(code)):
             await one.store.release(grant, ())
-        assert one.host.clock.now().boot == begun
+        assert one.host.clock.now().boot == started_at
         assert len(one.line.calls) - asked == 1
 
     scenario(main)
@@ -295,11 +295,11 @@ def test_endless_conflicts_raise_store_unavailable(server: Any, node: Any) -> No
         one = node(api, "a")
         grant = await one.win()
 
-        def meddle(method: str, url: str, content: bytes) -> None:
+        def edit_concurrently(method: str, url: str, content: bytes) -> None:
             if method == "PUT":
                 api.edit(lambda lease: lease["metadata"].setdefault("labels", {}).update(n=str(api.version)))
 
-        one.line.before = meddle
+        one.line.before = edit_concurrently
         with pytest.raises(StoreUnavailable, match="changed 8 times"):
             await one.store.renew(grant, nonce="n1")
 
@@ -323,9 +323,9 @@ def test_a_watch_shows_a_release_at_once(server: Any, node: Any) -> None:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             await one.host.clock.sleep(7)
-            begun = one.host.clock.now().boot
+            started_at = one.host.clock.now().boot
             await one.store.release(grant, ("r1",))
-        assert one.host.clock.now().boot == begun
+        assert one.host.clock.now().boot == started_at
         assert answers == [Vacant(grant.fence, ("r1",))]
 
     scenario(main)
@@ -363,11 +363,11 @@ def test_entry_does_not_wake_a_follower(server: Any, node: Any) -> None:
             await one.host.clock.sleep(1)
             await one.store.put_entry(b"entry")
 
-        begun = one.host.clock.now().boot
+        started_at = one.host.clock.now().boot
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(disturb)
             assert isinstance(await two.store.observe(), Seen)
-        assert one.host.clock.now().boot >= begun + 5
+        assert one.host.clock.now().boot >= started_at + 5
 
     scenario(main)
 
@@ -378,15 +378,15 @@ def test_node_polls_without_watch_permission(server: Any, node: Any) -> None:
         api.tokens, api.verbs = set(), {"get", "update", "create"}
         one, two = node(api, "a"), node(api, "b", watch=5.0, pace=2.0)
         grant = await one.win()
-        begun = one.host.clock.now().boot
+        started_at = one.host.clock.now().boot
         for _ in range(6):
             await two.store.observe()
         assert two.line.count("WATCH") == 1
-        assert 8 <= one.host.clock.now().boot - begun <= 12
+        assert 8 <= one.host.clock.now().boot - started_at <= 12
         await one.store.release(grant, ())
-        begun = one.host.clock.now().boot
+        started_at = one.host.clock.now().boot
         assert isinstance(await two.store.observe(), Vacant)
-        assert one.host.clock.now().boot - begun <= 2
+        assert one.host.clock.now().boot - started_at <= 2
 
     scenario(main)
 
@@ -407,11 +407,11 @@ def test_watch_that_ends_at_once_causes_no_busy_loop(
                 yield text
 
         monkeypatch.setattr(api, "watch", ended)
-        begun = one.host.clock.now().boot
+        started_at = one.host.clock.now().boot
         for _ in range(5):
             assert isinstance(await two.store.observe(), Seen)
         assert two.line.count("WATCH") == 1
-        assert one.host.clock.now().boot - begun >= 6
+        assert one.host.clock.now().boot - started_at >= 6
 
     scenario(main)
 

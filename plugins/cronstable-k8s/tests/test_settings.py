@@ -102,6 +102,6 @@ def test_the_schema_stands_alone_and_knows_every_key() -> None:
 
 def test_short_retry_period_gets_an_advisory() -> None:
     section = {"backend": "kubernetes", "kubernetes": {"retryPeriodSeconds": 0.1}}
-    (advice,) = cronstable_check_config({"cluster": section})  # type: ignore[dict-item]
+    (advice,) = cronstable_check_config({"cluster": section})
     assert (advice.severity, advice.path) == (Severity.ADVISORY, ("cluster", "kubernetes", "retryPeriodSeconds"))
     assert list(cronstable_check_config({"cluster": {"backend": "etcd"}})) == []

@@ -9,12 +9,42 @@
   verbs: [create]
 {{- end }}
 
+{{- define "cronstable.jobRules" -}}
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [create, get, list, watch, patch]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [list, watch, delete]
+- apiGroups: [""]
+  resources: [pods/log]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
+{{- end }}
+
 {{- if .Values.rbac.create }}
 {{- $roles := dict }}
 {{- $cluster := include "cronstable.cluster" . | fromYaml }}
 {{- if eq $cluster.backend "kubernetes" }}
 {{- $lease := $cluster.kubernetes }}
 {{- $_ := set $roles "lease" (dict "namespace" $lease.leaseNamespace "rules" (include "cronstable.leaseRules" $lease)) }}
+{{- end }}
+{{- $namespaces := .Values.rbac.jobNamespaces | default list }}
+{{- range .Values.jobs }}
+{{- with .kubernetesJob }}
+{{- if not .kubeconfig }}
+{{- $namespaces = append $namespaces (.namespace | default (dig "manifest" "metadata" "namespace" $.Release.Namespace .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $namespaces }}
+{{- if not (contains "$" .) }}
+{{- /* Releases of the same name in two namespaces may both run Jobs in a third. */}}
+{{- $suffix := ternary "jobs" (printf "%s-jobs-%s" $.Release.Namespace .) (eq . $.Release.Namespace) }}
+{{- $_ := set $roles $suffix (dict "namespace" . "rules" (include "cronstable.jobRules" $)) }}
+{{- end }}
 {{- end }}
 {{- with .Values.rbac.extraRules }}
 {{- $_ := set $roles "extra" (dict "rules" (toYaml .)) }}

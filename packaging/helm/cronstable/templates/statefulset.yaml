@@ -43,6 +43,7 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - {name: CRONSTABLE_K8S_DEPLOYMENT_ID, value: "{{ .Release.Namespace }}/{{ $name }}"}
             {{- if .Values.auth.enabled }}
             - {name: CRONSTABLE_TOKEN_FILE, value: /run/secrets/cronstable/token}
             {{- end }}

@@ -1,12 +1,24 @@
-"""Hooks of the ``kubernetes`` election backend. The backend is imported only when it is configured."""
+"""Hooks of the ``kubernetes`` election backend and the ``kubernetesJob`` runner. Each is imported only when used."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+import os
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from cronstable.api import Capability, ElectionBackend, Json, Problem, Section, hookimpl
+from cronstable.api import (
+    Capability,
+    CliCommand,
+    ElectionBackend,
+    Json,
+    Problem,
+    RunnerBackend,
+    Section,
+    Severity,
+    hookimpl,
+)
+from cronstable_k8s.job_schema import SCHEMA, VERBATIM
 
 CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
 
@@ -24,6 +36,29 @@ def cronstable_election_backends() -> Iterable[ElectionBackend]:
 
 
 @hookimpl
+def cronstable_runners() -> Iterable[RunnerBackend]:
+    """Register the job key ``kubernetesJob``."""
+    yield RunnerBackend(
+        name="kubernetesJob",
+        factory="cronstable_k8s.jobs.runner:JobRunner",
+        lifespan="cronstable_k8s.jobs.clusters:open_clusters",
+        schema=SCHEMA,
+        parse=_parse_job,
+        describe=str,
+        idempotent=True,
+        capture_stdout=True,
+        verbatim=VERBATIM,
+    )
+
+
+@hookimpl
+def cronstable_cli_commands() -> Iterable[CliCommand]:
+    """Register ``cronstable import cronjob``."""
+    target = "cronstable_k8s.importer.command:cronjob_command"
+    yield CliCommand(name="import cronjob", help="Print Kubernetes CronJobs as jobs.", target=target)
+
+
+@hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     """Report advisories for valid but risky ``cluster.kubernetes`` settings."""
     cluster = config.get("cluster")
@@ -34,9 +69,29 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     section = cluster.get("kubernetes")
     for problem in find_advisories(section if isinstance(section, Mapping) else {}):
         yield Problem(("cluster", "kubernetes", *problem.path), problem.message, problem.severity, hint=problem.hint)
+    if isinstance(section, Mapping) and section.get("kubeconfig"):
+        yield from _check_job_access(config.get("jobs"))
+
+
+def _check_job_access(jobs: object) -> Iterable[Problem]:
+    """Warn about the first job that seems to rely on the election's kubeconfig."""
+    if os.environ.get("KUBECONFIG") or os.environ.get("KUBERNETES_SERVICE_HOST") or not isinstance(jobs, Sequence):
+        return
+    for i, job in enumerate(jobs):
+        if isinstance(section := job.get("kubernetesJob"), Mapping) and "kubeconfig" not in section:
+            message = "has no credentials outside a pod; `cluster.kubernetes.kubeconfig` is only for the election"
+            hint = "set KUBECONFIG for the daemon, or `kubeconfig` in each `kubernetesJob`"
+            yield Problem(("jobs", i, "kubernetesJob"), message, Severity.ADVISORY, hint=hint)
+            return
 
 
 def _parse(section: Section) -> object:
     from cronstable_k8s.settings import parse
+
+    return parse(section)
+
+
+def _parse_job(section: Section) -> object:
+    from cronstable_k8s.jobs.settings import parse
 
     return parse(section)

@@ -86,7 +86,7 @@ class Access:
         try:
             self._current = await self._read(None)
         except TimeoutError:
-            raise PluginError(f"cluster.kubernetes: {DISK_TIMEOUT_MESSAGE}") from None
+            raise PluginError(f"{self._settings.section}: {DISK_TIMEOUT_MESSAGE}") from None
 
     async def find_namespace(self) -> str:
         """Return the namespace from the settings, the kubeconfig or the service account, or raise ``PluginError``."""
@@ -116,7 +116,7 @@ class Access:
 
     async def refresh(self) -> None:
         """Reload changed files. If they fail to load, for example while half-written, keep the old credentials."""
-        before = self._loaded
+        before, settings = self._loaded, self._settings
         try:
             signature = await self._host.threads.run(
                 lambda: stat_files(list_paths(self._settings, before.target)), timeout=READ_TIMEOUT, lane=LANE
@@ -127,13 +127,15 @@ class Access:
         except (TimeoutError, PluginError) as error:
             message = str(error) if isinstance(error, PluginError) else DISK_TIMEOUT_MESSAGE
             if message != self._last_error:
-                self._host.log.warning("cluster: %s; the credentials loaded before stay in use", message)
+                self._host.log.warning(
+                    "%s: %s; the credentials loaded before stay in use", settings.log_prefix, message
+                )
             self._last_error = message
             return
         self._last_error = ""
         if before.token != self._current.token:
             self._previous_token = before.token
-        self._host.log.info("cluster: the credentials of cluster.kubernetes were loaded again")
+        self._host.log.info("%s: the credentials of %s were loaded again", settings.log_prefix, settings.section)
 
     async def switch_token(self) -> bool:
         """Replace a rejected token, and return True if there was another one.
@@ -187,8 +189,8 @@ class Access:
         name, port = environ.get("KUBERNETES_SERVICE_HOST"), environ.get("KUBERNETES_SERVICE_PORT", "443")
         if not name:
             raise PluginError(
-                "cluster.kubernetes: this is not a pod (KUBERNETES_SERVICE_HOST is not set): run it in one, or name a "
-                "kubeconfig"
+                f"{self._settings.section}: this is not a pod (KUBERNETES_SERVICE_HOST is not set): run it in one, or "
+                "name a kubeconfig"
             )
         return f"https://[{name}]:{port}" if ":" in name else f"https://{name}:{port}"
 

@@ -12,7 +12,8 @@ from urllib.parse import quote, urlencode
 from msgspec import Struct, ValidationError
 
 from cronstable.api import Host, HttpResponse, Json, Seconds, StoreUnavailable
-from cronstable_k8s.record import Lease, parse_http_date, parse_object
+from cronstable_k8s.answers import decode_status, extract_message, parse_retry_after
+from cronstable_k8s.record import Lease, parse_http_date
 from cronstable_k8s.transport import Transport
 
 MAX_RETRY_AFTER: Seconds = 10.0
@@ -132,7 +133,7 @@ class LeaseClient:
         except OSError as error:
             raise StoreUnavailable(f"{method}: {_describe(error)}", ambiguous=ambiguous) from None
         if answer.status == 429 or (answer.status >= 500 and "retry-after" in answer.headers):
-            pause = min(_parse_retry_after(answer.headers.get("retry-after")), MAX_RETRY_AFTER)
+            pause = min(parse_retry_after(answer.headers.get("retry-after")), MAX_RETRY_AFTER)
             self._retry_at = self._host.clock.now().boot + pause
         return answer
 
@@ -143,7 +144,7 @@ class LeaseClient:
             await self._host.clock.sleep(pause)
 
     def _build_error(self, method: str, answer: HttpResponse) -> StoreUnavailable:
-        message = _extract_message(answer)
+        message = extract_message(answer)[:300]
         text = f"{method}: the apiserver says {answer.status}: {message}"
         if answer.status == 401:
             return Denied(f"{method}: the apiserver does not accept our credentials (401): {message}")
@@ -180,25 +181,8 @@ def _decode_lease(answer: HttpResponse) -> Lease:
 
 def _is_absent(answer: HttpResponse, name: str) -> bool:
     """Return True for a 404 about this Lease. A 404 about the namespace or from a proxy does not count."""
-    details = _decode_status(answer).get("details") if answer.status == 404 else None
+    details = decode_status(answer).get("details") if answer.status == 404 else None
     return isinstance(details, Mapping) and details.get("kind") == "leases" and details.get("name") == name
-
-
-def _decode_status(answer: HttpResponse) -> Mapping[str, Json]:
-    document = parse_object(answer.content)
-    return document if document.get("kind") == "Status" else {}
-
-
-def _extract_message(answer: HttpResponse) -> str:
-    message = _decode_status(answer).get("message")
-    return str(message)[:300] if message else answer.content[:100].decode("utf-8", "replace").strip()
-
-
-def _parse_retry_after(text: str | None) -> Seconds:
-    try:
-        return max(0.0, float(text or 1))
-    except ValueError:
-        return 1.0
 
 
 def _describe(error: OSError) -> str:

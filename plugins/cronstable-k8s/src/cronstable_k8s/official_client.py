@@ -11,11 +11,13 @@ import base64
 import importlib
 import importlib.util
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import Final, Protocol, cast
 from urllib.parse import unquote_to_bytes
 
+import anyio
 from msgspec import Struct
 
 from cronstable.api import Host, HttpResponse, HttpStream, PluginError, Seconds
@@ -23,13 +25,11 @@ from cronstable_k8s import access
 from cronstable_k8s.access import DISK_TIMEOUT_MESSAGE, FILE_POLL_INTERVAL, READ_TIMEOUT, Signature, stat_files
 from cronstable_k8s.kubeconfig import Material, Target, strip_login
 from cronstable_k8s.settings import KubernetesSettings
-from cronstable_k8s.transport import UNAUTHORIZED
+from cronstable_k8s.transport import UNAUTHORIZED, build_headers
 
 PACKAGE: Final = "kubernetes"
 INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]>=2.1'"
 LANE: Final = "cronstable-k8s-client"
-WATCH_LANE: Final = "cronstable-k8s-watch"
-"""A separate thread lane for watches, so that a renewal never queues behind one."""
 
 LOAD_TIMEOUT: Seconds = 20.0
 """Seconds allowed for importing the package and running a credential program."""
@@ -46,6 +46,7 @@ class _Response(Protocol):
     data: bytes
 
     def stream(self, amt: int) -> Iterator[bytes]: ...
+    def shutdown(self) -> None: ...
     def close(self) -> None: ...
     def release_conn(self) -> None: ...
 
@@ -87,17 +88,17 @@ class LoadedClient(Struct, frozen=True):
     impersonation: tuple[tuple[str, str], ...]
 
 
-async def connect(host: Host, settings: KubernetesSettings) -> LibraryTransport:
+async def connect(host: Host, settings: KubernetesSettings, lane: str = LANE) -> LibraryTransport:
     """Load the package and the credentials. Raise ``PluginError`` if either is missing."""
     if not is_installed():
         raise PluginError(
             f"cluster.kubernetes.clientLibrary: library, and its package is not installed: {INSTALL_COMMAND}"
         )
     try:
-        loaded = await host.threads.run(partial(make, settings), timeout=LOAD_TIMEOUT, lane=LANE)
+        loaded = await host.threads.run(partial(make, settings), timeout=LOAD_TIMEOUT, lane=lane)
     except TimeoutError:
-        raise PluginError(f"cluster.kubernetes: the client library did not load within {LOAD_TIMEOUT:g} s") from None
-    return LibraryTransport(host, settings, loaded)
+        raise PluginError(f"{settings.section}: the client library did not load within {LOAD_TIMEOUT:g} s") from None
+    return LibraryTransport(host, settings, loaded, lane)
 
 
 def make(settings: KubernetesSettings) -> LoadedClient:
@@ -119,7 +120,7 @@ def make(settings: KubernetesSettings) -> LoadedClient:
             _set_proxy(configuration, target.proxy)
         pool = api.ApiClient(configuration).rest_client.pool_manager
     except Exception as error:  # noqa: BLE001 - the package has no common exception type
-        raise PluginError(f"cluster.kubernetes: the client library found no credentials: {_summarize(error)}") from None
+        raise PluginError(f"{settings.section}: the client library found no credentials: {_summarize(error)}") from None
     _set_tls_context(pool, configuration)
     return LoadedClient(pool, configuration, signature, token, target.impersonation)
 
@@ -145,10 +146,12 @@ def _set_tls_context(pool: _Pool, configuration: _Configuration) -> None:
 class LibraryTransport:
     """A ``Transport`` over the official client, which is rebuilt when one of its files changes."""
 
-    def __init__(self, host: Host, settings: KubernetesSettings, loaded: LoadedClient) -> None:
+    def __init__(self, host: Host, settings: KubernetesSettings, loaded: LoadedClient, lane: str) -> None:
         self._host = host
         self._settings = settings
         self._loaded = loaded
+        self._lane = lane
+        self._stream_lanes: set[str] = set()
         self._last_error = ""
 
     @property
@@ -164,21 +167,21 @@ class LibraryTransport:
             await self._refresh()
 
     async def _refresh(self) -> None:
-        run, log = self._host.threads.run, self._host.log
+        run, log, settings = self._host.threads.run, self._host.log, self._settings
         try:
             paths = [path for path, *_ in self._loaded.signature]
-            signature = await run(partial(stat_files, paths), timeout=READ_TIMEOUT, lane=LANE)
+            signature = await run(partial(stat_files, paths), timeout=READ_TIMEOUT, lane=self._lane)
             if signature == self._loaded.signature:
                 return
-            self._loaded = await run(partial(make, self._settings), timeout=LOAD_TIMEOUT, lane=LANE)
+            self._loaded = await run(partial(make, self._settings), timeout=LOAD_TIMEOUT, lane=self._lane)
         except (TimeoutError, PluginError) as error:
             message = str(error) if isinstance(error, PluginError) else DISK_TIMEOUT_MESSAGE
             if message != self._last_error:
-                log.warning("cluster: %s; the credentials loaded before stay in use", message)
+                log.warning("%s: %s; the credentials loaded before stay in use", settings.log_prefix, message)
             self._last_error = message
             return
         self._last_error = ""
-        log.info("cluster: the credentials of cluster.kubernetes were loaded again")
+        log.info("%s: the credentials of %s were loaded again", settings.log_prefix, settings.section)
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
         """Send one request. After a 401, retry once if the credentials have changed."""
@@ -200,37 +203,49 @@ class LibraryTransport:
             finally:
                 answer.release_conn()
 
-        return await self._host.threads.run(call, timeout=timeout + THREAD_GRACE, lane=LANE)
+        return await self._host.threads.run(call, timeout=timeout + THREAD_GRACE, lane=self._lane)
 
     @asynccontextmanager
     async def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AsyncIterator[HttpStream]:
         """See ``Transport.stream``. The thread of an abandoned stream ends after ``duration`` seconds."""
         open_stream = partial(self._call, "GET", path, b"", (timeout, duration + timeout))
-        answer = await self._host.threads.run(open_stream, timeout=timeout + THREAD_GRACE, lane=WATCH_LANE)
-        try:
-            yield HttpStream(answer.status, _lower(answer.headers), self._read_lines(answer, duration + timeout))
-        finally:
-            answer.close()
+        # Each stream has a thread lane of its own, so that no call queues behind it.
+        lane = next(name for i in count() if (name := f"{self._lane}-stream-{i}") not in self._stream_lanes)
+        async with AsyncExitStack() as stack:
+            self._stream_lanes.add(lane)
+            stack.callback(self._stream_lanes.remove, lane)
+            answer = await self._host.threads.run(open_stream, timeout=timeout + THREAD_GRACE, lane=lane)
+            stack.push_async_callback(self._close, answer, lane)
+            yield HttpStream(answer.status, _lower(answer.headers), self._read_lines(answer, duration + timeout, lane))
 
-    async def _read_lines(self, answer: _Response, timeout: Seconds) -> AsyncIterator[bytes]:
+    async def _close(self, answer: _Response, lane: str) -> None:
+        # Closing waits for a blocked read. urllib3 can interrupt that read since version 2.3.
+        with suppress(AttributeError, ValueError, RuntimeError, OSError):
+            answer.shutdown()
+        with anyio.CancelScope(shield=True), suppress(OSError):
+            await self._host.threads.run(answer.close, timeout=THREAD_GRACE, lane=lane)
+
+    async def _read_lines(self, answer: _Response, timeout: Seconds, lane: str) -> AsyncIterator[bytes]:
         chunks, rest = iter(answer.stream(65536)), b""
 
         def read_chunk() -> bytes:
             try:
                 return next(chunks, b"")
             except Exception as error:  # noqa: BLE001 - urllib3, ssl and socket errors
-                raise OSError(f"the watch broke: {_summarize(error)}") from None
+                raise ConnectionResetError(f"the stream broke: {_summarize(error)}") from None
 
-        while chunk := await self._host.threads.run(read_chunk, timeout=timeout + THREAD_GRACE, lane=WATCH_LANE):
+        while chunk := await self._host.threads.run(read_chunk, timeout=timeout + THREAD_GRACE, lane=lane):
             *lines, rest = (rest + chunk).split(b"\n")
             for line in lines:
                 yield line
+        if rest:
+            yield rest
 
     def _call(self, method: str, path: str, content: bytes, timeout: tuple[Seconds, Seconds]) -> _Response:
         """Send a blocking request through the pool. The package's own methods retry, and differ between versions."""
         urllib3 = importlib.import_module("urllib3")
         loaded = self._loaded
-        headers = urllib3.response.HTTPHeaderDict({"accept": "application/json", "content-type": "application/json"})
+        headers = urllib3.response.HTTPHeaderDict(build_headers(method))
         for name, value in loaded.impersonation:
             # The apiserver expects UTF-8, and http.client encodes headers as Latin-1.
             headers.add(name, value.encode().decode("latin-1"))

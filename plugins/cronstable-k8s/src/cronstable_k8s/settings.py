@@ -49,6 +49,13 @@ class KubernetesSettings:
     kubeconfig: str | None = None
     api_server: str | None = None
     client_library: ClientLibrary = ClientLibrary.AUTO
+    section: str = "cluster.kubernetes"
+    """The key that messages about the credentials name."""
+
+    @property
+    def log_prefix(self) -> str:
+        """The first word of log lines."""
+        return self.section.partition(".")[0]
 
 
 def parse(section: Section) -> KubernetesSettings:

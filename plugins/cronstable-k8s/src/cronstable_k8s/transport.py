@@ -12,8 +12,14 @@ from cronstable_k8s.access import Access
 UNAUTHORIZED: Final = 401
 
 
+def build_headers(method: str) -> dict[str, str]:
+    """Return the headers that name the media types of a request."""
+    content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+    return {"accept": "application/json", "content-type": content_type}
+
+
 class Transport(Protocol):
-    """A connection to one apiserver. Paths start with ``/apis``, and failures raise ``OSError``."""
+    """A connection to one apiserver. Paths start with ``/api``, and failures raise ``OSError``."""
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
         """Send one request with the configured credentials."""
@@ -33,13 +39,15 @@ class HttpTransport:
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
         """Send one request. After a 401, retry once if another token is available."""
+        used = self._access.token
         answer = await self._send(method, path, content, timeout)
-        if answer.status == UNAUTHORIZED and await self._access.switch_token():
+        # A concurrent request may have switched already, and a second switch would go back to the rejected token.
+        if answer.status == UNAUTHORIZED and (self._access.token != used or await self._access.switch_token()):
             answer = await self._send(method, path, content, timeout)
         return answer
 
     async def _send(self, method: str, path: str, content: bytes, timeout: Seconds) -> HttpResponse:
-        url, headers, tls = self._access.target.server + path, self._build_headers(), self._access.context
+        url, headers, tls = self._access.target.server + path, self._build_headers(method), self._access.context
         return await self._host.http.request(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
 
     @asynccontextmanager
@@ -48,11 +56,11 @@ class HttpTransport:
         http = self._host.http
         if not isinstance(http, HttpStreams):
             raise OSError("this host's HTTP client has no streams")
-        url, headers, tls = self._access.target.server + path, self._build_headers(), self._access.context
+        url, headers, tls = self._access.target.server + path, self._build_headers("GET"), self._access.context
         async with http.stream("GET", url, headers=headers, timeout=timeout, tls=tls) as stream:
             yield stream
 
-    def _build_headers(self) -> dict[str, str]:
-        headers = {"accept": "application/json", "content-type": "application/json"}
+    def _build_headers(self, method: str) -> dict[str, str]:
+        headers = build_headers(method)
         token = self._access.token
         return headers if token is None else {**headers, "authorization": f"Bearer {token}"}

@@ -47,17 +47,23 @@ class Cluster:
         command += ["--initial-cluster", f"default={peer}"]
         self._start("etcd", command)
 
-    def start_apiserver(self) -> None:
+    def start_apiserver(self, disabled_admission: str = "ServiceAccount") -> None:
         d = self.directory
         command = [self.binary, "--etcd-servers", f"http://127.0.0.1:{self.client}", "--bind-address", "127.0.0.1"]
         command += ["--secure-port", str(self.port), "--service-cluster-ip-range", "10.96.0.0/16"]
         command += ["--tls-cert-file", f"{d}/tls.pem", "--tls-private-key-file", f"{d}/tls.key"]
         command += ["--client-ca-file", f"{d}/ca.pem", "--token-auth-file", f"{d}/tokens.csv"]
-        command += ["--authorization-mode", "Node,RBAC", "--disable-admission-plugins", "ServiceAccount"]
+        command += ["--authorization-mode", "Node,RBAC", f"--disable-admission-plugins={disabled_admission}"]
         command += ["--endpoint-reconciler-type", "none", "--service-account-issuer", "https://localhost"]
         command += ["--service-account-key-file", f"{d}/tls.pem", "--service-account-signing-key-file", f"{d}/tls.key"]
         command += ["--cert-dir", str(d / "certs"), "--profiling=false", "--v=0"]
         self._start("apiserver", command)
+
+    def start_controllers(self) -> None:
+        """Start the controllers that Jobs need. The program is expected next to the apiserver."""
+        command = [str(Path(self.binary).with_name("kube-controller-manager")), f"--kubeconfig={self.kubeconfig()}"]
+        command += ["--controllers=job,ttl-after-finished,garbagecollector,resourcequota,serviceaccount"]
+        self._start("controllers", [*command, "--secure-port=0", "--leader-elect=false"])
 
     def _start(self, name: str, command: list[str]) -> None:
         with (self.directory / f"{name}.log").open("ab") as log:
@@ -92,14 +98,14 @@ class Cluster:
         self.processes[name].wait(20)
 
     def stop(self) -> None:
-        for name in ("apiserver", "etcd"):
+        for name in ("controllers", "apiserver", "etcd"):
             process = self.processes.get(name)
             if process is not None and process.poll() is None:
                 self.send(name, signal.SIGCONT)
                 self.kill(name)
 
     def kubeconfig(self, token: str = "admin-token") -> Path:
-        path = self.directory / f"{token}.yaml"
+        path = self.directory / f"{token[-40:]}.yaml"
         document = {
             "current-context": "here",
             "contexts": [{"name": "here", "context": {"cluster": "here", "user": "me", "namespace": "default"}}],

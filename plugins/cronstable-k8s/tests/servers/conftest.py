@@ -69,8 +69,8 @@ class RealNode:
     def __init__(self, kubeconfig: Path) -> None:
         self.client = HttpxClient()
         self.host = FakeHost(SystemClock(), "real", http=self.client)
-        self.host.ids = SystemIds()  # type: ignore[assignment]
-        self.host.threads = ThreadLanes()  # type: ignore[assignment]
+        self.host.ids = SystemIds()
+        self.host.threads = ThreadLanes()
         self.access = Access(parse({"kubeconfig": str(kubeconfig)}), self.host)
         self.transport = HttpTransport(self.host, self.access)
         self.namespace = "default"

@@ -24,6 +24,7 @@ from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import LeaseHarness, LeaseStoreContract
 from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
+from cronstable.testing.proxy import TcpProxy
 
 NUMBERS: Iterator[int] = itertools.count()
 
@@ -39,7 +40,7 @@ def record_of(lease: Any) -> LeaseRecord | None:
 
 
 class StandInHarness:
-    """The contract harness for the stand-in."""
+    """The contract harness for the stand-in. The kit steps the server's clock itself, because it is virtual."""
 
     def __init__(self, server: Any, node: Any) -> None:
         self.server, self._node = server, node
@@ -65,6 +66,10 @@ class StandInHarness:
             lease["metadata"]["annotations"]["cronstable.io/term"] = '{"holder": "x#'
 
         self.server.edit(change)
+
+    async def pass_time(self, seconds: float) -> None:
+        for node in self._nodes:
+            node.host.clock.advance(seconds)
 
     @asynccontextmanager
     async def outage(self) -> AsyncIterator[None]:
@@ -126,6 +131,14 @@ class RealHarness:
         assert (await self._real.call("PUT", self._name, before)).status == 200
 
 
+class ProxiedHarness(RealHarness):
+    """The harness of an apiserver that can go silent. It counts no connections, because the host owns them."""
+
+    def __init__(self, real: Any, proxy: TcpProxy) -> None:
+        super().__init__(real)
+        self.silence = proxy.silence
+
+
 class _Cut:
     """A transport that can be disconnected."""
 
@@ -142,13 +155,18 @@ class _Cut:
 
 
 @pytest.fixture(params=["stand-in", pytest.param("real", marks=[pytest.mark.integration, pytest.mark.kubernetes])])
-async def door(request: pytest.FixtureRequest, server: Any, node: Any, real: Any) -> AsyncIterator[LeaseHarness]:
+async def harness(request, server, node, real, foreign, monkeypatch) -> AsyncIterator[LeaseHarness]:
     if request.param == "stand-in":
         yield StandInHarness(server(), node)
-    else:
+    elif foreign:
         created = RealHarness(await real())
         yield created
         await created.delete()
+    else:
+        cluster = request.getfixturevalue("cluster")
+        with TcpProxy(cluster.port) as proxy:
+            monkeypatch.setattr(cluster, "port", proxy.port)
+            yield ProxiedHarness(await real(), proxy)
 
 
 class TestKubernetesLease(LeaseStoreContract):

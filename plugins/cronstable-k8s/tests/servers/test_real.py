@@ -24,7 +24,7 @@ pytestmark = [
 ]
 
 A, B = Holder("node-a", "aaaaaaaaaaaa"), Holder("node-b", "bbbbbbbbbbbb")
-PATIENCE = 60.0
+WAIT_TIMEOUT = 60.0
 RULES = "/apis/rbac.authorization.k8s.io/v1/namespaces/default"
 
 
@@ -36,7 +36,7 @@ async def win(store: Any, me: Holder = A, nonce: str = "n0") -> Grant:
 
 async def eventually(call: Callable[[], Awaitable[Any]]) -> Any:
     """Retry ``call`` until the store is available, and return its result."""
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         while True:
             try:
                 return await call()
@@ -85,7 +85,7 @@ async def test_the_smallest_role_is_enough_and_polls(own: Any, real: Any) -> Non
     one, two = client.store("test-small"), client.store("test-small", watch=30.0, pace=0.2)
     assert await allowed(one) == Vacant(None)
     grant = await win(one)
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         for _ in range(3):
             assert isinstance(await two.observe(), Seen)
     assert client.host.logged("the role allows no watch")
@@ -98,7 +98,7 @@ async def test_the_smallest_role_is_enough_and_polls(own: Any, real: Any) -> Non
 async def test_the_role_of_the_example_allows_the_watch_of_that_one_lease(own: Any, real: Any) -> None:
     await grant_role(real, "test-watch", ["get", "update", "watch"])
     client = await real("plain-token")
-    one, two = client.store("test-watch"), client.store("test-watch", watch=10 * PATIENCE)
+    one, two = client.store("test-watch"), client.store("test-watch", watch=10 * WAIT_TIMEOUT)
     await allowed(one)
     grant = await win(one)
     assert isinstance(await two.observe(), Seen)
@@ -107,7 +107,7 @@ async def test_the_role_of_the_example_allows_the_watch_of_that_one_lease(own: A
     async def wait() -> None:
         answers.append(await two.observe())
 
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             await one.put_entry(b"an entry is no news")
@@ -151,7 +151,7 @@ async def test_hung_etcd_times_out_a_request_but_keeps_the_term(down: Any, real:
     # A new store reads first. Read now, so that the next request is the write.
     assert isinstance(await eventually(store.observe), Seen)
     down.send("etcd", signal.SIGSTOP)
-    with anyio.fail_after(PATIENCE), pytest.raises(StoreUnavailable) as caught:
+    with anyio.fail_after(WAIT_TIMEOUT), pytest.raises(StoreUnavailable) as caught:
         await store.renew(grant, nonce="n1")
     assert caught.value.ambiguous
     down.send("etcd", signal.SIGCONT)
@@ -185,7 +185,7 @@ async def test_official_client_behaves_like_the_http_transport(real: Any, kubeco
     settings = parse({"kubeconfig": str(kubeconfig()), "clientLibrary": "library"})
     transport = await official_client.connect(client.host, settings)
     one = client.store("test-library", transport=transport)
-    two = client.store("test-library", transport=transport, watch=PATIENCE)
+    two = client.store("test-library", transport=transport, watch=WAIT_TIMEOUT)
     assert await one.observe() == Vacant(None)
     grant = await win(one)
     assert isinstance(await two.observe(), Seen)
@@ -194,7 +194,7 @@ async def test_official_client_behaves_like_the_http_transport(real: Any, kubeco
     async def wait() -> None:
         answers.append(await two.observe())
 
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             renewed = await one.renew(grant, nonce="n1")
@@ -218,7 +218,7 @@ async def test_official_client_raises_only_transport_errors(own: Any, real: Any,
     transport = await official_client.connect(client.host, nowhere)
     with pytest.raises(StoreUnavailable, match="the client library"):
         await client.store("test-library", transport=transport, timeout=3.0).observe()
-    with pytest.raises(PluginError, match="found no credentials"):
+    with pytest.raises(PluginError, match="not a kubeconfig"):
         await official_client.connect(client.host, parse({"kubeconfig": str(own.directory / "tokens.csv")}))
     with pytest.raises(PluginError, match="/nowhere/kubeconfig cannot be read"):
         await official_client.connect(client.host, parse({"kubeconfig": "/nowhere/kubeconfig"}))

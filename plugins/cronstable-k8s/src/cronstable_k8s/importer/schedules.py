@@ -1,0 +1,58 @@
+"""Translates the cron dialect of Kubernetes into a schedule with the same times."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC
+from typing import Final
+
+from cronstable.api import Schedule, ScheduleError
+
+_MACROS: Final = ("@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly")
+_UNITS: Final = {"h": 3600, "m": 60, "s": 1}
+_INTERVALS: Final = (
+    (86400, 1, "0 0 * * *"),
+    (3600, 24, "0 */{} * * *"),
+    (60, 60, "*/{} * * * *"),
+    (1, 60, "*/{} * * * * * *"),
+)
+"""The seconds of a unit, the number of units after which its column starts again, and the schedule."""
+
+
+def split_zone(text: str) -> tuple[str | None, str]:
+    """Separate a leading ``TZ=`` or ``CRON_TZ=``, which older clusters accept."""
+    found = re.match(r"\s*(?:CRON_)?TZ=(\S+)", text)
+    return (found[1], text[found.end() :].strip()) if found else (None, text.strip())
+
+
+def translate_schedule(text: str) -> str:
+    """Return the schedule for an expression, or raise ``ValueError``."""
+    if text in _MACROS:
+        return text
+    if text.startswith("@every "):
+        return _translate_interval(text.removeprefix("@every ").strip())
+    columns = text.replace("?", "*").split()
+    if len(columns) != 5:
+        raise ValueError("expected five columns or a macro such as @daily")
+    minute, hour, day, month, weekday = ("*" if {"*", "*/1"} & set(one.split(",")) else one for one in columns)
+    # In Kubernetes the week ends with 6, so `1/2` does not reach Sunday.
+    weekday = re.sub(r"(^|,)(\w+)/", r"\1\2-6/", weekday)
+    if "*" not in (day, weekday):
+        # Kubernetes needs only one of the days to match, even if a column begins with `*`.
+        day, weekday = day.replace("*", "1-31"), weekday.replace("*", "0-6")
+    schedule = f"{minute} {hour} {day} {month} {weekday}"
+    try:
+        Schedule.parse(schedule, job_name="", zone=UTC)
+    except ScheduleError as error:
+        raise ValueError(str(error)) from None
+    return schedule
+
+
+def _translate_interval(text: str) -> str:
+    if re.fullmatch(r"(\d+(\.\d+)?[hms])+", text):
+        seconds = sum(float(number) * _UNITS[unit] for number, unit in re.findall(r"([\d.]+)(\w)", text))
+        for unit, cycle, schedule in _INTERVALS:
+            count, rest = divmod(seconds, unit)
+            if count and not rest and not cycle % count:
+                return schedule.format(int(count))
+    raise ValueError(f"no cron expression repeats every {text}")

@@ -1,0 +1,126 @@
+"""Sends the runner's requests to one apiserver, and limits how many are in flight."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final, TypeVar
+from urllib.parse import urlencode
+
+import anyio
+import msgspec
+
+from cronstable.api import Clock, HttpResponse, RunnerUnavailable, Seconds
+from cronstable_k8s.answers import decode_status, extract_message, parse_retry_after
+from cronstable_k8s.transport import Transport
+
+T = TypeVar("T")
+
+TIMEOUT: Final[Seconds] = 15.0
+STREAM_DURATION: Final = 120
+"""The seconds after which a stream is opened again. A connection that died silently is noticed by then."""
+MAX_REQUESTS: Final = 4
+"""The limit for each of creations, other requests and reads of logs. None of them waits for another kind."""
+MAX_LOG_STREAMS: Final = 32
+TRIES: Final = 6
+PAGE_SIZE: Final = 250
+
+
+class Forbidden(RunnerUnavailable):
+    """HTTP 403. It can be temporary while the apiserver starts."""
+
+
+class NotFound(RunnerUnavailable):
+    """HTTP 404 from the apiserver itself."""
+
+
+class _Page(msgspec.Struct):
+    metadata: dict[str, object]
+    items: list[msgspec.Raw]
+
+
+def check(answer: HttpResponse) -> bytes:
+    """Return the content of a successful answer, or raise ``RunnerUnavailable``."""
+    if 200 <= answer.status < 300:
+        return answer.content
+    text, message = f"the apiserver answered {answer.status}", extract_message(answer)
+    if answer.status == 401:
+        text = "the apiserver does not accept the credentials (401)"
+    elif ': User "' in message:
+        # This message names a missing permission. Others may come from a webhook and quote the Job.
+        text += f": {message}"
+    if answer.status == 404 and decode_status(answer):
+        raise NotFound(text)
+    raise Forbidden(text) if answer.status == 403 else RunnerUnavailable(text)
+
+
+def decode(content: bytes | msgspec.Raw, kind: type[T]) -> T:
+    """Decode an object, or raise ``RunnerUnavailable``."""
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except (msgspec.DecodeError, UnicodeError):
+        raise RunnerUnavailable("the apiserver's answer cannot be understood") from None
+
+
+def describe_error(error: OSError) -> str:
+    """Describe a failed request."""
+    if isinstance(error, RunnerUnavailable):
+        return str(error)
+    return f"no answer from the apiserver ({str(error) or type(error).__name__})"
+
+
+class Client:
+    """Streams have a transport of their own, because a pool with many open connections slows every request."""
+
+    def __init__(self, clock: Clock, requests: Transport, streams: Transport) -> None:
+        self._clock, self._requests, self._streams = clock, requests, streams
+        self._others = anyio.Semaphore(MAX_REQUESTS)
+        self.creations = anyio.Semaphore(MAX_REQUESTS)
+        self.log_reads = anyio.Semaphore(MAX_REQUESTS)
+        self.log_streams = anyio.Semaphore(MAX_LOG_STREAMS)
+
+    async def send(self, method: str, path: str, body: object = None) -> HttpResponse:
+        """Send a request, and repeat it while the apiserver asks for that. The caller limits concurrency."""
+        content = b"" if body is None else msgspec.json.encode(body)
+        for left in reversed(range(TRIES)):
+            try:
+                answer = await self._requests.request(method, path, content, timeout=TIMEOUT)
+            except OSError as error:
+                raise RunnerUnavailable(describe_error(error)) from None
+            # Concurrent creations conflict when they update a quota.
+            conflict = answer.status == 409 and decode_status(answer).get("reason") == "Conflict"
+            if not left or not (conflict or answer.status == 429):
+                break
+            await self._clock.sleep(min(parse_retry_after(answer.headers.get("retry-after")), TIMEOUT))
+        return answer
+
+    async def call(self, method: str, path: str, body: object = None) -> bytes:
+        """Send a request and return the content, or raise ``RunnerUnavailable``."""
+        async with self._others:
+            return check(await self.send(method, path, body))
+
+    async def get(self, path: str, kind: type[T]) -> T | None:
+        """Read an object. Return None if it does not exist."""
+        try:
+            return decode(await self.call("GET", path), kind)
+        except NotFound:
+            return None
+
+    async def list_all(self, path: str, kind: type[T], **query: str) -> tuple[list[T], str]:
+        """Read all pages of a list. Return its items and its resourceVersion."""
+        items: list[T] = []
+        while True:
+            page = decode(await self.call("GET", f"{path}?{urlencode(query)}&limit={PAGE_SIZE}"), _Page)
+            items += (decode(item, kind) for item in page.items)
+            if not page.metadata.get("continue"):
+                return items, str(page.metadata.get("resourceVersion", ""))
+            query["continue"] = str(page.metadata["continue"])
+
+    @asynccontextmanager
+    async def stream(self, path: str, **query: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Stream the lines of an answer. Failures raise ``OSError``."""
+        url = f"{path}?{urlencode(query)}"
+        async with self._streams.stream(url, timeout=TIMEOUT, duration=STREAM_DURATION) as stream:
+            if stream.status >= 300:
+                check(HttpResponse(stream.status, stream.headers, b"".join([line async for line in stream.lines])))
+            yield stream.lines

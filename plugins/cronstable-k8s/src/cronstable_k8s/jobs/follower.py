@@ -1,0 +1,173 @@
+"""Follows one Job to its end: copies its logs, and stops it if its pod cannot start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable.api import Host, RunEnd, Seconds, WriteOutput
+from cronstable_k8s.jobs.logs import ContainerLog
+from cronstable_k8s.jobs.mirror import POLL_INTERVAL
+from cronstable_k8s.jobs.namespace import Namespace
+from cronstable_k8s.jobs.objects import Job, Pod
+from cronstable_k8s.jobs.verdicts import CANCELLED, PAST_DEADLINE, Verdict, find_obstacle, has_ended, judge_end
+
+CHECK_INTERVAL: Final[Seconds] = 10.0
+WARN_AFTER: Final[Seconds] = 30.0
+
+
+class Follower:
+    """One call of ``follow``. It waits through outages, because a rotated log cannot be read again from its start."""
+
+    def __init__(
+        self, namespace: Namespace, name: str, start_timeout: Seconds | None, write: WriteOutput, host: Host
+    ) -> None:
+        self._namespace, self._name, self._write, self._host = namespace, name, write, host
+        self._start_timeout = start_timeout or float("inf")
+        self._changed = anyio.Event()
+        self._job: Job | None = None
+        self._read_at = host.clock.now().boot + CHECK_INTERVAL
+        self._seen_pods: dict[str, Pod] = {}
+        self._logs: dict[tuple[str, str], ContainerLog] = {}
+        self._obstacle: Verdict | None = None
+        self._stuck_since: float | None = None
+        self._warned = False
+
+    async def follow(self, job: Job | None) -> RunEnd:
+        """Return the run's end. ``job`` is its latest known state, or None if it was deleted."""
+        namespace, self._job = self._namespace, job
+        async with anyio.create_task_group() as copying:
+            with namespace.jobs.subscribe(self._name, self._on_job), namespace.pods.subscribe(self._name, self._on_pod):
+                end = await self._wait_for_end(copying)
+            for log in self._logs.values():
+                log.end()
+        return end
+
+    def _on_job(self, job: Job) -> None:
+        if job.metadata.name == self._name:
+            self._job, self._read_at = job, float("-inf")
+            self._changed.set()
+
+    def _on_pod(self, pod: Pod) -> None:
+        self._seen_pods[pod.metadata.name] = pod
+        self._changed.set()
+
+    async def _wait_for_end(self, copying: TaskGroup) -> RunEnd:
+        while True:
+            self._changed = anyio.Event()
+            pause = CHECK_INTERVAL
+            try:
+                if end := await self._check(copying):
+                    return end
+            except OSError as error:
+                self._namespace.warn(f"cannot check or stop a Job: {error}")
+            if self._stuck_since is not None:
+                left = self._stuck_since + self._start_timeout - self._host.clock.now().boot
+                pause = min(pause, left if left > 0 else POLL_INTERVAL)
+            with anyio.move_on_after(pause):
+                await self._changed.wait()
+
+    async def _check(self, copying: TaskGroup) -> RunEnd | None:
+        job, pods = await self._get_job(), self._namespace.pods.get(self._name)
+        if has_ended(job, pods) and not (
+            job and job.finished and len(pods) >= job.status.succeeded + job.status.failed > 0
+        ):
+            # The watch of the pods may be behind that of the Jobs.
+            pods = await self._namespace.read_pods(self._name)
+        self._seen_pods.update((pod.metadata.name, pod) for pod in pods)
+        self._copy_logs(pods, copying)
+        if has_ended(job, pods):
+            return await self._conclude(job)
+        return await self._check_progress(job, pods)
+
+    async def _get_job(self) -> Job | None:
+        mirror, now = self._namespace.jobs, self._host.clock.now().boot
+        if self._job is None or self._job.finished:
+            return self._job
+        if found := [job for job in mirror.get(self._name) if job.metadata.name == self._name]:
+            self._job = found[0]
+        elif now >= self._read_at and mirror.current:
+            # Only the apiserver can tell a deleted Job from one that the watch has not delivered yet.
+            self._job, self._read_at = await self._namespace.read_job(self._name), now + POLL_INTERVAL
+        return self._job
+
+    def _copy_logs(self, pods: Sequence[Pod], copying: TaskGroup) -> None:
+        names = {pod.metadata.name for pod in pods}
+        for pod in _sort_by_age(self._seen_pods.values()):
+            is_gone = pod.metadata.name not in names and pod.metadata.deletion_timestamp is not None
+            for container in pod.containers:
+                key = (pod.metadata.name, container.name)
+                if key not in self._logs and container.has_started:
+                    prefix = f"[{container.name}] " if len(pod.containers) > 1 else ""
+                    log = self._logs[key] = ContainerLog(self._namespace, *key, prefix, self._write, self._host.clock)
+                    copying.start_soon(log.copy, [earlier for earlier in self._logs.values() if earlier.ended])
+                # A container that has failed may be restarted.
+                end = container.state.terminated
+                if key in self._logs and (is_gone or pod.finished or (end and not end.exit_code)):
+                    self._logs[key].end()
+
+    async def _conclude(self, job: Job | None) -> RunEnd:
+        verdict = judge_end(job, _sort_by_age(self._seen_pods.values()))
+        if verdict.text is None:
+            return RunEnd(verdict.exit_code)
+        failure = await self._namespace.explain(self._name, verdict)
+        if self._obstacle is not None and failure in (CANCELLED, PAST_DEADLINE):
+            # The report of a timeout would otherwise hide that nothing ran.
+            await self._write("stderr", f"{await self._namespace.explain(self._name, self._obstacle)}\n".encode())
+        return RunEnd(verdict.exit_code, failure)
+
+    async def _check_progress(self, job: Job | None, pods: Sequence[Pod]) -> RunEnd | None:
+        namespace, now = self._namespace, self._host.clock.now().boot
+        obstacle = find_obstacle(job, pods)
+        if obstacle is None:
+            self._stuck_since = None
+            # A pod that was stopped has not overcome its obstacle.
+            if not self._seen_pods or any(not pod.finished for pod in pods):
+                self._obstacle = None
+            return None
+        if self._stuck_since is None:
+            self._stuck_since = now
+        if pods or not self._seen_pods:
+            self._obstacle = obstacle
+        waited = now - self._stuck_since
+        if not namespace.jobs.current:
+            return None
+        if obstacle.permanent or waited >= self._start_timeout:
+            return await self._give_up()
+        if waited >= WARN_AFTER and not self._warned:
+            reason, self._warned = await namespace.explain(self._name, obstacle), True
+            self._host.log.warning("kubernetesJob: %s/%s is waiting: %s", namespace.name, self._name, reason)
+        return None
+
+    async def _give_up(self) -> RunEnd | None:
+        """Stop a stuck Job before it is reported, so that it cannot start later. Only a fresh state counts."""
+        namespace, name = self._namespace, self._name
+        job, pods = await namespace.read_job(name), await namespace.read_pods(name)
+        obstacle = find_obstacle(job, pods)
+        if obstacle is None or has_ended(job, pods):
+            return None
+        reason = await namespace.explain(name, obstacle)
+        if not obstacle.permanent:
+            reason = f"not started within {self._start_timeout:g} s: {reason}"
+        if job is not None:
+            await namespace.stop_job(name, reason)
+        await namespace.stop_pods(name, 0)
+        if not pods:
+            await self._stop_late_pods()
+        return RunEnd(1, reason)
+
+    async def _stop_late_pods(self) -> None:
+        """Delete a pod that the controller was creating during the stop. A busy controller would be slow to do so."""
+        with anyio.move_on_after(CHECK_INTERVAL):
+            while self._job is not None and not self._job.finished:
+                self._changed = anyio.Event()
+                if any(not pod.metadata.deletion_timestamp for pod in self._namespace.pods.get(self._name)):
+                    await self._namespace.stop_pods(self._name, 0)
+                await self._changed.wait()
+
+
+def _sort_by_age(pods: Iterable[Pod]) -> list[Pod]:
+    return sorted(pods, key=lambda pod: pod.metadata.creation_timestamp or "")

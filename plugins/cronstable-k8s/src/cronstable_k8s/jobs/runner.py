@@ -1,0 +1,125 @@
+"""Runs a job as a Kubernetes Job. A handle is ``namespace/name``."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from cronstable.api import (
+    Host,
+    HttpResponse,
+    InvalidSettings,
+    Occurrence,
+    RunEnd,
+    RunnerUnavailable,
+    Seconds,
+    StartRefused,
+    StartRequest,
+    WriteOutput,
+)
+from cronstable_k8s.answers import extract_message
+from cronstable_k8s.jobs.client import TIMEOUT, decode
+from cronstable_k8s.jobs.clusters import Clusters
+from cronstable_k8s.jobs.follower import Follower
+from cronstable_k8s.jobs.manifests import Object, describe_problem
+from cronstable_k8s.jobs.namespace import Namespace
+from cronstable_k8s.jobs.objects import DIGEST, Job
+from cronstable_k8s.jobs.settings import JobSettings, parse
+from cronstable_k8s.jobs.spec import build_job, name_job, quote_safely
+from cronstable_k8s.jobs.verdicts import CANCELLED, add_cause
+
+ROLES_DELAY: Final[Seconds] = 0.5
+"""The wait before a 403 is believed. An apiserver that has just started refuses everything until it has its roles."""
+
+
+class JobRunner:
+    """The ``Runner`` of ``kubernetesJob``."""
+
+    def __init__(self, settings: JobSettings, host: Host, clusters: Clusters) -> None:
+        self._settings, self._host, self._clusters = settings, host, clusters
+        self._deployment = clusters.deployment if settings.deployment is None else settings.deployment
+        self._known: dict[str, Job] = {}
+
+    async def start(self, request: StartRequest) -> str:
+        """Create the attempt's Job, or accept the one that an earlier call or another leader created."""
+        try:
+            namespace = await self._open(self._settings.namespace)
+        except RunnerUnavailable as error:
+            raise StartRefused(str(error)) from None
+        template, name = await self._read_template(), name_job(request.occurrence, self._deployment)
+        for is_last in (False, True):
+            async with namespace.client.creations:
+                body = build_job(template, name, request)
+                # Without strict validation, the apiserver silently drops a misspelt key.
+                path = f"{namespace.jobs.path}?fieldValidation=Strict&fieldManager=cronstable"
+                answer = await namespace.client.send("POST", path, body)
+            if answer.status != 403 or is_last:
+                break
+            await self._host.clock.sleep(ROLES_DELAY)
+        job = decode(answer.content, Job) if answer.status == 201 else await _find_existing(namespace, body, answer)
+        return self._remember(namespace, job)
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        """Copy the pods' logs to stdout, and return the Job's end."""
+        space, _, name = handle.partition("/")
+        namespace = await self._open(space)
+        job = self._known.pop(handle, None) or (await namespace.read_job(name) if name else None)
+        return await Follower(namespace, name, self._settings.start_timeout, write, self._host).follow(job)
+
+    async def cancel(self, handle: str, grace: Seconds) -> None:
+        """End the pods and fail the Job."""
+        space, _, name = handle.partition("/")
+        namespace = await self._open(space)
+        job = await namespace.read_job(name)
+        # The pods come first, because the controller would delete them with their own grace period.
+        await namespace.stop_pods(name, grace)
+        if job is not None and not job.finished and not job.metadata.annotations.stopped:
+            await namespace.stop_job(name, CANCELLED)
+
+    async def find(self, occurrence: Occurrence) -> str | None:
+        """Look the attempt's Job up by its name."""
+        namespace = await self._open(self._settings.namespace)
+        job = await namespace.read_job(name_job(occurrence, self._deployment))
+        return None if job is None else self._remember(namespace, job)
+
+    async def _open(self, namespace: str | None) -> Namespace:
+        return await self._clusters.open_namespace(self._settings.kubeconfig, namespace)
+
+    def _remember(self, namespace: Namespace, job: Job) -> str:
+        """Return a Job's handle, and save ``follow`` a request."""
+        handle = f"{namespace.name}/{job.metadata.name}"
+        self._known[handle] = job
+        return handle
+
+    async def _read_template(self) -> str:
+        if (section := self._settings.file_section) is None:
+            return self._settings.template
+        try:
+            read = partial(parse, section)
+            return (await self._host.threads.run(read, timeout=TIMEOUT, lane="cronstable-k8s-manifests")).template
+        except InvalidSettings as error:
+            raise StartRefused(describe_problem(error)) from None
+        except TimeoutError:
+            raise StartRefused(f"{section['fromFile']} could not be read within {TIMEOUT:g} s") from None
+
+
+async def _find_existing(namespace: Namespace, body: Object, answer: HttpResponse) -> Job:
+    """Return the Job that caused a creation to fail, or raise the reason for the failure."""
+    name, message = body["metadata"]["name"], extract_message(answer)
+    job = None
+    # Quotas are checked before names, so a Job that fills its quota gives no conflict.
+    if answer.status == 409 or "exceeded quota" in message:
+        job = await namespace.client.get(f"{namespace.jobs.path}/{name}", Job)
+    if job is None:
+        quote = quote_safely(message, body)
+        if 400 <= answer.status < 500 and answer.status not in (408, 409, 429):
+            raise StartRefused(f"{add_cause(f'Kubernetes refused the Job ({answer.status})', message)}: {quote}")
+        raise RunnerUnavailable(f"the apiserver answered {answer.status}: {quote}")
+    if job.metadata.labels.run != name:
+        raise StartRefused(f"the Job {namespace.name}/{name} exists and was not created by cronstable")
+    if job.metadata.annotations.digest != body["metadata"]["annotations"][DIGEST]:
+        raise StartRefused(
+            f"another daemon created the Job {namespace.name}/{name} with other settings; "
+            "if it belongs to another deployment, set `deploymentId`"
+        )
+    return job

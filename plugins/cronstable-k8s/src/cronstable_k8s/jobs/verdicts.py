@@ -1,0 +1,124 @@
+"""Decides from a Job and its pods whether a run has ended or is stuck, and says why in plain words."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable_k8s.jobs.objects import Job, Pod
+
+CANCELLED: Final = "the Job was cancelled"
+PAST_DEADLINE: Final = "the Job took longer than its activeDeadlineSeconds (DeadlineExceeded)"
+
+_NORMAL_WAITS: Final = ("", "ContainerCreating", "PodInitializing", "CrashLoopBackOff")
+_PERMANENT_WAITS: Final = ("InvalidImageName", "ErrImageNeverPull")
+
+
+class Verdict(Struct, frozen=True):
+    """An end or an obstacle. ``text`` is None if the exit code says everything.
+
+    ``quote`` is a message from Kubernetes and may hold secrets. ``see_events`` names the object whose events have it.
+    """
+
+    text: str | None
+    quote: str = ""
+    exit_code: int = 1
+    see_events: str = ""
+    permanent: bool = False
+
+
+def has_ended(job: Job | None, pods: Sequence[Pod]) -> bool:
+    """Return True if nothing of a run is active or can start. ``job`` is None if it was deleted."""
+    if not all(pod.finished for pod in pods):
+        return False
+    if job is None or job.finished:
+        return True
+    return bool(job.metadata.annotations.stopped) and not job.status.active + job.status.terminating
+
+
+def judge_end(job: Job | None, pods: Sequence[Pod]) -> Verdict:
+    """Describe the end of a run. ``pods`` includes deleted ones, oldest first."""
+    if job is None:
+        return Verdict("the Job was deleted before its result was read")
+    if job.status.find("Complete"):
+        return Verdict(None, exit_code=0)
+    failed = job.status.find("Failed")
+    if failed is None or job.metadata.annotations.stopped:
+        return Verdict(job.metadata.annotations.stopped)
+    if failed.reason == "DeadlineExceeded":
+        return Verdict(PAST_DEADLINE)
+    # When one pod fails the Job, the controller deletes the others. Their exit codes are not the cause.
+    kept_last = sorted(pods, key=lambda pod: pod.metadata.deletion_timestamp is None)
+    for pod in reversed(kept_last):
+        if pod.status.phase != "Succeeded" and (verdict := _judge_pod(pod)):
+            return verdict
+    if any(pod.status.phase == "Failed" for pod in pods):
+        return Verdict("the pod failed without an exit code")
+    return Verdict(f"the Job failed ({failed.reason}), and its pod is gone or cannot be read", failed.message)
+
+
+def _judge_pod(pod: Pod) -> Verdict | None:
+    status = pod.status
+    ends = [
+        (container, end)
+        # A sidecar is an init container that is killed when the others have ended, so it comes last.
+        for container in (*status.container_statuses, *reversed(status.init_container_statuses))
+        for end in (container.last_state.terminated, container.state.terminated)
+        if end is not None and end.exit_code
+    ]
+    code = ends[0][1].exit_code if ends else 1
+    if status.reason == "Evicted":
+        return Verdict("the pod was evicted from its node (Evicted)", status.message, code)
+    if disruption := status.find("DisruptionTarget"):
+        return Verdict(f"the pod was evicted from its node ({disruption.reason})", disruption.message, code)
+    if status.reason:
+        return Verdict(f"the node ended or rejected the pod ({status.reason})", status.message, code)
+    for container, end in ends:
+        if end.reason == "OOMKilled":
+            return Verdict(f"container {container.name} ran out of memory (OOMKilled)", "", end.exit_code)
+        if end.reason in ("StartError", "ContainerCannotRun"):
+            return Verdict(f"container {container.name} could not start ({end.reason})", end.message, end.exit_code)
+    # With restartPolicy OnFailure, the controller itself deletes a pod that has failed too often.
+    if pod.metadata.deletion_timestamp and not any(one.last_state.terminated for one in pod.containers):
+        return Verdict("the pod was deleted", "", code)
+    if ends and ends[0][0] in status.init_container_statuses:
+        return Verdict(f"init container {ends[0][0].name} exited with code {code}", "", code)
+    return Verdict(None, "", code) if ends else None
+
+
+def find_obstacle(job: Job | None, pods: Sequence[Pod]) -> Verdict | None:
+    """Return what keeps all active pods from starting, or None if the run makes progress or waits on purpose."""
+    if obstacles := [_find_pod_obstacle(pod) for pod in pods if not pod.finished]:
+        return obstacles[0] if all(obstacles) else None
+    if job is None or pods or job.status.find("Suspended"):
+        return None
+    if job.status.active + job.status.succeeded + job.status.failed:
+        return None
+    return Verdict("no pod was created", see_events=job.metadata.name)
+
+
+def _find_pod_obstacle(pod: Pod) -> Verdict | None:
+    for container in pod.containers:
+        wait = container.state.waiting
+        if wait is not None and wait.reason not in _NORMAL_WAITS:
+            text = f"container {container.name} cannot be created"
+            if "Image" in wait.reason:
+                text = f"the image {container.image} cannot be pulled"
+            return Verdict(f"{text} ({wait.reason})", wait.message, permanent=wait.reason in _PERMANENT_WAITS)
+    if pod.status.phase != "Pending" or any(one.state.running or one.last_state.terminated for one in pod.containers):
+        return None
+    if unscheduled := pod.status.find("PodScheduled", "False"):
+        text = f"no node can take the pod ({unscheduled.reason})"
+        return None if unscheduled.reason == "SchedulingGated" else Verdict(text, unscheduled.message)
+    return Verdict("the pod has not started", see_events=pod.metadata.name)
+
+
+def add_cause(text: str, message: str) -> str:
+    """Add the cause of a refused creation, which Kubernetes names only in its message."""
+    if "exceeded quota" in message:
+        return f"{text}, because the namespace's quota is full"
+    if "error looking up service account" in message:
+        return f"{text}, because the service account does not exist"
+    return text

@@ -1,0 +1,126 @@
+"""Real daemons run Kubernetes Jobs: alone on the stand-in, and through kills on a real control plane."""
+
+import json
+import os
+import runpy
+import signal
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from pathlib import Path
+
+import httpx
+import pytest
+import yaml
+
+pytestmark = pytest.mark.integration
+
+REPO = Path(__file__).parents[2]
+SUPPORT = REPO / "plugins/cronstable-k8s/tests/jobs"
+BINARY = os.environ.get("CRONSTABLE_KUBE_APISERVER")
+KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
+
+
+def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet, waiting, tmp_path, free_ports):
+    kubeconfig = tmp_path / "kubeconfig"
+    job = {"schedule": "@reboot", "captureStdout": True, "kubernetesJob": {"image": "a", "kubeconfig": str(kubeconfig)}}
+    stuck = {"kubernetesJob": job["kubernetesJob"] | {"serviceAccountName": "missing"}, "executionTimeout": 1}
+    retry = {"maximumRetries": 1, "initialDelay": 0, "maximumDelay": 1, "backoffMultiplier": 1}
+    (node,) = make_fleet(1).nodes
+    jobs = [job | {"name": "good"}, job | stuck | {"name": "stuck", "onFailure": {"retry": retry}}]
+    node.config.write_text(json.dumps({"jobs": jobs}))
+    options = [f"--port={free_ports(1)[0]}", f"--kubeconfig={kubeconfig}", "--seconds=1"]
+    with subprocess.Popen([sys.executable, SUPPORT / "jobserver.py", *options], stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout.readline() == b"ready\n"
+            node.start()
+            waiting(lambda: "[good stdout] done" in node.log.read_text(), 60, "the pod's log")
+            waiting(lambda: node.log.read_text().count("failed: executionTimeout") == 2, 60, "two attempts")
+            node.send(signal.SIGTERM)
+            assert node.wait(30) == 0
+        finally:
+            server.kill()
+    assert "may still be going" not in node.log.read_text()
+    assert "[stuck stderr] no pod was created, because the service account does not exist" in node.log.read_text()
+
+
+@pytest.fixture
+def plane(tmp_path, free_ports):
+    """A control plane on which each pod succeeds after 13 s, so that a run is active at all times."""
+    if not BINARY:
+        pytest.skip("needs a real apiserver and controller manager: make test-kubernetes")
+    start, done = runpy.run_path(str(SUPPORT / "control_plane.py"))["open_control_plane"], threading.Event()
+
+    def play_kubelet():
+        while not done.wait(0.5):
+            plane.kubelet.advance("default", 13)
+
+    with start(tmp_path, BINARY, free_ports(4)) as plane, ThreadPoolExecutor(1) as pool:
+        kubelet = pool.submit(play_kubelet)
+        yield plane
+        done.set()
+        kubelet.result()
+
+
+def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, make_fleet, waiting):
+    roles = "\n---\n".join(path.read_text() for path in (REPO / "example/kubernetes").glob("rbac*.yaml"))
+    access = {"kubeconfig": str(plane.create_account("default", yaml.safe_load_all(roles)))}
+    lease = access | {
+        "leaseDurationSeconds": 8,
+        "renewDeadlineSeconds": 6,
+        "retryPeriodSeconds": 1,
+        "clientLibrary": "http",
+    }
+    job = {
+        "name": "job",
+        "schedule": "*/10 * * * * * *",
+        "captureStdout": True,
+        "kubernetesJob": access | {"image": "a"},
+    }
+    fleet = make_fleet(
+        backend_of=lambda i: f"  backend: kubernetes\n  kubernetes: {json.dumps(lease)}\n",
+        jobs=f"  - {json.dumps(job)}\n",
+    )
+    outcomes = {}
+
+    def read_variables(pod):
+        return {
+            one["name"].removeprefix("CRONSTABLE_"): one.get("value") for one in pod["spec"]["containers"][0]["env"]
+        }
+
+    def has_recorded(node, run_ids):
+        threading.Event().wait(0.3)
+        rows = httpx.get(f"http://127.0.0.1:{node.port}/jobs/job/runs", trust_env=False, timeout=30).json()["runs"]
+        for row in rows:
+            outcomes.setdefault(row["run_id"], set()).add(row["outcome"])
+        return set(run_ids) <= {row["run_id"] for row in rows}
+
+    def kill_once():
+        fleet.heal()
+        fleet.wait_until_whole(60)
+        started = len(plane.kubelet.started_at)
+        waiting(lambda: len(plane.kubelet.started_at) > started, 60, "the next pod")
+        (old,) = fleet.leaders()
+        has_recorded(old, ())
+        old.send(signal.SIGKILL)
+        old.wait(10)
+        pods = [pod for pod in plane.kubelet.list_pods("default") if pod["status"]["phase"] == "Running"]
+        assert pods
+        waiting(fleet.leaders, 60, "a new leader")
+        (new,) = fleet.leaders()
+        run_ids = [read_variables(pod)["RUN_ID"] for pod in pods]
+        waiting(lambda: has_recorded(new, run_ids), 60, "the ends in the new leader's history")
+        assert all(f"pod {pod['metadata']['name']} started" in new.log.read_text() for pod in pods)
+        return new
+
+    leader = [kill_once() for _ in range(KILLS)][-1]
+    jobs = plane.call("GET", "/apis/batch/v1/namespaces/default/jobs")["items"]
+    runs = [read_variables(one["spec"]["template"]) for one in jobs]
+    times = sorted(int(datetime.fromisoformat(run["SCHEDULED_AT"]).timestamp()) for run in runs)
+    assert times == list(range(times[0], times[-1] + 1, 10))
+    waiting(lambda: has_recorded(leader, {run["RUN_ID"] for run in runs} - outcomes.keys()), 60, "the end of every run")
+    assert set().union(*outcomes.values()) == {"success"}
+    assert not any("kubernetesJob: " in node.log.read_text() for node in fleet.nodes)
+    print(f"{KILLS} kills, {len(jobs)} Jobs")
