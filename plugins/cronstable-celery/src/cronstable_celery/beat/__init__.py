@@ -1,0 +1,1 @@
+"""Converts the schedule of Celery beat to jobs."""

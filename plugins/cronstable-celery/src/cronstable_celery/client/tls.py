@@ -1,0 +1,24 @@
+"""TLS options that verify the server. By default, Celery checks no Redis certificate and no AMQP host name."""
+
+from __future__ import annotations
+
+import ssl
+from typing import Any
+from urllib.parse import urlsplit
+
+from kombu.utils.url import parse_url
+
+from cronstable.api import TlsFiles
+
+
+def build_tls_options(url: str, files: TlsFiles, configured: object) -> dict[str, Any]:
+    """Return the options for a rediss:// or amqps:// URL. Those in the URL and the app's settings take precedence."""
+    prefix = "ssl_" if url.startswith("rediss") else ""
+    defaults = {"cert_reqs": ssl.CERT_REQUIRED, "ca_certs": files.ca, "certfile": files.cert, "keyfile": files.key}
+    options: dict[str, Any] = {prefix + key: value for key, value in defaults.items()}
+    options |= configured if isinstance(configured, dict) else {}
+    if isinstance(in_url := parse_url(url).get("ssl"), dict):
+        options |= {prefix + key.removeprefix("ssl_"): value for key, value in in_url.items()}
+    if options[f"{prefix}cert_reqs"] in (ssl.CERT_NONE, None, "none", "CERT_NONE"):
+        return options
+    return {"ssl_check_hostname": True, **options} if prefix else {"server_hostname": urlsplit(url).hostname, **options}

@@ -1,0 +1,56 @@
+"""The Celery app of the tests. Its tasks leave their traces in the Redis at SHOP_URL."""
+
+import json
+import os
+
+import redis
+from celery import Celery
+from celery.worker import state
+from celery.worker.control import control_command
+
+print("an app may print while it is imported")
+URL = os.environ["SHOP_URL"]
+app = Celery("shop", broker=URL, backend=URL, task_routes={"shop.routed": {"queue": "by-route"}})
+rpc = Celery("rpc", broker=URL, backend="rpc://")
+traces = redis.Redis.from_url(URL, socket_timeout=None)
+
+
+@control_command()
+def forget_revoked(panel):
+    state.revoked.clear()
+
+
+@app.task(bind=True)
+def echo(self, *args, **kwargs):
+    return [args, kwargs, self.request.headers]
+
+
+@app.task(bind=True)
+def wait(self):
+    code, output = json.loads(traces.blpop(f"end:{self.request.id}")[1])
+    if code == "retry":
+        raise self.retry(countdown=3600)
+    if code:
+        raise ValueError(output)
+    return output
+
+
+@app.task(bind=True)
+def stamp(self, seconds):
+    traces.rpush("stamps", json.dumps(self.request.headers))
+    traces.blpop("nothing", seconds)
+
+
+@app.task(ignore_result=True)
+def quiet():
+    pass
+
+
+@app.task
+def routed():
+    pass
+
+
+@app.task(queue="by-task", serializer="yaml")
+def decorated():
+    pass

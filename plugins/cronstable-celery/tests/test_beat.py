@@ -1,0 +1,163 @@
+"""``cronstable import celery-beat``."""
+
+import random
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+from zoneinfo import ZoneInfo
+
+import click
+import pytest
+import yaml
+from celery import Celery
+from celery.schedules import crontab, schedule
+from cronstable_celery.beat.command import import_beat
+from cronstable_celery.beat.entries import convert_entry
+from cronstable_celery.beat.schedules import Inexpressible, convert_schedule
+
+from cronstable.api import Schedule
+
+APP = """
+from celery import Celery
+from celery.schedules import crontab
+
+print("noise")
+app = Celery("shop", broker="redis://:hunter2@redis.test", backend="file:///results", timezone="Europe/Berlin")
+app.conf.beat_schedule = {
+    "friday": {"task": "t", "schedule": crontab(0, 7, "fri", 13), "args": (1, "1", "${X}"), "options": {"queue": "q"}},
+    "odd": {"task": "t", "schedule": 420},
+}
+
+@app.task
+def greet(name): pass
+
+@app.on_after_finalize.connect
+def add(sender, **kwargs):
+    sender.add_periodic_task(10.0, greet.s("you"), expires=5, retry=True, link=greet.s())
+    raise KeyError("hunter2")
+"""
+
+
+def load(job):
+    when = job["schedule"]
+    *columns, match = when.values() if isinstance(when, dict) else (when, "any")
+    return Schedule.parse(" ".join(columns), job_name="", zone=ZoneInfo(job["timezone"]), day_match=match)
+
+
+def draw_column(rng, low, high):
+    a, b, step = rng.randint(low, high), rng.randint(low, high), rng.randint(1, 7)
+    return rng.choice(["*", "*", a, f"*/{step}", f"{a}-{b}", f"{a}-{b}/{step}", f"{a},*/{step}", [a, b]])
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Asia/Kathmandu", "Europe/Berlin"])
+def test_a_crontab_is_due_when_celery_says_so(zone):
+    rng, app = random.Random(zone), Celery(timezone=zone, set_as_current=False)
+    for _ in range(100):
+        when = crontab(*(draw_column(rng, *span) for span in ((0, 59), (0, 23), (0, 6), (1, 29), (1, 12))), app=app)
+        ours, last = load(convert_schedule(when, zone)), rng.randrange(1_800_000_000, 1_900_000_000)
+        for _ in range(5):
+            now = datetime.fromtimestamp(last, ZoneInfo(zone))
+            when.nowfun = lambda now=now: now
+            due = last + when.remaining_estimate(now).total_seconds()
+            last = ours.next_after(last)
+            assert last == due, (when, now)
+
+
+@pytest.mark.parametrize("seconds", [1, 15, 60, 300, 1800, 3600, 8 * 3600, 86_400, 604_800])
+def test_an_interval_keeps_its_length_when_the_clocks_change(seconds):
+    change = int(datetime(2027, 3, 28, 1, tzinfo=UTC).timestamp())
+    for when in (seconds, float(seconds), timedelta(seconds=seconds), schedule(seconds, relative=True)):
+        times = load(convert_schedule(when, "Europe/Berlin")).fires(change - 9 * seconds, change + 9 * seconds, 99)
+        assert {later - earlier for earlier, later in pairwise(times)} == {seconds}
+
+
+@pytest.mark.parametrize(
+    ("keys", "reason"),
+    [
+        ({"schedule": 0.5}, "every 0.5 s"),
+        ({"schedule": timedelta(days=2)}, "every 172800 s"),
+        ({"schedule": "* * * * *"}, "type str"),
+        ({"schedule": type("Holidays", (crontab,), {})()}, "type Holidays"),
+        ({"schedule": crontab(nowfun=datetime.now)}, "nowfun"),
+        ({"args": "one"}, "must be a list"),
+        ({"args": [timedelta()]}, "args.0: has the type timedelta"),
+        ({"kwargs": {"ids": {1: 2}}}, "kwargs.ids: has a key that is not text"),
+        ({"options": {"task_id": "x"}}, "options.task_id"),
+        ({"task": print}, "task: must be"),
+        ({"one_off": True}, "`one_off` has no equivalent"),
+    ],
+)
+def test_an_entry_without_an_equivalent_says_why(keys, reason):
+    with pytest.raises(Inexpressible, match=reason):
+        convert_entry("name", {"task": "t", "schedule": 60, **keys}, "shop", "UTC")
+
+
+@pytest.fixture
+def import_source(tmp_path, monkeypatch, capsys):
+    def run(source, module="beat_sample.py"):
+        (tmp_path / "beat_sample.py").write_text(f"from celery.schedules import crontab\n{source}\n")
+        assert import_beat.callback(module) == 0
+        return yaml.safe_load(capsys.readouterr().out)["jobs"]
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", sys.path[:])
+    yield run
+    sys.modules.pop("beat_sample", None)
+
+
+@pytest.mark.parametrize(
+    ("source", "zone"),
+    [
+        ("beat_schedule", {"timezone": "UTC"}),
+        ("enable_utc = False; beat_schedule", {"utc": False}),
+        ("TIME_ZONE = 'Asia/Tokyo'; CELERY_BEAT_SCHEDULE", {"timezone": "Asia/Tokyo"}),
+        ("CELERY_TIMEZONE = 'Asia/Tokyo'; CELERYBEAT_SCHEDULE", {"timezone": "Asia/Tokyo"}),
+        ("from celery import Celery; app = 'web'; own = Celery(); own.conf.beat_schedule", {"timezone": "UTC"}),
+    ],
+)
+def test_each_style_of_settings_is_read(import_source, source, zone):
+    jobs = import_source(source + " = {'a': {'task': 't', 'schedule': crontab(30, 2, 'mon-fri')}}")
+    assert jobs == [{"name": "a", "schedule": "30 2 * * 1-5", **zone, "celery": {"app": "beat_sample", "task": "t"}}]
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        ("", "neither a Celery app nor"),
+        ("crontab(61)", r"ValueError in .*beat_sample.py, line 2$"),
+        ("def", r"SyntaxError in .*beat_sample.py, line 2$"),
+        ("beat_schedule = [1]", "must be a dict"),
+        ("beat_schedule = {}; timezone = 'Mars'", "`Mars` is unknown"),
+        ("beat_schedule = {}; BROKER_URL = 'x'", "ImproperlyConfigured"),
+    ],
+)
+def test_a_broken_module_gets_one_line(import_source, source, message):
+    with pytest.raises(click.ClickException, match=message):
+        import_source(source)
+
+
+def test_the_output_validates_without_importing_celery(tmp_path):
+    def cronstable(*arguments, flags=()):
+        command = [sys.executable, *flags, "-m", "cronstable", *arguments]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+
+    (tmp_path / "store").mkdir()
+    (tmp_path / "store/celery.py").write_text(APP)
+    imported = cronstable("import", "celery-beat", "store")
+    jobs = yaml.safe_load(imported.stdout)["jobs"]
+    assert [job["name"] for job in jobs] == ["friday", "store.celery.greet('you')", "celery.backend_cleanup"]
+    assert jobs[0]["celery"] == {"app": "store", "task": "t", "args": [1, "1", "$${X}"], "queue": "q"}
+    assert imported.returncode == 1
+    for remark in ("'odd' is left out", "`retry` is dropped", "a signal handler raised KeyError"):
+        assert remark in imported.stderr
+    assert "hunter2" not in imported.stdout + imported.stderr
+    (tmp_path / "jobs.yaml").write_text(imported.stdout)
+    checked = cronstable("-c", "jobs.yaml", "--validate-config", flags=["-X", "importtime"])
+    assert checked.returncode == 0, checked.stderr[-2000:]
+    assert {"celery", "kombu", "store", "jsonschema"}.isdisjoint(checked.stderr.split())
+
+
+def test_a_missing_attribute_is_not_called_a_missing_module(import_source):
+    with pytest.raises(click.ClickException, match="`beat_sample` has no attribute `app`"):
+        import_source("", "beat_sample:app")

@@ -1,0 +1,97 @@
+"""Three daemons publish tasks to a real Celery worker on Redis while their leader is killed."""
+
+import json
+import os
+import runpy
+import signal
+import threading
+from collections import Counter
+from datetime import datetime
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
+SERVERS = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-celery/tests/celery_servers.py"))
+
+
+@pytest.fixture
+def broker(tmp_path, free_ports):
+    with SERVERS["Redis"](tmp_path, free_ports, {}, durable=False) as server, SERVERS["run_worker"](server):
+        yield server
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        if body := self.rfile.read(int(self.headers["content-length"])):
+            self.server.reports.append(json.loads(body))
+        self.send_response_only(204)
+        self.end_headers()
+
+
+@pytest.fixture
+def receiver(free_ports):
+    with HTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
+        server.reports = []
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
+
+
+def to_seconds(text):
+    return int(datetime.fromisoformat(text).timestamp())
+
+
+def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_fleet, waiting):
+    sections = {"followed": {"args": [2], "resultBackend": broker.url}, "accepted": {"args": [0.01]}}
+    url = {"value": f"http://127.0.0.1:{receiver.server_port}"}
+    webhook = {"url": url, "body": '["{{ name }}", "{{ scheduled_at }}", "{{ outcome }}"]'}
+    hooks = {hook: {"report": {"webhook": webhook}} for hook in ("onSuccess", "onFailure")}
+    jobs = [
+        {"name": name, "schedule": "* * * * * * *", "celery": {"task": "shop.stamp", "broker": broker.url, **keys}}
+        for name, keys in sections.items()
+    ]
+    fleet = make_fleet(3, jobs="".join(f"  - {json.dumps(job | hooks)}\n" for job in jobs))
+
+    def list_tasks():
+        names = ("cronstable_job_name", "cronstable_scheduled_at", "cronstable_fence")
+        stamps = (map(json.loads(stamp).get, names) for stamp in broker.call("LRANGE", "stamps", 0, -1))
+        return [(job, to_seconds(at), fence) for job, at, fence in stamps]
+
+    def list_reports():
+        return [(job, to_seconds(at), outcome) for job, at, outcome in receiver.reports]
+
+    def wait_for_term(number):
+        def count_terms():
+            return len({fence for job, _, fence in list_tasks() if job == "followed"})
+
+        waiting(lambda: count_terms() >= number, 60, "a task from the leader")
+
+    for kill in range(KILLS):
+        fleet.heal()
+        fleet.wait_until_whole(60)
+        wait_for_term(kill + 1)
+        (leader,) = fleet.leaders()
+        leader.send(signal.SIGKILL)
+        leader.wait(10)
+    wait_for_term(KILLS + 1)
+
+    times = [at for _, at, _ in list_tasks()]
+    due = {(job, at) for job in sections for at in range(min(times), max(times) + 1)}
+
+    def list_unexplained():
+        executed, reported = {task[:2] for task in list_tasks()}, list_reports()
+        failed = {(job, at) for job, at, outcome in reported if outcome != "success"}
+        ended = {(job, at) for job, at, _ in reported}
+        return [run for run in due - failed if run not in executed or (run[0] == "followed" and run not in ended)]
+
+    try:
+        waiting(lambda: not list_unexplained(), 60, "each task's execution and end, or a report of its loss")
+    finally:
+        print(len(due), "due; unexplained:", list_unexplained(), Counter(row[::2] for row in list_reports()))
+    assert set(Counter(task[:2] for task in list_tasks()).values()) == {1}
+    assert {outcome for _, _, outcome in list_reports()} <= {"success", "unknown"}
+    assert any("job followed: following run" in node.log.read_text() for node in fleet.nodes)
