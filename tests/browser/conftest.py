@@ -122,7 +122,8 @@ def daemons(
         (port,) = free_ports(1)
         one = Daemon(tmp_path_factory.mktemp(name) / f"{name}.yaml", port)
         listen = {"listen": [f"http://127.0.0.1:{port}"], **(web or {})}
-        one.write(jobs=[{"schedule": "@yearly", "command": "true", **job} for job in jobs], web=listen, **more)
+        complete = [{"schedule": "@yearly", **({} if "http" in job else {"command": "true"}), **job} for job in jobs]
+        one.write(jobs=complete, web=listen, **more)
         running.append(one)
         one.start()
         return one

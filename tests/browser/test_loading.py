@@ -114,8 +114,9 @@ def test_whoami_is_retried_until_it_succeeds(fault: str, node: Any, open_page: A
     expect(drawer.get_by_role("button", name="Run now")).to_be_visible()
 
 
+@pytest.mark.parametrize("jobs_arrive", [True, False])
 def test_reason_texts_are_retried_until_they_load(
-    node: Any, open_page: Any, mock_response: Any, page_errors: Any
+    jobs_arrive: bool, node: Any, open_page: Any, mock_response: Any, page_errors: Any
 ) -> None:
     page_errors.expected = ("ERR_FAILED",)
     page = open_page("about:blank")
@@ -126,6 +127,7 @@ def test_reason_texts_are_retried_until_they_load(
     mock_response(page, "jobs/a/runs", {**real, "runs": [row]})
     lost = True
     page.route("**/reasons.json", lambda route: route.abort() if lost else route.continue_())
+    HeldRequests(page, "jobs").open = jobs_arrive
     page.goto(f"{node.url}#/jobs/job/a/history")
     runs = page.get_by_role("region", name="Runs")
     expect(runs).to_contain_text("the explanation is still loading (paused)")

@@ -20,7 +20,13 @@ export function renderAnsi(line) {
   const push = (piece) => {
     const text = piece.replace(CONTROL, "");
     if (!text) return;
-    const classes = [style.fg && `fg${style.fg}`, style.bold && "bold", style.faint && "faint", style.italic && "italic", style.underline && "underline"];
+    const classes = [
+      style.fg && `fg${style.fg}`,
+      style.bold && "bold",
+      style.faint && "faint",
+      style.italic && "italic",
+      style.underline && "underline",
+    ];
     const names = classes.filter(Boolean).join(" ");
     out.push(names ? h("span", { class: names }, text) : text);
   };

@@ -43,7 +43,9 @@ export class Api extends EventTarget {
   /** Fetch plain text. */
   async text(path) {
     const response = await this.#request("GET", path, { Accept: "*/*" });
-    return response.text().catch((error) => { throw toApiError(error); });
+    return response.text().catch((error) => {
+      throw toApiError(error);
+    });
   }
 
   /** Send a POST request with an optional JSON body. */
@@ -87,10 +89,22 @@ export class Api extends EventTarget {
   async #request(method, path, headers, body = null, signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)) {
     const token = this.token;
     // Authorization is left to the browser, which may need it for the password of a proxy.
-    const allHeaders = { Accept: "application/json", "X-Requested-With": "cronstable", ...headers, ...(token ? { "X-Cronstable-Token": token } : {}) };
+    const allHeaders = {
+      Accept: "application/json",
+      "X-Requested-With": "cronstable",
+      ...headers,
+      ...(token ? { "X-Cronstable-Token": token } : {}),
+    };
     let response;
     try {
-      response = await fetch(new URL(path, this.#base), { method, headers: allHeaders, body, signal, cache: "no-store", credentials: "same-origin" });
+      response = await fetch(new URL(path, this.#base), {
+        method,
+        headers: allHeaders,
+        body,
+        signal,
+        cache: "no-store",
+        credentials: "same-origin",
+      });
     } catch (error) {
       throw toApiError(error);
     }
@@ -160,7 +174,14 @@ function parseField(message, line) {
 function sleep(delay, signal) {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, delay);
-    signal.addEventListener("abort", () => { clearTimeout(timer); resolve(); }, { once: true });
+    signal.addEventListener(
+      "abort",
+      () => {
+        clearTimeout(timer);
+        resolve();
+      },
+      { once: true },
+    );
   });
 }
 

@@ -20,13 +20,17 @@ function fill(element, props, children) {
     else if (name === "data") Object.assign(element.dataset, value);
     else element.setAttribute(name, value === true ? "" : String(value));
   }
-  element.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  element.append(...flatten(children));
   return element;
+}
+
+function flatten(children) {
+  return children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
 }
 
 /** Replace the children of `element`. */
 export function setChildren(element, ...children) {
-  element.replaceChildren(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  element.replaceChildren(...flatten(children));
   return element;
 }
 
@@ -66,7 +70,9 @@ const ICON_PATHS = {
   search: "M7 2.8a4.2 4.2 0 100 8.4 4.2 4.2 0 000-8.4M10.2 10.2L13.5 13.5",
   stop: "M4.5 4.5h7v7h-7z",
   star: "M8 2.2l1.8 3.8 4.1.5-3 2.9.8 4.1L8 11.5l-3.7 2 .8-4.1-3-2.9 4.1-.5z",
-  sun: "M8 5a3 3 0 100 6 3 3 0 000-6M8 1.5v1.6M8 12.9v1.6M1.5 8h1.6M12.9 8h1.6M3.4 3.4l1.1 1.1M11.5 11.5l1.1 1.1M3.4 12.6l1.1-1.1M11.5 4.5l1.1-1.1",
+  sun:
+    "M8 5a3 3 0 100 6 3 3 0 000-6M8 1.5v1.6M8 12.9v1.6M1.5 8h1.6M12.9 8h1.6" +
+    "M3.4 3.4l1.1 1.1M11.5 11.5l1.1 1.1M3.4 12.6l1.1-1.1M11.5 4.5l1.1-1.1",
   moon: "M13 9.5A5.5 5.5 0 016.5 3a5.5 5.5 0 106.5 6.5z",
   auto: "M8 2.5a5.5 5.5 0 100 11zM8 2.5a5.5 5.5 0 010 11",
   help: "M6 6a2 2 0 113 1.7c-.7.4-1 .8-1 1.6M8 12v.3",
@@ -98,4 +104,53 @@ export function renderButton(icon, text, onClick, { quiet = false, iconOnly = fa
     icon ? renderIcon(icon) : null,
     iconOnly ? null : h("span", {}, text),
   );
+}
+
+/** Create a button that looks like a link, for the name of a job or run. */
+export function renderLink(text, onClick, props = {}) {
+  return h("button", { type: "button", class: "name", ...props, on: { click: onClick } }, text);
+}
+
+/** Create grey inline text. */
+export function renderDim(...children) {
+  return h("span", { class: "dim" }, children);
+}
+
+/** Create a grey paragraph. */
+export function renderHint(...children) {
+  return h("p", { class: "dim" }, children);
+}
+
+/** Create text that only screen readers present. */
+export function renderHidden(text) {
+  return h("span", { class: "visually-hidden" }, text);
+}
+
+/** Create a card with a heading. `classes` may hold "wide" and a colour tone. */
+export function renderCard(title, classes, ...children) {
+  return h("div", { class: `card ${classes}` }, h("h2", {}, title), children);
+}
+
+/** Create a definition list from [name, value] pairs. */
+export function renderDetails(pairs) {
+  const items = pairs.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]);
+  return h("dl", { class: "details" }, items);
+}
+
+/** Create a table from column headings and <tr> elements. */
+export function renderTable(headings, rows, props = {}) {
+  const cells = headings.map((text) => h("th", { scope: "col" }, text));
+  return h("table", { class: "plain", ...props }, h("thead", {}, h("tr", {}, cells)), h("tbody", {}, rows));
+}
+
+/** Wrap wide content, so that it can be scrolled with the keyboard too. */
+export function renderScrollRegion(label, content) {
+  return h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label }, content);
+}
+
+/** Let the browser save `text` as a file. */
+export function downloadText(filename, type, text) {
+  const href = URL.createObjectURL(new Blob([text], { type }));
+  h("a", { href, download: filename }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 10_000);
 }

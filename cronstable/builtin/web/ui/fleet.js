@@ -1,7 +1,7 @@
 // The Fleet view: a matrix of jobs and nodes, built from the status that the nodes share.
 
-import { h, renderIcon, setChildren, setText } from "./dom.js";
-import { formatAge, formatExit, isUtc, formatSpan, formatDuration, formatTime } from "./format.js";
+import { h, renderCard, renderDim, renderHidden, renderIcon, renderLink, setChildren, setText } from "./dom.js";
+import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime } from "./format.js";
 import { OUTCOMES } from "./health.js";
 import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
@@ -61,9 +61,9 @@ export class FleetView {
 
   #renderDisabled() {
     this.leads = h("p", { class: "dim", role: "status" }, this.#describeLeader());
-    return h("div", { class: "card wide" }, h("h2", {}, "The nodes do not share their job status"),
-      h("p", {}, "A lease backend does not connect the nodes to each other. Open the page of each node, or set cluster.observability."),
-      this.leads);
+    const cause = "A lease backend does not connect the nodes to each other.";
+    const remedy = "Open the page of each node, or set cluster.observability.";
+    return renderCard("The nodes do not share their job status", "wide", h("p", {}, `${cause} ${remedy}`), this.leads);
   }
 
   #describeLeader() {
@@ -74,10 +74,24 @@ export class FleetView {
 
   #renderMatrix() {
     const { nodes } = this.#fleet;
-    this.head = h("div", { role: "row", class: "row head" }, h("div", { role: "columnheader", class: "c-name" }, "Job"), nodes.map(() => h("div", { role: "columnheader" })));
+    this.head = h(
+      "div",
+      { role: "row", class: "row head" },
+      h("div", { role: "columnheader", class: "c-name" }, "Job"),
+      nodes.map(() => h("div", { role: "columnheader" })),
+    );
     this.body = h("div", { role: "rowgroup", class: "rows" });
-    this.rows = new VirtualList(this.body, { height: () => 40, make: (item) => this.#createRow(item.key), update: (element, item) => this.#update(element, item.key) });
-    const table = h("div", { role: "table", class: "table fleet", "aria-label": "Jobs by nodes" }, h("div", { role: "rowgroup", class: "thead" }, this.head), this.body);
+    this.rows = new VirtualList(this.body, {
+      height: () => 40,
+      make: (item) => this.#createRow(item.key),
+      update: (element, item) => this.#update(element, item.key),
+    });
+    const table = h(
+      "div",
+      { role: "table", class: "table fleet", "aria-label": "Jobs by nodes" },
+      h("div", { role: "rowgroup", class: "thead" }, this.head),
+      this.body,
+    );
     table.style.setProperty("--nodes", nodes.length);
     requestAnimationFrame(() => this.#arrange());
     return h("div", { class: "scroll-x", tabindex: "0", role: "region", "aria-label": "Jobs by nodes" }, table);
@@ -87,37 +101,67 @@ export class FleetView {
     if (!this.body?.isConnected) return;
     this.#drawHeader();
     const names = new Set(this.#fleet.nodes.flatMap((node) => Object.keys(node.jobs ?? {})));
-    this.rows.items = [...names].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => ({ key: name }));
+    this.rows.items = [...names].sort(compareNames).map((name) => ({ key: name }));
   }
 
   #drawHeader() {
     this.#fleet.nodes.forEach((node, index) => {
       const leads = node.node_name && node.node_name === this.#model.cluster?.leader;
-      setChildren(this.head.children[index + 1], h("b", {}, node.node_name ?? node.host, leads ? [" ", renderIcon("star"), h("span", { class: "visually-hidden" }, "leads")] : null), h("div", { class: node.status === "agreed" || node.self ? "dim" : "error" }, node.self ? "this node" : `${node.status}, ${node.as_of ? formatAge(node.as_of) : "never seen"}`, node.truncated ? ", 512 jobs at most" : ""));
+      setChildren(this.head.children[index + 1], renderNodeHeading(node, leads));
     });
   }
 
   #createRow(name) {
-    return h("div", { role: "row", class: "row", data: { job: name } },
-      h("div", { role: "rowheader", class: "c-name" }, h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "log") } }, name)),
-      this.#fleet.nodes.map(() => h("div", { role: "cell" })));
+    const link = renderLink(name, () => this.#actions.open(name, "log"));
+    const heading = h("div", { role: "rowheader", class: "c-name" }, link);
+    const cells = this.#fleet.nodes.map(() => h("div", { role: "cell" }));
+    return h("div", { role: "row", class: "row", data: { job: name } }, heading, cells);
   }
 
   #update(element, name) {
     const owner = this.#model.jobs.get(name)?.clusterOwner;
     this.#fleet.nodes.forEach((node, index) => {
-      const cell = element.children[index + 1];
-      const jobStatus = node.jobs?.[name];
-      const state = !jobStatus ? null : jobStatus.running ? "running" : jobStatus.enabled === false ? "off" : jobStatus.last ? (OUTCOMES[jobStatus.last.outcome] ?? "unknown") : "pending";
-      const text = state === null ? "" : `${STATES[state].text}${jobStatus.last && !jobStatus.running ? ` ${formatAge(jobStatus.last.finished_at)}` : ""}`;
-      const key = `${state} ${text} ${owner === node.node_name} ${isUtc()}`;
-      if (cell.dataset.key === key) return;
-      cell.dataset.key = key;
-      cell.className = state && !node.self && node.status !== "agreed" ? "old" : "";
-      const { last, scheduled_in: wait } = jobStatus ?? {};
-      const facts = last && [formatTime(last.finished_at), formatExit(last), formatDuration(last.duration)].join(", ");
-      cell.title = last ? `${facts}${typeof wait === "number" ? `\nnext in ${formatSpan(wait)}` : ""}` : "";
-      setChildren(cell, state === null ? h("span", { class: "dim" }, node.jobs === null ? "?" : "–") : [h("span", { class: `chip ${STATES[state].tone}` }, renderIcon(STATES[state].icon), h("span", { class: "visually-hidden" }, STATES[state].text)), h("span", { class: "age" }, jobStatus.last && !jobStatus.running ? formatAge(jobStatus.last.finished_at) : STATES[state].text), owner && owner === node.node_name ? h("span", { class: "tag" }, "owner") : null]);
+      const cell = renderCell(node, node.jobs?.[name], Boolean(owner) && owner === node.node_name);
+      const old = element.children[index + 1];
+      if (!cell.isEqualNode(old)) old.replaceWith(cell);
     });
   }
+}
+
+function isCurrent(node) {
+  return node.self || node.status === "agreed";
+}
+
+function renderNodeHeading(node, leads) {
+  const age = node.as_of ? formatAge(node.as_of) : "never seen";
+  const status = node.self ? "this node" : `${node.status}, ${age}`;
+  return [
+    h("b", {}, node.node_name ?? node.host, leads ? [" ", renderIcon("star"), renderHidden("leads")] : null),
+    h("div", { class: isCurrent(node) ? "dim" : "error" }, status, node.truncated ? ", 512 jobs at most" : null),
+  ];
+}
+
+/** Render the status that `node` shares for one job. `status` is undefined if it shares none. */
+function renderCell(node, status, isOwner) {
+  if (!status) return h("div", { role: "cell" }, renderDim(node.jobs === null ? "?" : "–"));
+  const { text, icon, tone } = STATES[getSharedState(status)];
+  return h(
+    "div",
+    { role: "cell", class: isCurrent(node) ? null : "old", title: describeLastRun(status) },
+    h("span", { class: `chip ${tone}` }, renderIcon(icon), renderHidden(text)),
+    h("span", { class: "age" }, status.last && !status.running ? formatAge(status.last.finished_at) : text),
+    isOwner ? h("span", { class: "tag" }, "owner") : null,
+  );
+}
+
+function getSharedState({ running, enabled, last }) {
+  if (running) return "running";
+  if (enabled === false) return "off";
+  return last ? (OUTCOMES[last.outcome] ?? "unknown") : "pending";
+}
+
+function describeLastRun({ last, scheduled_in: wait }) {
+  if (!last) return null;
+  const facts = [formatTime(last.finished_at), formatExit(last), formatDuration(last.duration)].join(", ");
+  return typeof wait === "number" ? `${facts}\nnext in ${formatSpan(wait)}` : facts;
 }

@@ -4,7 +4,15 @@ import { h } from "./dom.js";
 
 const zones = { utc: true };
 const skew = { ms: 0 }; // the node's clock minus the browser's
-const parts = { year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+const TIME_FIELDS = {
+  year: "numeric",
+  month: "2-digit",
+  day: "2-digit",
+  hour: "2-digit",
+  minute: "2-digit",
+  second: "2-digit",
+  hourCycle: "h23",
+};
 const formats = new Map();
 
 /** Return true if times are shown in UTC, and false for the browser's time zone. */
@@ -37,13 +45,15 @@ export function getLocalZone() {
 export function formatTime(at, zone = zones.utc ? "UTC" : getLocalZone()) {
   const date = at instanceof Date ? at : new Date(at);
   if (Number.isNaN(date.getTime())) return String(at);
-  const fields = Object.fromEntries(getFormatter(zone).formatToParts(date).map((part) => [part.type, part.value]));
-  return `${fields.year}-${fields.month}-${fields.day} ${fields.hour}:${fields.minute}:${fields.second} ${fields.timeZoneName}`;
+  const parts = getFormatter(zone).formatToParts(date);
+  const fields = Object.fromEntries(parts.map(({ type, value }) => [type, value]));
+  const { year, month, day, hour, minute, second, timeZoneName } = fields;
+  return `${year}-${month}-${day} ${hour}:${minute}:${second} ${timeZoneName}`;
 }
 
 function getFormatter(zone) {
   if (!formats.has(zone)) {
-    formats.set(zone, new Intl.DateTimeFormat("en-GB", { ...parts, timeZone: zone, timeZoneName: "short" }));
+    formats.set(zone, new Intl.DateTimeFormat("en-GB", { ...TIME_FIELDS, timeZone: zone, timeZoneName: "short" }));
   }
   return formats.get(zone);
 }
@@ -56,10 +66,16 @@ export function formatClock(at) {
 /** Create a <time> element whose tooltip shows UTC and local time. `text` replaces the visible time. */
 export function renderTime(at, text = null) {
   const other = zones.utc ? getLocalZone() : "UTC";
-  return h("time", { datetime: new Date(at).toISOString(), title: `${formatTime(at)}\n${formatTime(at, other)}` }, text ?? formatTime(at));
+  const title = `${formatTime(at)}\n${formatTime(at, other)}`;
+  return h("time", { datetime: new Date(at).toISOString(), title }, text ?? formatTime(at));
 }
 
-const UNITS = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
+const UNITS = [
+  ["d", 86400],
+  ["h", 3600],
+  ["min", 60],
+  ["s", 1],
+];
 
 /** Format seconds in at most two units, such as "3 min 20 s". */
 export function formatSpan(seconds) {
@@ -101,6 +117,14 @@ export function formatCount(count, noun) {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+/** Return `text` with a capital first letter. */
+export function capitalize(text) {
+  return text[0].toUpperCase() + text.slice(1);
+}
+
+/** Compare two names for sorting, so that "job-2" comes before "job-10". */
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
+
 /** Return true if the run's node died before the run ended. */
 export function isInterrupted(run) {
   return run.outcome === "unknown" && Boolean(run.fail_reason?.startsWith("interrupted"));
@@ -113,6 +137,11 @@ const FAIL_REASONS = [
   [/^failsWhen=always/, "set to always fail"],
 ];
 
+/** Return true if a runner put the failure into words. They say more than its exit code. */
+function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
+  return Boolean(handle && reason) && outcome === "failure" && !reason.startsWith("failsWhen=");
+}
+
 /** Describe how a run ended, such as "ok", "exit 3", "wrote to stderr" or "killed after 30 min". */
 export function formatExit(run) {
   const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
@@ -124,6 +153,7 @@ export function formatExit(run) {
   }
   const known = FAIL_REASONS.find(([pattern]) => pattern.test(reason));
   if (known) return known[1];
+  if (isRunnerFailure(run)) return reason;
   if (code === null) return run.outcome;
   if (code < 0) return `killed by signal ${-code}`;
   if (code === 0) return run.outcome === "success" ? "ok" : "failed";
@@ -136,6 +166,7 @@ export function formatDetail(run) {
   if (isInterrupted(run)) {
     return `its node went down, and the run ${run.started_at ? "has no known result" : "may have started"}`;
   }
-  if (run.exit_code === -100 || reason === run.outcome) return "";
+  if (run.exit_code === -100) return reason.match(/; (.*)/s)?.[1] ?? ""; // such as an unconfirmed end
+  if (reason === run.outcome || isRunnerFailure(run)) return "";
   return reason.startsWith("failsWhen=") ? (reason.match(/\((.*)\)$/s)?.[1] ?? "") : reason;
 }

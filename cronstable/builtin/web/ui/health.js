@@ -3,10 +3,16 @@
 import { formatDuration, formatSpan, isInterrupted, now } from "./format.js";
 
 export const OUTCOMES = {
-  success: "ok", failure: "failed", cancelled: "cancelled", unknown: "unknown", skipped: "skipped",
+  success: "ok",
+  failure: "failed",
+  cancelled: "cancelled",
+  unknown: "unknown",
+  skipped: "skipped",
 };
 const LIMITS = {
-  maxRuntime: "over its limit of", maxTimeSinceSuccess: "no success within", lateAfter: "not started within",
+  maxRuntime: "over its limit of",
+  maxTimeSinceSuccess: "no success within",
+  lateAfter: "not started within",
 };
 
 /** Return the key in STATES for a finished run. */

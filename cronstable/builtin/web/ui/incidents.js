@@ -3,10 +3,10 @@
 import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
 import { showDialog } from "./dialogs.js";
-import { renderButton, h, setChildren, setText, updateChildren } from "./dom.js";
-import { formatAge, formatClock, formatDetail, formatExit, now, renderTime, formatTime } from "./format.js";
+import { h, renderButton, renderHidden, renderHint, setChildren, setText, updateChildren } from "./dom.js";
+import { formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
 import { describeProgress, getRunState } from "./health.js";
-import { describeNextRun, renderChip } from "./table.js";
+import { describeNextRun, renderChip, renderHandle } from "./table.js";
 
 const PAGE_SIZE = 20;
 const MAX_LINES_PER_JOB = 10;
@@ -37,9 +37,11 @@ export class IncidentsView {
     this.#hovered = false;
     this.verdict = h("p", { class: "big", role: "status" }, "Loading…");
     this.copy = renderButton(null, "Copy as Markdown", () => this.#copy(), { hidden: true });
-    const track = ({ type }) => { this.#hovered = type === "pointerenter"; };
+    const track = ({ type }) => {
+      this.#hovered = type === "pointerenter";
+    };
     this.list = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
-    this.more = renderButton(null, "Show more", () => { this.#limit += PAGE_SIZE; this.#draw(); }, { hidden: true });
+    this.more = renderButton(null, "Show more", () => this.#showMore(), { hidden: true });
     this.tail = h("div", { class: "tail" });
     queueMicrotask(() => this.refresh("jobs"));
     const bar = h("div", { class: "bar" }, this.verdict, this.copy);
@@ -54,6 +56,14 @@ export class IncidentsView {
 
   tick() {
     this.refresh("jobs");
+  }
+
+  /** Add a page of incidents. The first new one gets the focus, because the button moves away or disappears. */
+  #showMore() {
+    const shown = this.#limit;
+    this.#limit += PAGE_SIZE;
+    this.refresh("jobs");
+    this.list.children[shown]?.querySelector(".name").focus();
   }
 
   /** Load the missing output, one stream at a time, because browsers allow only six connections per host. */
@@ -87,8 +97,9 @@ export class IncidentsView {
       return null;
     };
     const path = jobPath(name, `/logs?run=${encodeURIComponent(run)}`);
-    await this.#api.follow(path, { signal: AbortSignal.timeout(LOG_TIMEOUT_MS), onMessage })
-      .catch((error) => { problem = error.message; });
+    await this.#api.follow(path, { signal: AbortSignal.timeout(LOG_TIMEOUT_MS), onMessage }).catch((error) => {
+      problem = error.message;
+    });
     return { run, lines, error: last.stderr ?? last.stdout, problem, retryAt: problem ? now() + RETRY_MS : Infinity };
   }
 
@@ -97,7 +108,8 @@ export class IncidentsView {
     const inUse = this.#hovered || this.list.contains(document.activeElement);
     const places = new Map(inUse ? this.#incidents.map(({ name }, index) => [name, index]) : []);
     const getPlace = ({ name }) => places.get(name) ?? places.size;
-    this.#incidents = this.#model.failing.map((job) => createIncident(job, this.#output.get(job.name)))
+    this.#incidents = this.#model.failing
+      .map((job) => createIncident(job, this.#output.get(job.name)))
       .sort((a, b) => getPlace(a) - getPlace(b) || Date.parse(b.since) - Date.parse(a.since));
     setText(this.verdict, summarize(this.#incidents));
     this.copy.hidden = !this.#incidents.length;
@@ -123,22 +135,35 @@ export class IncidentsView {
   #renderIncident({ name, job, last, since, count, output }) {
     const { refused } = this.#model;
     const [state, exit] = [getRunState(last), formatExit(last)];
-    const times = count === "1" ? ["Once, at ", renderTime(since), ", "]
-      : [`${count} times in a row since `, renderTime(since), ", the last "];
+    const times =
+      count === "1"
+        ? ["Once, at ", renderTime(since), ", "]
+        : [`${count} times in a row since `, renderTime(since), ", the last "];
     return [
-      h("p", { class: "subject" },
+      h(
+        "p",
+        { class: "subject" },
         renderButton(null, name, () => this.#actions.open(name, "history"), { class: "name" }),
-        " ", renderChip(state), " ", exit === state ? null : h("b", {}, exit)),
-      h("p", {}, formatDetail(last)),
+        " ",
+        renderChip(state),
+        " ",
+        exit === state ? null : h("b", {}, exit),
+      ),
+      h("p", {}, formatDetail(last), renderHandle(last)),
       renderErrorLine(output),
       h("p", {}, times, formatAge(last.finished_at), job.runs_source ? ` on ${last.node}` : null),
-      job.running_on ? h("p", {}, renderChip("running"), ` again ${describeProgress(job)}`)
-        : h("p", { class: "dim" }, job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`),
-      h("div", { class: "buttons", data: { run: last.run_id } },
+      job.running_on
+        ? h("p", {}, renderChip("running"), ` again ${describeProgress(job)}`)
+        : renderHint(job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`),
+      h(
+        "div",
+        { class: "buttons", data: { run: last.run_id } },
         renderButton("running", "Run again", (event) => this.#actions.run(name, event), {
-          "aria-disabled": refused && "true", title: refused,
+          "aria-disabled": refused && "true",
+          title: refused,
         }),
-        renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id))),
+        renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id)),
+      ),
     ];
   }
 
@@ -150,7 +175,11 @@ export class IncidentsView {
       setTimeout(() => setText(this.copy.lastChild, "Copy as Markdown"), 2_000);
     } catch {
       // The clipboard needs HTTPS or localhost. Let the user copy the text by hand.
-      const box = h("textarea", { readonly: true, rows: 12, autofocus: true, "aria-label": "The incident as Markdown" }, text);
+      const box = h(
+        "textarea",
+        { readonly: true, rows: 12, autofocus: true, "aria-label": "The incident as Markdown" },
+        text,
+      );
       box.addEventListener("focus", () => box.select());
       await showDialog({ title: "Copy this", body: box, yes: "Close", no: null });
     }
@@ -164,7 +193,9 @@ function createIncident(job, output) {
   const unknown = outcomes.slice(outcomes.lastIndexOf("success") + 1).filter((outcome) => outcome === "unknown");
   const count = Math.max(1, (streak?.count ?? 0) + unknown.length);
   return {
-    name, job, last,
+    name,
+    job,
+    last,
     since: streak?.since ?? last.finished_at,
     count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
     output: output?.run === last.run_id ? output : null,
@@ -172,9 +203,9 @@ function createIncident(job, output) {
 }
 
 function renderErrorLine(output) {
-  if (!output) return h("p", { class: "dim" }, "Loading…");
+  if (!output) return renderHint("Loading…");
   const { error, problem } = output;
-  if (!error) return h("p", { class: "dim" }, problem ? `Output is missing: ${problem}.` : "No output was kept.");
+  if (!error) return renderHint(problem ? `Output is missing: ${problem}.` : "No output was kept.");
   const text = error.length > MAX_ERROR_LENGTH ? `${error.slice(0, MAX_ERROR_LENGTH)}…` : error;
   return h("code", { class: "block error-line" }, text);
 }
@@ -196,18 +227,36 @@ export function mergeOutput(incidents) {
 
 /** Format the incidents as Markdown. */
 export function formatMarkdown(incidents, summary) {
-  const cell = (text) => String(text ?? "").replace(/\s+/g, " ").replace(/[\\|`*_<>[\]]/g, "\\$&");
-  const lines = mergeOutput(incidents).map(({ at, job, line }) => `${at ? formatTime(at, "UTC").slice(11, 19) : ""} ${job}: ${stripEscapes(String(line))}`);
-  const fence = "`".repeat(Math.max(3, ...lines.join("\n").match(/`+/g)?.map((run) => run.length + 1) ?? []));
+  const cell = (text) =>
+    String(text ?? "")
+      .replace(/\s+/g, " ")
+      .replace(/[\\|`*_<>[\]]/g, "\\$&");
+  const lines = mergeOutput(incidents).map(
+    ({ at, job, line }) => `${at ? formatTime(at, "UTC").slice(11, 19) : ""} ${job}: ${stripEscapes(String(line))}`,
+  );
+  const fence = "`".repeat(
+    Math.max(
+      3,
+      ...(lines
+        .join("\n")
+        .match(/`+/g)
+        ?.map((run) => run.length + 1) ?? []),
+    ),
+  );
   const table = incidents.map(({ name, last, since, count, output }) => {
     const times = [formatTime(since, "UTC"), count, formatTime(last.finished_at, "UTC")];
     const cells = [name, formatExit(last), ...times, last.run_id, last.node, output?.error ?? formatDetail(last)];
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [
-    `**${cell(summarize(incidents))}**`, "",
-    `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`, "",
-    "| job | exit | since | failures | last | run | node | reason |", "|---|---|---|---|---|---|---|---|", ...table, "",
+    `**${cell(summarize(incidents))}**`,
+    "",
+    `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`,
+    "",
+    "| job | exit | since | failures | last | run | node | reason |",
+    "|---|---|---|---|---|---|---|---|",
+    ...table,
+    "",
     ...(lines.length ? [fence, ...lines, fence, ""] : []),
   ].join("\n");
 }
@@ -218,8 +267,12 @@ function formatShortTime(at) {
 }
 
 function renderLine({ at, stream, line, job }) {
-  return h("li", { class: `line s-${stream === "stderr" ? "stderr" : "stdout"}` },
+  return h(
+    "li",
+    { class: `line s-${stream === "stderr" ? "stderr" : "stdout"}` },
     h("span", { class: "t", title: at ? formatTime(at) : null }, at ? formatClock(at) : ""),
-    h("span", { class: "job-name" }, job), stream === "stderr" ? h("span", { class: "visually-hidden" }, "stderr: ") : null,
-    h("span", { class: "content" }, renderAnsi(String(line))));
+    h("span", { class: "job-name" }, job),
+    stream === "stderr" ? renderHidden("stderr: ") : null,
+    h("span", { class: "content" }, renderAnsi(String(line))),
+  );
 }

@@ -2,8 +2,8 @@
 
 import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
-import { renderButton, h, setChildren, setText } from "./dom.js";
-import { formatClock, formatTime } from "./format.js";
+import { downloadText, h, renderButton, renderHidden, setChildren, setText } from "./dom.js";
+import { formatClock, formatCount, formatTime } from "./format.js";
 
 const MAX_LINES = 5_000;
 const FOLLOW_MARGIN_PX = 40; // scrolling further from the end stops following
@@ -35,22 +35,50 @@ export class Log {
 
   /** Return the log's element and open its stream until `close` is called. */
   open() {
-    this.searchInput = h("input", { type: "search", placeholder: "Search (regex)", "aria-label": "Search the log with a regular expression", spellcheck: "false", on: { input: () => this.#search(), keydown: (event) => this.#handleSearchKey(event) } });
+    this.searchInput = h("input", {
+      type: "search",
+      placeholder: "Search (regex)",
+      "aria-label": "Search the log with a regular expression",
+      spellcheck: "false",
+      on: { input: () => this.#search(), keydown: (event) => this.#handleSearchKey(event) },
+    });
     this.matchCount = h("span", { class: "dim found", role: "status" });
-    this.following = h("input", { type: "checkbox", id: "follow", checked: true, on: { change: () => this.#scrollToEnd() } });
-    this.wrap = h("input", { type: "checkbox", id: "wrap", checked: true, on: { change: () => this.list.classList.toggle("nowrap", !this.wrap.checked) } });
+    this.following = h("input", {
+      type: "checkbox",
+      id: "follow",
+      checked: true,
+      on: { change: () => this.#scrollToEnd() },
+    });
+    this.wrap = h("input", {
+      type: "checkbox",
+      id: "wrap",
+      checked: true,
+      on: { change: () => this.list.classList.toggle("nowrap", !this.wrap.checked) },
+    });
     this.status = h("p", { class: "dim log-status", role: "status" }, this.#statusText);
     this.list = h("ol", { class: "lines", tabindex: "0", "aria-label": `Output of ${this.#name}` });
-    this.list.addEventListener("scroll", () => {
-      const end = this.list.scrollHeight - this.list.scrollTop - this.list.clientHeight < FOLLOW_MARGIN_PX;
-      if (!end && this.following.checked && !this.autoScrolling) this.following.checked = false;
-      this.autoScrolling = false;
-    }, { passive: true });
+    this.list.addEventListener(
+      "scroll",
+      () => {
+        const end = this.list.scrollHeight - this.list.scrollTop - this.list.clientHeight < FOLLOW_MARGIN_PX;
+        if (!end && this.following.checked && !this.autoScrolling) this.following.checked = false;
+        this.autoScrolling = false;
+      },
+      { passive: true },
+    );
     this.connect();
     return h(
       "div",
       { class: "log" },
-      h("div", { class: "bar" }, this.searchInput, this.matchCount, h("label", { for: "follow" }, this.following, "follow"), h("label", { for: "wrap" }, this.wrap, "wrap"), renderButton("down", "Download", () => this.#download(), { quiet: true })),
+      h(
+        "div",
+        { class: "bar" },
+        this.searchInput,
+        this.matchCount,
+        h("label", { for: "follow" }, this.following, "follow"),
+        h("label", { for: "wrap" }, this.wrap, "wrap"),
+        renderButton("down", "Download", () => this.#download(), { quiet: true }),
+      ),
       this.status,
       this.list,
     );
@@ -85,29 +113,47 @@ export class Log {
     const { signal } = this.#abortController;
     const onMessage = (message) => this.#onMessage(message);
     const onConnection = (ok) => setText(this.status, ok ? this.#statusText : "Connection lost; reconnecting…");
-    this.#api.follow(jobPath(this.#name, `/logs${this.#fixedRun === null ? "" : `?run=${encodeURIComponent(this.#fixedRun)}`}`), { signal, onMessage, onConnection }).catch((error) => setText(this.status, `No log: ${error.message}`));
+    const query = this.#fixedRun === null ? "" : `?run=${encodeURIComponent(this.#fixedRun)}`;
+    this.#api
+      .follow(jobPath(this.#name, `/logs${query}`), { signal, onMessage, onConnection })
+      .catch((error) => setText(this.status, `No log: ${error.message}`));
   }
 
   #onMessage({ event, data }) {
     const payload = JSON.parse(data || "{}");
     if (event === "run") this.#beginRun(payload.run_id, payload.started_at, payload.node);
     else if (event === "line") this.#add(payload);
-    else if (event === "gap") this.#add({ number: "", stream: "note", line: `lines ${payload.from} to ${payload.to} were overwritten before they could be read` });
-    else if (event === "end") {
+    else if (event === "gap") {
+      this.#addNote(`lines ${payload.from} to ${payload.to} were overwritten before they could be read`);
+    } else if (event === "end") {
       this.#ended = true;
-      const none = payload.reason === "no-output" || !(this.#lines.length + this.#pending.length);
-      const text = payload.reason === "forgotten" ? "the remaining output is no longer available" : none ? "no output was kept" : "the output is complete";
-      const missing = this.#run ? `${this.#describeRun()}: output is missing` : "No run is known";
-      setText(this.status, payload.detail ? `${missing}: ${payload.detail}.` : `${this.#describeRun()}: ${text}.`);
+      setText(this.status, this.#describeEnd(payload));
       return "stop";
     }
     return null;
   }
 
+  #describeEnd({ reason, detail }) {
+    const run = this.#describeRun();
+    if (detail) return this.#run ? `${run}: output is missing: ${detail}.` : `No run is known: ${detail}.`;
+    if (reason === "forgotten") return `${run}: the remaining output is no longer available.`;
+    if (reason === "no-output" || !this.#hasLines()) return `${run}: no output was kept.`;
+    return `${run}: the output is complete.`;
+  }
+
+  #hasLines() {
+    return this.#lines.length + this.#pending.length > 0;
+  }
+
+  #addNote(line) {
+    this.#add({ number: "", stream: "note", line });
+  }
+
   #beginRun(run, startedAt, node) {
     this.#node = node;
-    if (run && this.#run && run !== this.#run && this.#lines.length + this.#pending.length) this.#add({ number: "", stream: "note", line: `run ${run}${startedAt ? ` of ${formatTime(startedAt)}` : ""}` });
-    else this.#clear(); // another run, or the same one from its first line
+    const followsAnother = run && this.#run && run !== this.#run && this.#hasLines();
+    if (followsAnother) this.#addNote(startedAt ? `run ${run} of ${formatTime(startedAt)}` : `run ${run}`);
+    else this.#clear(); // the first run, or the same one from its first line
     this.#run = run;
     this.#statusText = run ? `${this.#describeRun()}: ${this.#fixedRun === null ? "live" : "reading"}` : "No run yet.";
     setText(this.status, this.#statusText);
@@ -128,7 +174,12 @@ export class Log {
   #add(line) {
     this.#pending.push(line);
     if (this.#pending.length > MAX_LINES) this.#pending.shift();
-    if (!this.#frame) this.#frame = requestAnimationFrame(() => { this.#frame = 0; this.#flush(); });
+    if (!this.#frame) {
+      this.#frame = requestAnimationFrame(() => {
+        this.#frame = 0;
+        this.#flush();
+      });
+    }
   }
 
   #flush() {
@@ -153,7 +204,7 @@ export class Log {
       { class: `line s-${stream === "stderr" || stream === "note" ? stream : "stdout"}` },
       h("span", { class: "n", title: at ? formatTime(at) : null }, String(number ?? "")),
       h("span", { class: "t" }, at ? formatClock(at) : ""),
-      stream === "stderr" ? h("span", { class: "visually-hidden" }, "stderr: ") : null,
+      stream === "stderr" ? renderHidden("stderr: ") : null,
       h("span", { class: "content" }, renderAnsi(String(line))),
     );
   }
@@ -192,7 +243,8 @@ export class Log {
   #updateMatchCount() {
     const count = this.#hits.length;
     const note = this.#dropped ? `${this.#dropped} earlier lines not shown` : "";
-    setText(this.matchCount, this.#pattern ? `${this.#hit >= 0 ? `${this.#hit + 1} of ` : ""}${count} ${count === 1 ? "line" : "lines"}` : note);
+    const position = this.#hit >= 0 ? `${this.#hit + 1} of ` : "";
+    setText(this.matchCount, this.#pattern ? position + formatCount(count, "line") : note);
   }
 
   #handleSearchKey(event) {
@@ -213,9 +265,7 @@ export class Log {
   }
 
   #download() {
-    const text = this.#lines.map(({ at, stream, line }) => `${at ?? ""}\t${stream}\t${stripEscapes(String(line))}`).join("\n");
-    const link = h("a", { href: URL.createObjectURL(new Blob([`${text}\n`], { type: "text/plain" })), download: `${this.#name.replace(/[^\w.-]+/g, "_")}-${this.#run ?? "log"}.txt` });
-    link.click();
-    setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+    const lines = this.#lines.map(({ at, stream, line }) => `${at ?? ""}\t${stream}\t${stripEscapes(String(line))}\n`);
+    downloadText(`${this.#name.replace(/[^\w.-]+/g, "_")}-${this.#run ?? "log"}.txt`, "text/plain", lines.join(""));
   }
 }

@@ -4,10 +4,10 @@ import { formatAddress, parseAddress, setOptions } from "./address.js";
 import { Api } from "./api.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
 import { showDialog, askPause, askToken, showKeys } from "./dialogs.js";
-import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
+import { h, renderButton, renderIcon, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
-import { formatAge, formatClock, isUtc, getLocalZone, now, renderTime, useUtc } from "./format.js";
+import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
 import { IncidentsView } from "./incidents.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
@@ -19,7 +19,16 @@ const getElement = (id) => document.getElementById(id);
 
 const api = new Api();
 const model = new Model(api);
-const actions = { open: (name, tab) => show(name, tab), run, cancel, pause, resume, close: () => navigate(current), show, getOpenJob: () => drawer.name };
+const actions = {
+  open: (name, tab) => show(name, tab),
+  run,
+  cancel,
+  pause,
+  resume,
+  close: () => navigate(current),
+  show,
+  getOpenJob: () => drawer.name,
+};
 const views = {
   jobs: new JobsView(model, actions),
   incidents: new IncidentsView(model, api, actions),
@@ -55,7 +64,9 @@ function route() {
   if (view !== current) {
     current = view;
     setChildren(getElement("main"), views[view].open());
-    for (const link of getElement("views").children) link.setAttribute("aria-current", link.dataset.view === view ? "page" : "false");
+    for (const link of getElement("views").children) {
+      link.setAttribute("aria-current", link.dataset.view === view ? "page" : "false");
+    }
   }
   if (job) drawer.open(decode(job), tab, run ? decode(run) : null);
   else drawer.close();
@@ -99,7 +110,11 @@ async function cancel(name) {
     showToast(`${name} is not running on this node`);
     return;
   }
-  const text = "Its active runs get SIGTERM, then SIGKILL after killTimeout. They are neither reported nor retried.";
+  const { runner } = model.jobs.get(name);
+  const effect = runner
+    ? `The ${runner} runner is asked to end its active runs.`
+    : "Its active runs get SIGTERM, then SIGKILL after killTimeout.";
+  const text = `${effect} They are neither reported nor retried.`;
   const dialog = { title: `Cancel ${name}?`, body: h("p", {}, text), yes: "Cancel the run", no: "Keep it" };
   if (await showDialog({ ...dialog, danger: true })) await act([name], "cancel", null, "Cancelled");
 }
@@ -156,54 +171,97 @@ function drawRole() {
 function renderLostContact({ summary, contact, members }) {
   const others = members.filter((member) => !member.self && member.address);
   return [
-    `No contact with ${summary?.node_name ?? "the node"} since `, renderTime(contact.since, formatClock(contact.since)),
+    `No contact with ${summary?.node_name ?? "the node"} since `,
+    renderTime(contact.since, formatClock(contact.since)),
     `: ${contact.reason}. Retrying. The grey data is from that time.`,
-    others.length ? h("p", { class: "facts" }, "Other nodes:", others.map((to) => renderNodeLink(to, to.node))) : null,
+    others.length
+      ? h(
+          "p",
+          { class: "facts" },
+          "Other nodes:",
+          others.map((to) => renderNodeLink(to, to.node)),
+        )
+      : null,
   ];
 }
 
-function drawBanners() {
+function renderReloadError(reload) {
+  return [
+    h("b", {}, "The configuration could not be reloaded"),
+    [" (", renderTime(reload.at, formatAge(reload.at)), "). "],
+    ["The job set of ", renderTime(reload.last_success), " stays active."],
+    h("pre", {}, reload.error),
+  ];
+}
+
+/** Return the banners that apply now, by key. Each has a `body`, and may have its own `tone` and `icon`. */
+function collectBanners() {
   const { summary, cluster, contact } = model;
-  const all = [];
-  if (!contact.ok) all.push(["contact", "bad", "failed", renderLostContact(model)]);
-  if (summary?.reload && !summary.reload.ok) {
-    const { reload } = summary;
-    all.push(["reload", "bad", "warn", [h("b", {}, "The configuration could not be reloaded"), " (", renderTime(reload.at, formatAge(reload.at)), "). The job set of ", renderTime(reload.last_success), " stays active.", h("pre", {}, reload.error ?? "")]]);
+  const banners = new Map();
+  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
+  if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
+  for (const { reason, message } of cluster?.conditions ?? []) banners.set(reason, { body: capitalize(message) });
+  if (cluster?.error && !banners.has("stopping")) {
+    banners.set("backend", { icon: "failed", body: `The cluster backend does not work: ${cluster.error}` });
   }
-  const conditions = cluster?.conditions ?? [];
-  for (const { reason, message } of conditions) all.push([reason, "bad", "warn", message[0].toUpperCase() + message.slice(1)]);
-  if (cluster?.error && !conditions.some(({ reason }) => reason === "stopping")) all.push(["backend", "bad", "failed", ["The cluster backend does not work: ", cluster.error]]);
-  if (cluster?.conflict) all.push(["conflict", "bad", "warn", [h("b", {}, "Conflict: "), describeConflict(cluster), ". Leader jobs do not run until it is resolved."]]);
-  else if (cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error) all.push(["quorum", "bad", "warn", "No quorum: Leader jobs do not run on this node."]);
-  if (!all.length && summary?.runs?.note) all.push(["runs", "warn", "warn", [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`]]);
-  const wanted = new Set(all.map(([key]) => key));
-  for (const banner of [...getElement("banners").children]) if (!wanted.has(banner.dataset.key)) banner.remove();
-  for (const [key, tone, icon, body] of all) {
+  if (cluster?.conflict) {
+    const text = `${describeConflict(cluster)}. Leader jobs do not run until it is resolved.`;
+    banners.set("conflict", { body: [h("b", {}, "Conflict: "), text] });
+  } else if (cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error) {
+    banners.set("quorum", { body: "No quorum: Leader jobs do not run on this node." });
+  }
+  if (!banners.size && summary?.runs?.note) {
+    banners.set("runs", { tone: "warn", body: [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`] });
+  }
+  return banners;
+}
+
+/** Update the banners. Unchanged ones stay, so that screen readers do not repeat them. */
+function drawBanners() {
+  const [list, wanted] = [getElement("banners"), collectBanners()];
+  for (const banner of [...list.children]) if (!wanted.has(banner.dataset.key)) banner.remove();
+  for (const [key, { tone = "bad", icon = "warn", body }] of wanted) {
     const content = h("div", { class: "content" }, body);
-    const banner = [...getElement("banners").children].find((element) => element.dataset.key === key);
-    if (!banner) getElement("banners").append(h("div", { class: `banner ${tone}`, role: "alert", data: { key } }, renderIcon(icon), content));
+    const props = { class: `banner ${tone}`, role: "alert", data: { key } };
+    const banner = [...list.children].find((element) => element.dataset.key === key);
+    if (!banner) list.append(h("div", props, renderIcon(icon), content));
     else if (!banner.lastChild.isEqualNode(content)) banner.lastChild.replaceWith(content);
   }
-  document.body.classList.toggle("lost", !contact.ok);
+  document.body.classList.toggle("lost", !model.contact.ok);
+}
+
+function describeConnection({ ok, streaming }) {
+  if (!ok) return ["no contact", "bad", "the node does not answer"];
+  if (streaming) return ["live", "good", "changes appear immediately"];
+  return ["polling", "warn", "the event stream is unavailable, so the node is polled every few seconds"];
 }
 
 function drawConnection() {
-  const { contact } = model;
-  const [text, tone, title] = !contact.ok ? ["no contact", "bad", "the node does not answer"] : contact.streaming ? ["live", "good", "changes appear immediately"] : ["polling", "warn", "the event stream is unavailable, so the node is polled every few seconds"];
-  getElement("link").className = `link ${tone}`;
-  getElement("link").title = title;
-  if (getElement("link").textContent !== text) setChildren(getElement("link"), h("span", { class: "dot", "aria-hidden": "true" }), text);
+  const [text, tone, title] = describeConnection(model.contact);
+  const link = getElement("link");
+  link.className = `link ${tone}`;
+  link.title = title;
+  if (link.textContent !== text) setChildren(link, h("span", { class: "dot", "aria-hidden": "true" }), text);
 }
 
 function updateTitle() {
   const failing = model.failing.length;
   setText(getElement("incident-count"), model.version ? String(failing) : "");
   getElement("incident-count").classList.toggle("bad", failing > 0);
-  const node = model.summary?.node_name;
-  document.title = `${failing ? `(${failing} failing) ` : ""}${drawer.name ? `${drawer.name} · ` : ""}${node ? `${node} · ` : ""}cronstable`;
-  const colour = !model.contact.ok ? "%23888" : failing ? "%23c4320a" : "%230b7a5b";
-  const icon = failing ? `<text x="8" y="12" font-size="10" font-family="sans-serif" font-weight="bold" text-anchor="middle" fill="white">${Math.min(failing, 99)}</text>` : '<path d="M8 4v4.4l2.8 1.8" fill="none" stroke="white" stroke-width="1.8" stroke-linecap="round"/>';
-  const href = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><circle cx="8" cy="8" r="8" fill="${colour}"/>${icon}</svg>`;
+  const title = [drawer.name, model.summary?.node_name, "cronstable"].filter(Boolean).join(" · ");
+  document.title = failing ? `(${failing} failing) ${title}` : title;
+  drawFavicon(failing);
+}
+
+/** Show a green clock, or the number of failing jobs on red. Without contact, the icon is grey. */
+function drawFavicon(failing) {
+  const colour = failing ? "%23c4320a" : "%230b7a5b";
+  const font = 'font-size="10" font-family="sans-serif" font-weight="bold"';
+  const count = `<text x="8" y="12" ${font} text-anchor="middle" fill="white">${Math.min(failing, 99)}</text>`;
+  const hands = '<path d="M8 4v4.4l2.8 1.8" fill="none" stroke="white" stroke-width="1.8" stroke-linecap="round"/>';
+  const disc = `<circle cx="8" cy="8" r="8" fill="${model.contact.ok ? colour : "%23888"}"/>`;
+  const shapes = disc + (failing ? count : hands);
+  const href = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${shapes}</svg>`;
   const favicon = document.querySelector("link[rel=icon]");
   if (favicon.href !== href) favicon.setAttribute("href", href);
 }
@@ -239,7 +297,9 @@ async function promptForToken(refused) {
     await begin();
   } else if (model.locked) {
     drawer.close();
-    setChildren(getElement("main"), h("div", { class: "empty" }, h("p", {}, "This node shows nothing without a token."), renderButton(null, "Enter a token", () => promptForToken(false), { class: "primary" })));
+    const text = h("p", {}, "This node shows nothing without a token.");
+    const button = renderButton(null, "Enter a token", () => promptForToken(false), { class: "primary" });
+    setChildren(getElement("main"), h("div", { class: "empty" }, text, button));
     current = null;
   }
 }
@@ -289,7 +349,9 @@ document.addEventListener("keydown", (event) => {
     event.preventDefault();
   } else if (event.key === "g") {
     afterGKey = true;
-    setTimeout(() => { afterGKey = false; }, 1500);
+    setTimeout(() => {
+      afterGKey = false;
+    }, 1500);
   } else if (event.key === "?") {
     showKeys();
   } else if (!getElement("drawer").contains(event.target) && views[current]?.handleKey?.(event)) {
@@ -301,7 +363,13 @@ window.addEventListener("popstate", route);
 window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => (document.hidden ? model.sleep() : model.wake()));
 
-setChildren(getElement("views"), Object.entries(views).map(([name, view]) => h("a", { href: `#/${name}`, data: { view: name }, on: { click: (event) => { event.preventDefault(); navigate(name); } } }, view.title)));
+for (const [name, view] of Object.entries(views)) {
+  const click = (event) => {
+    event.preventDefault();
+    navigate(name);
+  };
+  getElement("views").append(h("a", { href: `#/${name}`, data: { view: name }, on: { click } }, view.title));
+}
 document.querySelector("[data-view=incidents]").append(" ", h("b", { id: "incident-count", class: "tag" }));
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault(); // the fragment would replace the route
@@ -316,7 +384,9 @@ getElement("zone").addEventListener("click", () => {
   setOptions({ zone: isUtc() ? "local" : null });
   route();
 });
-getElement("theme").addEventListener("click", () => applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]));
+getElement("theme").addEventListener("click", () =>
+  applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]),
+);
 getElement("access").addEventListener("click", () => promptForToken(false));
 
 applyTheme();

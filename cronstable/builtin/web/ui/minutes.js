@@ -23,7 +23,10 @@ export class MinuteMap {
     this.#api = api;
     this.#renderJob = renderJob;
     this.grid = h("div", {
-      class: "minutes", tabindex: "0", role: "group", "aria-label": "Starts per minute. Arrow keys choose a minute.",
+      class: "minutes",
+      tabindex: "0",
+      role: "group",
+      "aria-label": "Starts per minute. Arrow keys choose a minute.",
       on: { click: ({ target }) => this.#choose(Number(target.dataset.at)), keydown: (event) => this.#move(event) },
     });
     this.input = h("input", { type: "time", on: { change: () => this.#chooseTypedTime() } });
@@ -39,11 +42,13 @@ export class MinuteMap {
     const start = Date.parse(from);
     const [low, high] = [Math.min(...minutes), Math.max(...minutes)];
     const getLevel = (count) => count && Math.max(1, Math.ceil((LEVELS * (count - low)) / (high - low || 1)));
-    this.#cells = new Map(minutes.map((count, index) => {
-      const at = start + index * MINUTE_MS;
-      const title = `${formatTime(at).slice(0, 16)}: ${formatCount(count, "job")}`;
-      return [at, h("span", { class: `l${getLevel(count)}`, title, data: { at } })];
-    }));
+    this.#cells = new Map(
+      minutes.map((count, index) => {
+        const at = start + index * MINUTE_MS;
+        const title = `${formatTime(at).slice(0, 16)}: ${formatCount(count, "job")}`;
+        return [at, h("span", { class: `l${getLevel(count)}`, title, data: { at } })];
+      }),
+    );
     const rows = [];
     for (let index = -Number(formatClock(start).slice(3, 5)); index < minutes.length; index += 60) {
       const hour = start + index * MINUTE_MS;
@@ -52,7 +57,8 @@ export class MinuteMap {
       const getCell = (_, minute) => this.#cells.get(hour + minute * MINUTE_MS) ?? h("span", { class: "none" });
       rows.push(
         h("span", { class: "dim mono", "aria-hidden": "true" }, formatClock(hour).slice(0, 5)),
-        h("div", { class: "minute", role: "img", "aria-label": label }, Array.from({ length: 60 }, getCell)));
+        h("div", { class: "minute", role: "img", "aria-label": label }, Array.from({ length: 60 }, getCell)),
+      );
     }
     setChildren(this.grid, rows);
     const swatches = [...new Set(minutes.map(getLevel))].sort().map((level) => h("span", { class: `l${level}` }));

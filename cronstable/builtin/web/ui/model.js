@@ -1,7 +1,7 @@
 // The page's data about the node, its jobs and its cluster. Views listen for the `change` event.
 
 import { ApiError, jobPath } from "./api.js";
-import { syncClock, now } from "./format.js";
+import { now, syncClock } from "./format.js";
 import { assess } from "./health.js";
 
 const SLOW_POLL_MS = 30_000;
@@ -11,7 +11,18 @@ const MAX_SINGLE_FETCHES = 12; // if more jobs are stale, the whole list is fetc
 const CLUSTER_POLL_MS = 1_000; // updates ages, and covers for missing events
 const SUMMARY_POLL_MS = 5_000;
 
-const HANDOVER_REASONS = new Set(["catch-up-off", "claim-taken", "claimed-not-started", "coalesced", "due-before-term", "fenced", "log-full", "outside-window", "started-unclaimed", "store-unavailable"]);
+const HANDOVER_REASONS = new Set([
+  "catch-up-off",
+  "claim-taken",
+  "claimed-not-started",
+  "coalesced",
+  "due-before-term",
+  "fenced",
+  "log-full",
+  "outside-window",
+  "started-unclaimed",
+  "store-unavailable",
+]);
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The label, icon and colour tone of each job state. */
@@ -65,13 +76,15 @@ export class Model extends EventTarget {
     this.caller = null;
     await this.#attempt(() => this.#fetchCallerAndReasons(signal));
     if (this.#locked) return;
-    this.#poll(() => FAST_POLL_MS, () => this.#fetchCallerAndReasons(signal), signal);
+    const poll = (delay, load) => this.#poll(() => delay, load, signal);
+    const getJobsDelay = () => (this.jobs.size > MAX_JOBS_FOR_FAST_POLL ? SLOW_POLL_MS : FAST_POLL_MS);
+    poll(FAST_POLL_MS, () => this.#fetchCallerAndReasons(signal));
     await this.#attempt(() => this.#fetchSummary()); // first, for its clock
-    this.#poll(() => SUMMARY_POLL_MS, () => this.#fetchSummary(), signal);
-    this.#poll(() => CLUSTER_POLL_MS, () => this.#fetchCluster(), signal);
-    this.#poll(() => (this.jobs.size > MAX_JOBS_FOR_FAST_POLL ? SLOW_POLL_MS : FAST_POLL_MS), () => this.fetchJobs(), signal);
-    this.#poll(() => 1_000, () => this.#fetchStaleJobs(), signal);
-    this.#poll(() => FAST_POLL_MS, () => this.#fetchMembers(), signal);
+    poll(SUMMARY_POLL_MS, () => this.#fetchSummary());
+    poll(CLUSTER_POLL_MS, () => this.#fetchCluster());
+    this.#poll(getJobsDelay, () => this.fetchJobs(), signal);
+    poll(1_000, () => this.#fetchStaleJobs());
+    poll(FAST_POLL_MS, () => this.#fetchMembers());
     if (!document.hidden) this.#listen();
   }
 
@@ -84,7 +97,9 @@ export class Model extends EventTarget {
   wake() {
     if (this.#locked || this.#abortController === null) return;
     this.#listen();
-    for (const load of [() => this.#fetchCluster(), () => this.#fetchSummary(), () => this.fetchJobs()]) this.#attempt(load);
+    this.#attempt(() => this.#fetchCluster());
+    this.#attempt(() => this.#fetchSummary());
+    this.#attempt(() => this.fetchJobs());
   }
 
   /** True while the page waits for a token. */
@@ -132,7 +147,12 @@ export class Model extends EventTarget {
     const results = [];
     for (const name of names) {
       const request = this.#api.post(jobPath(name, `/${verb}`), body);
-      results.push(await request.then((response) => ({ name, response }), (error) => ({ name, error })));
+      results.push(
+        await request.then(
+          (response) => ({ name, response }),
+          (error) => ({ name, error }),
+        ),
+      );
       if (results.at(-1).error?.status === 0) break; // the node is gone
     }
     await this.#attempt(() => (names.length === 1 ? this.#fetchJob(names[0]) : this.fetchJobs()));
@@ -149,11 +169,13 @@ export class Model extends EventTarget {
     this.jobs = new Map(list.map((entry) => [entry.name, this.#addDerivedFields(entry, requestedAt)]));
     const first = !this.version;
     this.version += 1;
-    this.#notify(!first && before.size === this.jobs.size && list.every((entry) => before.has(entry.name)) ? "jobs" : "set");
+    const sameNames = before.size === this.jobs.size && list.every((entry) => before.has(entry.name));
+    this.#notify(!first && sameNames ? "jobs" : "set");
   }
 
   #addDerivedFields(entry, requestedAt) {
-    const due = typeof entry.scheduled_in === "number" ? Math.round(requestedAt / 1000 + entry.scheduled_in) * 1000 : null;
+    const due =
+      typeof entry.scheduled_in === "number" ? Math.round(requestedAt / 1000 + entry.scheduled_in) * 1000 : null;
     return { ...entry, due, ...assess(entry) };
   }
 
@@ -178,7 +200,12 @@ export class Model extends EventTarget {
     this.#stale.clear();
     if (many) {
       this.#busy = true; // a long list is expensive for the node, so wait between fetches
-      setTimeout(() => { this.#busy = false; }, Math.max(FAST_POLL_MS, this.jobs.size * 3));
+      setTimeout(
+        () => {
+          this.#busy = false;
+        },
+        Math.max(FAST_POLL_MS, this.jobs.size * 3),
+      );
       await this.fetchJobs();
     } else {
       await Promise.all(names.map((name) => this.#fetchJob(name)));
@@ -189,7 +216,10 @@ export class Model extends EventTarget {
   /** Fetch the caller and the reason texts, unless both are already loaded. */
   async #fetchCallerAndReasons(signal) {
     if (this.caller !== null && this.reasons !== null) return false; // no request was sent
-    const [caller, reasons] = await Promise.allSettled([this.caller ?? this.#api.get("whoami"), this.reasons ?? this.#api.get("ui/reasons.json")]);
+    const [caller, reasons] = await Promise.allSettled([
+      this.caller ?? this.#api.get("whoami"),
+      this.reasons ?? this.#api.get("ui/reasons.json"),
+    ]);
     if (signal.aborted) return false; // the token has changed
     this.caller = caller.value ?? null;
     this.reasons = reasons.value ?? null;
@@ -222,7 +252,9 @@ export class Model extends EventTarget {
     const at = new Date(now()).toISOString();
     const notes = [];
     if (before.leader !== after.leader) notes.push(after.leader ? `${after.leader} leads` : "no leader");
-    if (before.quorate !== after.quorate) notes.push(after.quorate ? "this node has quorum" : "this node has no quorum");
+    if (before.quorate !== after.quorate) {
+      notes.push(after.quorate ? "this node has quorum" : "this node has no quorum");
+    }
     if (before.conflict !== after.conflict) notes.push(after.conflict ? "the nodes disagree" : "the nodes agree again");
     if (!notes.length) return;
     this.transitions.unshift(...notes.map((text) => ({ at, text })));
@@ -258,10 +290,13 @@ export class Model extends EventTarget {
       this.#notify("contact");
       if (!streaming) this.#attempt(() => this.#fetchCluster()); // check that the node is reachable
     };
-    this.#api.follow(`events?kinds=${EVENT_KINDS}`, { signal, onMessage, onConnection }).catch(() => {}).finally(() => {
-      if (controller !== this.#stream) return; // a newer stream has replaced this one
-      onConnection(false);
-    });
+    this.#api
+      .follow(`events?kinds=${EVENT_KINDS}`, { signal, onMessage, onConnection })
+      .catch(() => {})
+      .finally(() => {
+        if (controller !== this.#stream) return; // a newer stream has replaced this one
+        onConnection(false);
+      });
   }
 
   #recordHandover(reason, { job, scheduled_at: due }) {

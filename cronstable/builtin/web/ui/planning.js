@@ -1,7 +1,28 @@
 // The Schedule view: the next runs, starts per minute, free slots and the coming week.
 
-import { renderButton, h, setChildren, setText } from "./dom.js";
-import { formatClock, isUtc, getLocalZone, now, formatSpan, renderTime, formatTime } from "./format.js";
+import {
+  downloadText,
+  h,
+  renderButton,
+  renderCard,
+  renderDim,
+  renderHint,
+  renderLink,
+  renderTable,
+  setChildren,
+  setText,
+} from "./dom.js";
+import {
+  compareNames,
+  formatClock,
+  formatCount,
+  formatSpan,
+  formatTime,
+  getLocalZone,
+  isUtc,
+  now,
+  renderTime,
+} from "./format.js";
 import { MinuteMap, fetchStarts } from "./minutes.js";
 
 const MAX_NEXT_RUNS = 12;
@@ -11,6 +32,7 @@ const DAYS = 7;
 const MAX_EVENTS_PER_JOB = 200; // a job that reaches this limit is left out of the week
 const MAX_EVENTS = 5_000; // the API's limit
 const MAX_JOBS_PER_DAY = 10;
+const ICAL_TIME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/;
 
 export class PlanningView {
   title = "Schedule";
@@ -30,37 +52,49 @@ export class PlanningView {
   open() {
     this.#ticks = 0;
     this.#plan = null;
-    this.next = h("tbody", {});
+    const nextRuns = renderTable(["Job", "In", "At"], [], { class: "plain stacked", "aria-label": "The next runs" });
+    this.next = nextRuns.tBodies[0];
     this.map = new MinuteMap(this.#api, (name) => this.#renderJobLink(name));
     this.note = h("p", { class: "dim", role: "status" }, "Loading…");
-    this.room = h("div", {});
+    this.suggestions = h("div", {});
     this.week = h("div", { class: "week" });
-    this.often = h("p", { class: "dim" });
+    this.weekNote = h("p", { class: "dim" });
     this.refresh("jobs");
     this.#load();
-    return h("section", { "aria-label": "Schedule" },
-      h("div", { class: "cards" },
-        h("div", { class: "card wide" },
-          h("h2", {}, "Starts in each minute of the next day"), this.map.element, this.note),
-        h("div", { class: "card wide" }, h("h2", {}, "Next"),
-          h("table", { class: "plain stacked", "aria-label": "The next runs" },
-            h("thead", {}, h("tr", {}, ["Job", "In", "At"].map((text) => h("th", { scope: "col" }, text)))),
-            this.next)),
-        h("div", { class: "card wide" }, h("h2", {}, "Least busy times"), this.room),
-        h("div", { class: "card wide" }, h("h2", {}, "The next seven days"), this.week, this.often, h("p", {}, renderButton("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true })))));
+    const download = renderButton("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true });
+    const cards = [
+      renderCard("Starts in each minute of the next day", "wide", this.map.element, this.note),
+      renderCard("Next", "wide", nextRuns),
+      renderCard("Least busy times", "wide", this.suggestions),
+      renderCard("The next seven days", "wide", this.week, this.weekNote, h("p", {}, download)),
+    ];
+    return h("section", { "aria-label": "Schedule" }, h("div", { class: "cards" }, cards));
   }
 
   refresh(change) {
     if (!this.next) return;
     if (change === "zone" && this.#plan) this.#load();
     if (change !== "jobs" && change !== "set" && change !== "zone") return;
-    const due = [...this.#model.jobs.values()].filter((job) => job.due !== null && !job.paused).sort((a, b) => a.due - b.due || a.name.localeCompare(b.name, "en", { numeric: true })).slice(0, MAX_NEXT_RUNS);
+    const due = [...this.#model.jobs.values()]
+      .filter((job) => job.due !== null && !job.paused)
+      .sort((a, b) => a.due - b.due || compareNames(a.name, b.name))
+      .slice(0, MAX_NEXT_RUNS);
     this.#shown = due;
     const key = JSON.stringify([due.map((job) => [job.name, job.due]), isUtc(), this.#model.version > 0]);
     if (this.next.dataset.key === key) return;
     this.next.dataset.key = key;
-    setChildren(this.next, due.length ? due.map((job) => h("tr", {}, h("th", { scope: "row" }, this.#renderJobLink(job.name)), h("td", { class: "number" }, h("span", { data: { until: job.due } }, formatCountdown(job.due))), h("td", {}, renderTime(job.due))))
-      : h("tr", {}, h("td", { class: "dim" }, this.#model.version ? "Nothing is due." : "Loading…")));
+    const emptyRow = h("tr", {}, h("td", { class: "dim" }, this.#model.version ? "Nothing is due." : "Loading…"));
+    setChildren(this.next, due.length ? due.map((job) => this.#renderNextRun(job)) : emptyRow);
+  }
+
+  #renderNextRun({ name, due }) {
+    return h(
+      "tr",
+      {},
+      h("th", { scope: "row" }, this.#renderJobLink(name)),
+      h("td", { class: "number" }, h("span", { data: { until: due } }, formatCountdown(due))),
+      h("td", {}, renderTime(due)),
+    );
   }
 
   tick() {
@@ -73,14 +107,16 @@ export class PlanningView {
   }
 
   #renderJobLink(name) {
-    return h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "schedule") } }, name);
+    return renderLink(name, () => this.#actions.open(name, "schedule"));
   }
 
   async #load() {
     const zone = encodeURIComponent(isUtc() ? "UTC" : getLocalZone());
     try {
       const [pressure, hourly, daily, calendar] = await Promise.all([
-        this.#api.get("schedule/pressure"), this.#api.get(`schedule/suggest?every=hour&count=3&timezone=${zone}`), this.#api.get(`schedule/suggest?every=day&count=3&timezone=${zone}`),
+        this.#api.get("schedule/pressure"),
+        this.#api.get(`schedule/suggest?every=hour&count=3&timezone=${zone}`),
+        this.#api.get(`schedule/suggest?every=day&count=3&timezone=${zone}`),
         this.#api.text(`calendar.ics?days=${DAYS}&limit=${MAX_EVENTS_PER_JOB}`),
       ]);
       this.#plan = { pressure, hourly, daily, ...(await this.#planWeek(parseCalendar(calendar))) };
@@ -101,36 +137,61 @@ export class PlanningView {
       const { jobs, total } = await fetchStarts(this.#api, Math.max(from, now()), until, MAX_JOBS_PER_DAY);
       days.push([day, jobs.map(({ name, at }) => [name, [at]]), total]);
     }
-    return { days, often: [] };
+    return { days, frequent: [] };
   }
 
   /** Download the calendar with fetch, because a plain link would not send the token. */
   async #download() {
     try {
-      const link = h("a", { href: URL.createObjectURL(new Blob([await this.#api.text(`calendar.ics?days=${DAYS}`)], { type: "text/calendar" })), download: "cronstable.ics" });
-      link.click();
-      setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+      downloadText("cronstable.ics", "text/calendar", await this.#api.text(`calendar.ics?days=${DAYS}`));
     } catch (error) {
-      setChildren(this.often, error.message);
+      setChildren(this.weekNote, error.message);
     }
   }
 
   #draw() {
-    const { pressure, hourly, daily, days, often } = this.#plan;
+    const { pressure, hourly, daily, days, frequent } = this.#plan;
     this.map.draw(pressure);
-    const [peak] = pressure.busiest;
-    setChildren(this.note, peak ? ["The busiest minute is ", renderTime(peak.at), ` with ${peak.count} ${peak.count === 1 ? "job" : "jobs"}: ${peak.jobs.slice(0, 3).join(", ")}${peak.count > Math.min(peak.jobs.length, 3) ? " and others" : ""}.`, pressure.whole ? "" : " There are too many schedules to count them all."] : "Nothing starts in the next day.");
-    setChildren(this.room, [["Once an hour", hourly], ["Once a day", daily]].map(([text, { suggestions, timezone }]) => h("p", {}, `${text}: `, suggestions.map(({ schedule, load }, index) => [index ? ", " : "", h("code", {}, schedule), h("span", { class: "dim" }, ` (${load ? `${load} ${load === 1 ? "start" : "starts"}` : "free"})`)]), h("span", { class: "dim" }, ` in ${timezone}`))));
-    setChildren(this.week, days.map((day) => this.#renderDay(...day)));
-    const more = often.length > MAX_JOBS_PER_DAY ? ` and ${often.length - MAX_JOBS_PER_DAY} more` : "";
-    const names = often.slice(0, MAX_JOBS_PER_DAY).join(", ");
-    setText(this.often, often.length ? `Too frequent to show: ${names}${more}.` : "");
+    setChildren(this.note, renderBusiestMinute(pressure));
+    setChildren(this.suggestions, renderSuggestions("Once an hour", hourly), renderSuggestions("Once a day", daily));
+    setChildren(
+      this.week,
+      days.map((day) => this.#renderDay(...day)),
+    );
+    const more = frequent.length > MAX_JOBS_PER_DAY ? ` and ${frequent.length - MAX_JOBS_PER_DAY} more` : "";
+    const names = frequent.slice(0, MAX_JOBS_PER_DAY).join(", ");
+    setText(this.weekNote, frequent.length ? `Too frequent to show: ${names}${more}.` : "");
   }
 
   #renderDay(day, jobs, total = jobs.length) {
-    const rest = total - MAX_JOBS_PER_DAY;
-    return h("div", { class: "day" }, h("h3", {}, day), jobs.length ? h("ul", {}, jobs.slice(0, MAX_JOBS_PER_DAY).map(([name, times]) => h("li", {}, h("span", { class: "dim mono" }, formatClock(times[0]).slice(0, 5)), " ", this.#renderJobLink(name), times.length > 1 ? h("span", { class: "dim" }, ` and ${times.length - 1} more`) : null)), rest > 0 ? h("li", { class: "dim" }, `${rest} more jobs`) : null) : h("p", { class: "dim" }, "nothing"));
+    const items = jobs.slice(0, MAX_JOBS_PER_DAY).map(([name, times]) => {
+      const first = h("span", { class: "dim mono" }, formatClock(times[0]).slice(0, 5));
+      const more = times.length > 1 ? renderDim(` and ${times.length - 1} more`) : null;
+      return h("li", {}, first, " ", this.#renderJobLink(name), more);
+    });
+    if (total > MAX_JOBS_PER_DAY) items.push(h("li", { class: "dim" }, `${total - MAX_JOBS_PER_DAY} more jobs`));
+    return h("div", { class: "day" }, h("h3", {}, day), items.length ? h("ul", {}, items) : renderHint("nothing"));
   }
+}
+
+function renderBusiestMinute({ busiest: [peak], whole }) {
+  if (!peak) return "Nothing starts in the next day.";
+  const names = peak.jobs.slice(0, 3);
+  return [
+    "The busiest minute is ",
+    renderTime(peak.at),
+    ` with ${formatCount(peak.count, "job")}: ${names.join(", ")}${peak.count > names.length ? " and others" : ""}.`,
+    whole ? null : " There are too many schedules to count them all.",
+  ];
+}
+
+function renderSuggestions(title, { suggestions, timezone }) {
+  const items = suggestions.map(({ schedule, load }, index) => [
+    index ? ", " : null,
+    h("code", {}, schedule),
+    renderDim(` (${load ? formatCount(load, "start") : "free"})`),
+  ]);
+  return h("p", {}, `${title}: `, items, renderDim(` in ${timezone}`));
 }
 
 function formatCountdown(due) {
@@ -146,15 +207,15 @@ export function parseCalendar(calendar) {
     const colon = line.indexOf(":");
     const [key, value] = [line.slice(0, colon), line.slice(colon + 1)];
     if (line === "BEGIN:VEVENT") [at, name] = [null, null];
-    else if (key === "DTSTART") at = Date.parse(value.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/, "$1-$2-$3T$4:$5:$6Z"));
-    else if (key === "SUMMARY") name = value.replace(/\\(.)/g, (_, char) => (char === "n" || char === "N" ? "\n" : char));
+    else if (key === "DTSTART") at = Date.parse(value.replace(ICAL_TIME, "$1-$2-$3T$4:$5:$6Z"));
+    else if (key === "SUMMARY") name = value.replace(/\\(.)/g, (_, char) => ("nN".includes(char) ? "\n" : char));
     else if (line === "END:VEVENT" && name !== null && !Number.isNaN(at)) events.push([name, at]);
   }
   return events;
 }
 
-/** Group calendar events by day and job. Jobs with `often` or more events are listed separately. */
-export function groupByDay(events, often) {
+/** Group calendar events by day and job. Jobs with `limit` or more events are listed in `frequent` instead. */
+export function groupByDay(events, limit) {
   const counts = new Map();
   for (const [name] of events) counts.set(name, (counts.get(name) ?? 0) + 1);
   const days = new Map();
@@ -162,7 +223,10 @@ export function groupByDay(events, often) {
   for (let at = now(); days.size < DAYS; at += DAY_MS / 4) days.set(formatTime(at).slice(0, 10), new Map());
   for (const [name, at] of events) {
     const day = days.get(formatTime(at).slice(0, 10));
-    if (day && counts.get(name) < often) day.set(name, [...(day.get(name) ?? []), at]);
+    if (day && counts.get(name) < limit) day.set(name, [...(day.get(name) ?? []), at]);
   }
-  return { days: [...days].map(([day, jobs]) => [day, [...jobs].sort(([, a], [, b]) => a[0] - b[0])]), often: [...counts].filter(([, count]) => count >= often).map(([name]) => name) };
+  return {
+    days: [...days].map(([day, jobs]) => [day, [...jobs].sort(([, a], [, b]) => a[0] - b[0])]),
+    frequent: [...counts].filter(([, count]) => count >= limit).map(([name]) => name),
+  };
 }

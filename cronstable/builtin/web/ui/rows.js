@@ -18,7 +18,9 @@ export class VirtualList {
     this.#make = make;
     this.#update = update;
     this.draw = this.draw.bind(this);
-    for (const event of ["scroll", "resize"]) window.addEventListener(event, () => this.scheduleDraw(), { passive: true });
+    for (const event of ["scroll", "resize"]) {
+      window.addEventListener(event, () => this.scheduleDraw(), { passive: true });
+    }
   }
 
   /** The items that currently have a row in the DOM. */
@@ -36,7 +38,10 @@ export class VirtualList {
   scheduleDraw() {
     if (this.#drawScheduled) return;
     this.#drawScheduled = true;
-    requestAnimationFrame(() => { this.#drawScheduled = false; this.draw(); });
+    requestAnimationFrame(() => {
+      this.#drawScheduled = false;
+      this.draw();
+    });
   }
 
   draw() {

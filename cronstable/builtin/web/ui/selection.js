@@ -1,6 +1,6 @@
 // The selected jobs, and the bar that pauses or resumes them together.
 
-import { renderButton, h, setText } from "./dom.js";
+import { h, renderButton, setText } from "./dom.js";
 import { formatCount } from "./format.js";
 
 export class Selection {
@@ -11,12 +11,15 @@ export class Selection {
 
   constructor(actions, onChange) {
     this.#onChange = onChange;
-    this.bar = h("div", { class: "selection", role: "group", "aria-label": "Selected jobs", hidden: true },
+    this.bar = h(
+      "div",
+      { class: "selection", role: "group", "aria-label": "Selected jobs", hidden: true },
       this.#count,
       renderButton("paused", "Pause…", () => actions.pause(...this.#names)),
       renderButton("ok", "Resume", () => actions.resume(...this.#names)),
       renderButton(null, "Select all", () => this.#set(this.#shown), { quiet: true }),
-      renderButton(null, "Clear", () => this.#set([]), { quiet: true }));
+      renderButton(null, "Clear", () => this.#set([]), { quiet: true }),
+    );
   }
 
   has(name) {

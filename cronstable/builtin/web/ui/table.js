@@ -1,8 +1,27 @@
 // The Jobs view: filters, search and the job table.
 
 import { setOptions } from "./address.js";
-import { renderButton, h, renderIcon, setChildren, setText } from "./dom.js";
-import { formatAge, formatExit, now, formatSpan, renderTime, formatDuration, formatTime } from "./format.js";
+import {
+  h,
+  renderButton,
+  renderDim,
+  renderHidden,
+  renderHint,
+  renderIcon,
+  renderLink,
+  setChildren,
+  setText,
+} from "./dom.js";
+import {
+  compareNames,
+  formatAge,
+  formatDuration,
+  formatExit,
+  formatSpan,
+  formatTime,
+  now,
+  renderTime,
+} from "./format.js";
 import { describeEstimate, getElapsed, rank } from "./health.js";
 import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
@@ -18,11 +37,10 @@ const FILTERS = [
   ["off", "off", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
 ];
-const COLLATOR = new Intl.Collator("en", { numeric: true });
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => rank(a) - rank(b)],
-  ["name", "Job", (a, b) => COLLATOR.compare(a.name, b.name)],
+  ["name", "Job", (a, b) => compareNames(a.name, b.name)],
   ["schedule", "Schedule", (a, b) => a.schedule_words.localeCompare(b.schedule_words)],
   ["last", "Last run", (a, b) => getLastRunTime(b) - getLastRunTime(a)],
   ["next", "Next", (a, b) => (a.due ?? Infinity) - (b.due ?? Infinity) || 0],
@@ -30,6 +48,7 @@ const COLUMNS = [
   ["actions", "", null],
 ];
 const WIDE_SCREEN = window.matchMedia("(min-width: 62rem)");
+const SHOW_DATE_AFTER_MS = 20 * 3_600_000; // a next run that is further away is shown with its date
 
 export class JobsView {
   title = "Jobs";
@@ -73,8 +92,20 @@ export class JobsView {
   open() {
     this.pills = h("div", { class: "pills", role: "group", "aria-label": "Filter by state" });
     this.search = h("input", {
-      type: "search", id: "search", placeholder: "Search jobs", "aria-label": "Search by name, command or schedule", autocomplete: "off", spellcheck: "false",
-      value: this.#query, on: { input: () => { this.#query = this.search.value; this.#resetView(); }, keydown: (event) => this.#handleSearchKey(event) },
+      type: "search",
+      id: "search",
+      placeholder: "Search jobs",
+      "aria-label": "Search by name, command or schedule",
+      autocomplete: "off",
+      spellcheck: "false",
+      value: this.#query,
+      on: {
+        input: () => {
+          this.#query = this.search.value;
+          this.#resetView();
+        },
+        keydown: (event) => this.#handleSearchKey(event),
+      },
     });
     this.count = h("p", { class: "visually-hidden", role: "status" });
     this.head = h("div", { role: "row", class: "row head" });
@@ -86,16 +117,22 @@ export class JobsView {
       h("div", { role: "rowgroup", class: "thead" }, this.head),
       this.body,
     );
-    this.body.addEventListener("pointerenter", () => { this.#hovered = true; });
-    this.body.addEventListener("pointerleave", () => { this.#hovered = false; this.refresh("jobs"); });
+    this.body.addEventListener("pointerenter", () => {
+      this.#hovered = true;
+    });
+    this.body.addEventListener("pointerleave", () => {
+      this.#hovered = false;
+      this.refresh("jobs");
+    });
     this.#rows = new VirtualList(this.body, {
       height: () => (WIDE_SCREEN.matches ? 52 : 136),
       make: (item) => this.#createRow(item.key),
       update: (element, item, index) => this.#update(element, item.key, index),
     });
     this.#drawHeader();
-    const view = h("section", { "aria-label": "Jobs" }, h("div", { class: "bar" }, this.pills, h("label", { class: "search" }, renderIcon("search"), this.search)), this.count, this.table, this.empty);
-    this.table.before(this.#selection.bar);
+    const search = h("label", { class: "search" }, renderIcon("search"), this.search);
+    const bar = h("div", { class: "bar" }, this.pills, search);
+    const view = h("section", { "aria-label": "Jobs" }, bar, this.count, this.#selection.bar, this.table, this.empty);
     this.#hovered = false;
     requestAnimationFrame(() => this.#arrange());
     return view;
@@ -105,7 +142,10 @@ export class JobsView {
   refresh(change) {
     if (!this.body?.isConnected) return;
     if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
-    else if (change === "jobs" || change === "zone" || change === "caller") { this.#drawCounts(); this.#rows.draw(); }
+    else if (change === "jobs" || change === "zone" || change === "caller") {
+      this.#drawCounts();
+      this.#rows.draw();
+    }
   }
 
   /** Update the visible countdowns and refresh overdue jobs. Called once a second. */
@@ -121,12 +161,14 @@ export class JobsView {
 
   /** Handle a keyboard shortcut, and return true if it belongs to this view. */
   handleKey(event) {
-    const at = this.#order.findIndex((item) => item.key === document.activeElement?.closest?.("[data-job]")?.dataset.job);
+    const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job;
+    const at = this.#order.findIndex((item) => item.key === focused);
     const name = at < 0 ? null : this.#order[at].key;
     const steps = { j: 1, ArrowDown: 1, k: -1, ArrowUp: -1, PageDown: 10, PageUp: -10, Home: -Infinity, End: Infinity };
     if (event.key === "/") this.search.focus();
     else if (event.key in steps && (name !== null || event.key === "j" || event.key === "ArrowDown")) {
-      this.#rows.focus(Math.min(this.#order.length - 1, Math.max(0, name === null ? 0 : at + steps[event.key])), ".name");
+      const target = name === null ? 0 : at + steps[event.key];
+      this.#rows.focus(Math.min(this.#order.length - 1, Math.max(0, target)), ".name");
     } else if (name !== null && event.key === "r") this.#actions.run(name);
     else if (name !== null && event.key === "c") this.#actions.cancel(name);
     else if (name !== null && event.key === "p") this.#togglePause(name);
@@ -171,23 +213,29 @@ export class JobsView {
   }
 
   #drawHeader() {
-    setChildren(this.head, COLUMNS.map(([by, text, compare]) => {
-      const isSorted = this.#sort.by === by;
-      const order = isSorted ? (this.#sort.down ? "descending" : "ascending") : "none";
-      return h(
-        "div",
-        { role: "columnheader", class: `c-${by}`, "aria-sort": compare ? order : null },
-        compare ? h("button", { type: "button", class: "quiet", data: { by }, on: { click: () => this.#sortBy(by) } }, text, h("span", { class: "arrow", "aria-hidden": "true" }, isSorted ? (this.#sort.down ? "↓" : "↑") : "")) : text || h("span", { class: "visually-hidden" }, "Actions"),
-      );
-    }));
+    const headings = COLUMNS.map((column) => this.#renderHeading(column));
+    setChildren(this.head, headings);
+  }
+
+  #renderHeading([by, text, compare]) {
+    const props = { role: "columnheader", class: `c-${by}` };
+    if (!compare) return h("div", props, text || renderHidden("Actions"));
+    const direction = this.#sort.down ? "descending" : "ascending";
+    const order = this.#sort.by === by ? direction : "none";
+    const arrow = h("span", { class: "arrow", "aria-hidden": "true" }, { descending: "↓", ascending: "↑" }[order]);
+    const on = { click: () => this.#sortBy(by) };
+    const button = h("button", { type: "button", class: "quiet", data: { by }, on }, text, arrow);
+    return h("div", { ...props, "aria-sort": order }, button);
   }
 
   #arrange() {
     const terms = this.#query.trim().toLowerCase().split(/\s+/).filter(Boolean);
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const compare = COLUMNS.find(([by]) => by === this.#sort.by)[2];
-    const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && terms.every((word) => getSearchText(job).includes(word)));
-    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || COLLATOR.compare(a.name, b.name));
+    const matching = [...this.#model.jobs.values()].filter(
+      (job) => predicate(job) && terms.every((word) => getSearchText(job).includes(word)),
+    );
+    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || compareNames(a.name, b.name));
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
     this.#drawCounts();
@@ -199,24 +247,35 @@ export class JobsView {
   }
 
   #renderEmptyState() {
-    if (this.#model.jobs.size) return [h("p", {}, "No matching jobs."), renderButton(null, "Show all jobs", () => { this.search.value = this.#query = ""; this.#setFilter("all"); })];
+    const showAll = () => {
+      this.search.value = this.#query = "";
+      this.#setFilter("all");
+    };
+    if (this.#model.jobs.size) return [h("p", {}, "No matching jobs."), renderButton(null, "Show all jobs", showAll)];
     if (!this.#model.version) return h("p", {}, "Loading…");
-    return [h("p", {}, "This node has no jobs yet."), h("p", { class: "dim" }, "Add some to its configuration; it is read again within a minute, or at once on SIGHUP.")];
+    return [
+      h("p", {}, "This node has no jobs yet."),
+      renderHint("Add some to its configuration; it is read again within a minute, or at once on SIGHUP."),
+    ];
   }
 
   #drawCounts() {
     const jobs = [...this.#model.jobs.values()];
-    const shown = FILTERS.map(([name, text, predicate]) => [name, text, jobs.filter(predicate).length]);
-    if (!this.pills.children.length) {
-      setChildren(this.pills, shown.map(([name, text], index) => h("button", { type: "button", class: `pill t-${name}`, data: { filter: name }, title: `key ${index + 1}`, on: { click: () => this.#setFilter(name) } }, h("span", {}, text), h("b", {}))));
-    }
-    shown.forEach(([name, , count], index) => {
+    if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
+    FILTERS.forEach(([name, , predicate], index) => {
+      const count = jobs.filter(predicate).length;
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
-    setText(this.count, this.#order.length === jobs.length ? `${jobs.length} jobs` : `${this.#order.length} of ${jobs.length} jobs`);
+    const shown = this.#order.length;
+    setText(this.count, shown === jobs.length ? `${shown} jobs` : `${shown} of ${jobs.length} jobs`);
+  }
+
+  #renderPill([name, text], index) {
+    const props = { type: "button", class: `pill t-${name}`, data: { filter: name }, title: `key ${index + 1}` };
+    return h("button", { ...props, on: { click: () => this.#setFilter(name) } }, h("span", {}, text), h("b"));
   }
 
   // -- rows -----------------------------------------------------------------------------------------------------------
@@ -224,11 +283,12 @@ export class JobsView {
   #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
     const change = () => this.#selection.toggle(name);
+    const link = renderLink(name, () => this.#actions.open(name, "log"));
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
       cell("state", h("input", { type: "checkbox", "aria-label": `Select ${name}`, on: { change } }), h("div")),
-      cell("name", h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(name, "log") } }, name), h("code", { class: "command" }), h("span", { class: "tags" })),
+      cell("name", link, h("code", { class: "command" }), h("span", { class: "tags" })),
       cell("schedule", h("span", { class: "words" }), h("code", { class: "dim" })),
       cell("last", h("span", { class: "outcome" }), h("span", { class: "age dim" })),
       cell("next", h("span", { class: "count" }), h("span", { class: "dim at" })),
@@ -243,7 +303,9 @@ export class JobsView {
     element.classList.toggle("open", name === this.#actions.getOpenJob());
     element.querySelector("input").checked = this.#selection.has(name);
     if (!job) return;
-    if (element.renderedJob !== job || element.refused !== this.#model.refused || element.reasons !== this.#model.reasons) this.#fill(element, job);
+    const { refused, reasons } = this.#model;
+    const isCurrent = element.renderedJob === job && element.refused === refused && element.reasons === reasons;
+    if (!isCurrent) this.#fill(element, job);
     this.#drawTimes(element, job);
   }
 
@@ -252,13 +314,16 @@ export class JobsView {
     element.refused = this.#model.refused;
     element.reasons = this.#model.reasons;
     const [state, name, schedule, , , recent, actions] = element.children;
-    element.className = `row is-${STATES[job.state].tone}${job.state === "off" ? " dimmed" : ""}${job.name === this.#actions.getOpenJob() ? " open" : ""}`;
+    element.className = `row is-${STATES[job.state].tone}`;
+    element.classList.toggle("dimmed", job.state === "off");
+    element.classList.toggle("open", job.name === this.#actions.getOpenJob());
     setChildren(state.lastChild, renderChip(job.state));
     name.children[0].title = job.name;
     setText(name.children[1], job.command);
     name.children[1].title = job.command;
     setChildren(name.children[2], renderTags(job));
-    setText(schedule.children[0], job.schedule_words + (job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : ""));
+    const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";
+    setText(schedule.children[0], job.schedule_words + zone);
     setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
     schedule.title = [job.schedule_words, ...job.schedule_findings.map((finding) => finding.message)].join("\n");
     setChildren(recent, renderSparkline(job.history));
@@ -266,18 +331,26 @@ export class JobsView {
   }
 
   #renderButtons(job) {
-    const at = document.activeElement?.closest?.(".c-actions") && document.activeElement.dataset.act;
-    const createButton = (act, icon, text, onClick, disabledReason) => renderButton(icon, text, onClick, { iconOnly: true, "data-act": act, "aria-disabled": disabledReason ? "true" : null, ...(disabledReason ? { title: disabledReason } : {}) });
+    const { name } = job;
     const { refused } = this.#model;
+    const createButton = (action, icon, verb, onClick, refusal) => {
+      const disabled = refusal ? { "aria-disabled": "true", title: refusal } : {};
+      return renderButton(icon, `${verb} ${name}`, onClick, { iconOnly: true, "data-act": action, ...disabled });
+    };
+    const runRefusal = refused ?? (job.enabled ? null : "the job is disabled");
+    const notRunningHere = job.running_on ? `cancel it on ${job.running_on[0].node}` : "the job is not running";
+    const cancelRefusal = refused ?? (job.running ? null : notRunningHere);
+    const [pauseIcon, pauseVerb] = job.paused ? ["ok", "Resume"] : ["paused", "Pause"];
     const buttons = [
-      createButton("run", "running", `Run ${job.name}`, (event) => this.#actions.run(job.name, event),
-        refused ?? (job.enabled ? null : "the job is disabled")),
-      createButton("cancel", "stop", `Cancel ${job.name}`, () => this.#actions.cancel(job.name), refused ?? (job.running ? null : job.running_on ? `cancel it on ${job.running_on[0].node}` : "the job is not running")),
-      createButton("pause", job.paused ? "ok" : "paused", `${job.paused ? "Resume" : "Pause"} ${job.name}`, () => this.#togglePause(job.name), refused),
-      createButton("log", "log", `Log of ${job.name}`, () => this.#actions.open(job.name, "log"), null),
+      createButton("run", "running", "Run", (event) => this.#actions.run(name, event), runRefusal),
+      createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
+      createButton("pause", pauseIcon, pauseVerb, () => this.#togglePause(name), refused),
+      createButton("log", "log", "Log of", () => this.#actions.open(name, "log"), null),
     ];
     // Restore the focus if it was on a button that is being replaced.
-    if (at) requestAnimationFrame(() => document.activeElement === document.body && buttons.find((act) => act.dataset.act === at)?.focus());
+    const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job === name && document.activeElement;
+    const successor = focused && buttons.find((button) => button.dataset.act === focused.dataset.act);
+    if (successor) requestAnimationFrame(() => document.activeElement === document.body && successor.focus());
     return buttons;
   }
 
@@ -298,7 +371,7 @@ export class JobsView {
     if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
     if (job.state === "late") return [h("span", { class: "exit o-late" }, job.late), age];
     const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
-    return [[h("span", { class: `exit o-${run.outcome}` }, formatExit(run)), h("span", { class: "dim" }, took)], age];
+    return [[h("span", { class: `exit o-${run.outcome}` }, formatShortExit(job, run)), renderDim(took)], age];
   }
 
   #drawTimes(element, job) {
@@ -313,7 +386,8 @@ export class JobsView {
     setText(count, countdown);
     if (at.dataset.due !== String(dueAt)) {
       at.dataset.due = String(dueAt);
-      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(dueAt - now() > 72_000_000 ? 5 : 11, 19)));
+      const from = dueAt - now() > SHOW_DATE_AFTER_MS ? "YYYY-".length : "YYYY-MM-DD ".length;
+      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(from, 19)));
     }
   }
 }
@@ -321,7 +395,10 @@ export class JobsView {
 /** Return the job's next run as [text, time in ms or null]. */
 export function describeNextRun(job) {
   if (!job.enabled) return ["–", null];
-  if (job.retry) return [`retry ${job.retry.attempt} in ${formatSpan((Date.parse(job.retry.nextRetryAt) - now()) / 1000)}`, Date.parse(job.retry.nextRetryAt)];
+  if (job.retry) {
+    const at = Date.parse(job.retry.nextRetryAt);
+    return [`retry ${job.retry.attempt} in ${formatSpan((at - now()) / 1000)}`, at];
+  }
   if (job.never_fires) return ["never again", null];
   if (job.due === null) return [job.rebootPending ? "waits for an owner" : "at startup only", null];
   const left = (job.due - now()) / 1000;
@@ -335,6 +412,19 @@ export function renderChip(state) {
   return h("span", { class: `chip ${tone}` }, renderIcon(icon), text);
 }
 
+/** Describe a run's end for a narrow column. A leading server or task id would leave no room for what happened. */
+function formatShortExit(job, run) {
+  const words = formatExit(run).split(" ");
+  if (!run.handle) return words.join(" ");
+  const subject = words.slice(0, 2).findIndex((word) => word === run.handle || job.command.endsWith(` ${word}`));
+  return words.slice(subject + 1).join(" ") || words.join(" ");
+}
+
+/** Return the name of a run in its runner's engine, or null if it has none. */
+export function renderHandle({ handle }) {
+  return handle ? h("code", { class: "handle", title: "the run's name in its engine" }, handle) : null;
+}
+
 function renderTags(job) {
   const all = [];
   if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
@@ -343,12 +433,13 @@ function renderTags(job) {
     all.push(h("span", { class: "tag bad", title: `last run: ${formatExit(job.incident)}` }, "failing"));
   }
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
+  if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
   if (job.clusterOwner) all.push(h("span", { class: "tag", title: "the node that owns it" }, job.clusterOwner));
   return all;
 }
 
 function getSearchText(job) {
-  job.haystack ??= `${job.name}\n${job.command}\n${job.schedule}\n${job.schedule_words}`.toLowerCase();
-  return job.haystack;
+  job.searchText ??= [job.name, job.command, job.runner, job.schedule, job.schedule_words].join("\n").toLowerCase();
+  return job.searchText;
 }

@@ -1,7 +1,7 @@
 // The Timeline view: the last 24 hours of each job, with the worst outcome of each quarter hour.
 
-import { h, setChildren } from "./dom.js";
-import { formatClock, formatCount, now, formatTime, renderTime } from "./format.js";
+import { h, renderLink, setChildren } from "./dom.js";
+import { compareNames, formatClock, formatCount, formatTime, now, renderTime } from "./format.js";
 import { VirtualList } from "./rows.js";
 
 const POLL_SECONDS = 15;
@@ -9,6 +9,7 @@ const HOURS = 24;
 const QUARTERS = 96;
 const QUARTER_MS = (HOURS * 3_600_000) / QUARTERS;
 const MAX_LISTED_CHANGES = 6;
+const SCALE_HOURS = [0, 4, 8, 12, 16, 20];
 const COUNT_ORDER = ["ok", "failed", "cancelled", "unknown", "skipped"]; // the order in GET /activity
 const SEVERITY_ORDER = ["failed", "unknown", "cancelled", "ok", "skipped"];
 
@@ -36,13 +37,20 @@ export class TimelineView {
     this.leadership = h("div", { class: "row lane head leadership", hidden: true });
     this.note = h("p", { class: "dim", role: "status" }, "Loading…");
     this.body = h("div", { role: "rowgroup", class: "rows" });
-    this.rows = new VirtualList(this.body, { height: () => 34, make: (item) => this.#createRow(item), update: (element, item) => this.#update(element, item) });
+    this.rows = new VirtualList(this.body, {
+      height: () => 34,
+      make: (item) => this.#createRow(item),
+      update: (element, item) => this.#update(element, item),
+    });
     this.#load();
-    return h("section", { "aria-label": "Timeline of the last 24 hours" },
+    return h(
+      "section",
+      { "aria-label": "Timeline of the last 24 hours" },
       h("div", { class: "row lane head" }, h("b", { class: "c-name" }, "All jobs"), h("div", {}, this.all, this.scale)),
       this.leadership,
       this.note,
-      h("div", { role: "table", class: "table lanes", "aria-label": "Runs of the last 24 hours, by job" }, this.body));
+      h("div", { role: "table", class: "table lanes", "aria-label": "Runs of the last 24 hours, by job" }, this.body),
+    );
   }
 
   refresh(change) {
@@ -92,21 +100,36 @@ export class TimelineView {
     drawStrip(this.all, total, first, "all jobs");
     this.leadership.hidden = !this.#leaders.length;
     setChildren(this.leadership, this.#leaders.length ? renderLeadership(this.#leaders, first) : null);
-    setChildren(this.scale, Array.from({ length: 7 }, (_, index) => h("span", {}, index === 6 ? "now" : formatClock(first + (index * HOURS * 3_600_000) / 6).slice(0, 5))));
-    const from = total.since > first ? ` Hatched cells have no data. The data is complete since ${formatTime(total.since).slice(0, 16)}.` : "";
+    const labels = [...SCALE_HOURS.map((hours) => formatClock(first + hours * 3_600_000).slice(0, 5)), "now"];
+    setChildren(
+      this.scale,
+      labels.map((text) => h("span", {}, text)),
+    );
+    const from =
+      total.since > first
+        ? ` Hatched cells have no data. The data is complete since ${formatTime(total.since).slice(0, 16)}.`
+        : "";
     const where = ["store", "peers"].includes(this.#model.summary?.runs?.source) ? "in the cluster" : "on this node";
     const legend = `Each cell shows the worst outcome in 15 minutes.${from}`;
-    setChildren(this.note, size ? `${formatCount(size, "job")} with runs or skips ${where}. ${legend}`
-      : `Nothing is known to have run ${where} in the last 24 hours.`);
+    setChildren(
+      this.note,
+      size
+        ? `${formatCount(size, "job")} with runs or skips ${where}. ${legend}`
+        : `Nothing is known to have run ${where} in the last 24 hours.`,
+    );
     this.first = first;
-    const items = [...this.#strips].sort(([a, left], [b, right]) => right.failed - left.failed || a.localeCompare(b, "en", { numeric: true }));
+    const items = [...this.#strips].sort(([a, left], [b, right]) => right.failed - left.failed || compareNames(a, b));
     this.rows.items = items.map(([name, found]) => ({ key: name, found }));
   }
 
   #createRow(item) {
-    return h("div", { role: "row", class: "row lane", data: { job: item.key } },
-      h("div", { role: "rowheader", class: "c-name" }, h("button", { type: "button", class: "name", on: { click: () => this.#actions.open(item.key, "history") } }, item.key)),
-      h("div", { role: "cell" }, h("div", { class: "strip", role: "img" })));
+    const link = renderLink(item.key, () => this.#actions.open(item.key, "history"));
+    return h(
+      "div",
+      { role: "row", class: "row lane", data: { job: item.key } },
+      h("div", { role: "rowheader", class: "c-name" }, link),
+      h("div", { role: "cell" }, h("div", { class: "strip", role: "img" })),
+    );
   }
 
   #update(element, item) {
@@ -126,7 +149,9 @@ function renderLeadership(changes, first) {
     if (found.length) return h("span", { class: "o-moved", title });
     return h("span", { class: index < getQuarter(changes[0]) && "no-data" });
   });
-  const items = changes.slice(-MAX_LISTED_CHANGES).reverse()
+  const items = changes
+    .slice(-MAX_LISTED_CHANGES)
+    .reverse()
     .map((change) => h("li", {}, renderTime(change.at), ` ${describe(change)}`));
   return [
     h("b", { class: "c-name" }, "Leadership"),
@@ -152,11 +177,18 @@ function drawStrip(element, { quarters, since }, first, name) {
   const runs = COUNT_ORDER.filter((kind) => kind !== "skipped").reduce((count, kind) => count + sum(quarters, kind), 0);
   const skipped = sum(quarters, "skipped");
   const span = since > first ? `since ${formatTime(since).slice(0, 16)}` : "in 24 hours";
-  element.setAttribute("aria-label", `${name}: ${runs} ${span}, ${sum(quarters, "failed")} failed${skipped ? `, ${skipped} skipped` : ""}`);
-  setChildren(element, quarters.map((quarter, index) => {
-    const at = first + index * QUARTER_MS;
-    const worst = SEVERITY_ORDER.find((kind) => quarter[kind]);
-    if (worst) return h("span", { class: `o-${worst}`, title: `${formatTime(at).slice(0, 16)}: ${SEVERITY_ORDER.filter((kind) => quarter[kind]).map((kind) => `${quarter[kind]} ${kind}`).join(", ")}` });
-    return at + QUARTER_MS <= since ? h("span", { class: "no-data", title: `no data before ${formatTime(since).slice(0, 16)}` }) : h("span", {});
-  }));
+  const label = `${name}: ${runs} ${span}, ${sum(quarters, "failed")} failed`;
+  element.setAttribute("aria-label", skipped ? `${label}, ${skipped} skipped` : label);
+  const cells = quarters.map((counts, index) => renderQuarter(counts, first + index * QUARTER_MS, since));
+  setChildren(element, cells);
+}
+
+function renderQuarter(counts, at, since) {
+  const kinds = SEVERITY_ORDER.filter((kind) => counts[kind]);
+  if (kinds.length) {
+    const summary = kinds.map((kind) => `${counts[kind]} ${kind}`).join(", ");
+    return h("span", { class: `o-${kinds[0]}`, title: `${formatTime(at).slice(0, 16)}: ${summary}` });
+  }
+  if (at + QUARTER_MS > since) return h("span");
+  return h("span", { class: "no-data", title: `no data before ${formatTime(since).slice(0, 16)}` });
 }
