@@ -11,7 +11,7 @@ SOURCES := $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
-WORKERS ?= 5
+WORKERS ?= 6
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
@@ -59,8 +59,8 @@ check: $(READY) ## run lint and the tests that need no server
 	$(MAKE) lint
 	$(BIN)/python -m pytest -m "not integration" tests/unit tests/architecture $(TESTS)
 
-bench: $(READY) ## print the tables of docs/performance.md (five minutes); select with BENCH_ARGS="idle --jobs 1000"
-	@$(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
+bench: $(READY) ## print the tables of docs/performance.md (15 minutes); select with BENCH_ARGS="idle --jobs 1000"
+	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
 # How often `make endurance` repeats the live tests.
 REPEATS ?= 50
@@ -97,7 +97,7 @@ else
 	$(MAKE) $(KUBERNETES)/bin/kube-apiserver
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
-	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_kubernetes.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_kubernetes*.py $(PYTEST_ARGS)
 endif
 
 dist: ## build wheels and source archives into dist/, install them and run a job
@@ -115,11 +115,14 @@ clean: ## remove .venv, build output and caches
 
 # -- the demo ---------------------------------------------------------------------------------------------------------
 
-.PHONY: demo demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
+.PHONY: demo demo-runners demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
 NODES ?= 3
 
 demo: $(READY) ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
 	@$(BIN)/python example/demo/demo.py
+
+demo-runners: $(READY) ## run commands, HTTP calls, Kubernetes Jobs (on a stand-in) and Celery tasks; kill the leader
+	@$(BIN)/python example/demo/runners.py
 
 demo-gossip: $(READY) ## run the demo peer to peer, with drift, conflict and growth; NODES=5 sets the size
 	@$(BIN)/python example/demo/demo.py --backend gossip --nodes $(NODES)

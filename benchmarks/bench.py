@@ -1,4 +1,4 @@
-"""Measures validation, idle cost, bursts and failover on Linux, and prints the tables of docs/performance.md."""
+"""Measures validation, idle cost, bursts, failover and runners on Linux. Prints the tables of docs/performance.md."""
 
 from __future__ import annotations
 
@@ -20,13 +20,19 @@ import burst
 import failover
 import idle
 import psutil
+import runners
 import validation
 from harness import Case, MeasurementFailed
 
-SCENARIOS = ("validate", "idle", "burst", *failover.BACKENDS)
+SCENARIOS = ("validate", "idle", "burst", *failover.BACKENDS, *runners.ENGINES)
 SIZES = (1_000, 10_000, 100_000)
-TOOLS = {"etcd": ("etcd", "etcd-server"), "gossip": ("openssl", "openssl")}
-"""The command that a scenario needs, and its Debian package."""
+TOOLS = {
+    "etcd": ("etcd", "apt-get install etcd-server"),
+    "gossip": ("openssl", "apt-get install openssl"),
+    **dict.fromkeys(("celery", "celery-results"), ("redis-server", "apt-get install redis-server")),
+    "kubernetes-job": ("kube-apiserver", "make test-kubernetes"),
+}
+"""The command that a scenario needs, and the command that installs it."""
 
 Result = tuple[float, ...] | str
 """The figures of a row, or the reason why there are none."""
@@ -52,6 +58,8 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         return Scenario(idle.COLUMNS, measure, concurrent=True)
     if name == "burst":
         return Scenario(burst.COLUMNS, partial(burst.measure, due=options.due))
+    if name in runners.ENGINES:
+        return Scenario(runners.COLUMNS, partial(runners.measure, name=name, bursts=options.bursts), (options.due,))
     stop = signal.Signals[f"SIG{options.signal}"]
     return Scenario(failover.COLUMNS, partial(failover.measure, backend=name, stop=stop))
 
@@ -141,6 +149,7 @@ def parse_options() -> argparse.Namespace:
     add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
     add("--seconds", type=_parse_count, default=60, help="how long idle daemons are watched (default: 60)")
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
+    add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
     options = parser.parse_args()
     if unknown := set(options.scenarios).difference(SCENARIOS):
@@ -157,7 +166,7 @@ def main() -> int:
     for name in options.scenarios or SCENARIOS:
         print(f"\n## {name}\n")
         if name in TOOLS and not shutil.which(TOOLS[name][0]):
-            print("Skipped, because {} is not installed: apt-get install {}".format(*TOOLS[name]))
+            print("Skipped, because {} is not installed: {}".format(*TOOLS[name]))
         else:
             complete &= print_table(build_scenario(name, options), options)
     return 0 if complete else 1

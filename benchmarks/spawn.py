@@ -21,7 +21,8 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.spawn import PosixSpawner
 from cronstable.runs.capture import LineBatch
-from cronstable.runs.runner import RunRequest, RunTools, run_job
+from cronstable.runs.command import RunTools, run_command
+from cronstable.runs.request import RunRequest
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 
@@ -73,7 +74,7 @@ async def measure_spawns(at_once: int) -> Figures:
     async def run_once() -> None:
         nonlocal threads
         async with gate:
-            outcomes.append((await run_job(_build_request(("/bin/true",)), tools)).outcome)
+            outcomes.append((await run_command(_build_request(("/bin/true",)), tools)).outcome)
             threads = max(threads, threading.active_count())
 
     cpu, wall = _read_cpu_seconds(), time.monotonic()
@@ -105,7 +106,9 @@ async def measure_capture() -> Figures:
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(watch_loop_delay)
-        record = await run_job(_build_request(f"yes line | head -n {LINES}", capture_stdout=True), _build_tools(sink))
+        record = await run_command(
+            _build_request(f"yes line | head -n {LINES}", capture_stdout=True), _build_tools(sink)
+        )
         wall = time.monotonic() - wall
         done.set()
     return {

@@ -46,7 +46,7 @@ from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.process.process_table import ProcTable
 from cronstable.runs.launcher import Launcher
 from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.runner import RunRequest
+from cronstable.runs.request import RunRequest
 from cronstable.state.client import StateClient
 from cronstable.state.history import RunHistory
 from cronstable.state.in_flight import InFlight

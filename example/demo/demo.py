@@ -143,10 +143,15 @@ class Demo:
         for node in self._fleet.nodes:
             self._show_node(node)
         show(f"  the jobs are in {self._fleet.directory}/jobs.yaml, {self._fleet.store.hint}")
-        show("  each run shows its scheduled time (UTC), its node, and the reason from /jobs/JOB/decisions")
+        self._show_legend()
         if self._fleet.uses_lease:
             show(f"  the lease ttl is {TTL} s")
         show(self._help)
+
+    def _show_legend(self) -> None:
+        self._screen.show(
+            "  each run shows its scheduled time (UTC), its node, and the reason from /jobs/JOB/decisions"
+        )
 
     def _show_node(self, node: Node) -> None:
         self._screen.show(f"  {node.name}  {node.url}/  {node.url}/cluster  {node.url}/jobs")
@@ -381,9 +386,8 @@ class Demo:
                 self._fleet.start(node)
                 yield from self._wait_until(f"{node.name} to be ready", partial(_is_ready, node))
 
-    def _wait(self, what: str) -> Iterator[None]:
-        """Wait for a number of seconds or for a named condition, such as ``leader``."""
-        conditions: dict[str, Callable[[], bool]] = {
+    def _list_conditions(self) -> dict[str, Callable[[], bool]]:
+        return {
             "leader": lambda: self._leader is not None,
             "moved": lambda: self._moved,
             "run": lambda: any(run.job == LEADER_JOB and run.node == self._leader for run in self._runs_seen),
@@ -392,6 +396,10 @@ class Demo:
             "conflict": lambda: any(view.get("conflict") for view in self._views.values()),
             "agreed": self._all_agree,
         }
+
+    def _wait(self, what: str) -> Iterator[None]:
+        """Wait for a number of seconds or for a named condition, such as ``leader``."""
+        conditions = self._list_conditions()
         if what in conditions:
             yield from self._wait_until(what, conditions[what])
             return
@@ -504,7 +512,7 @@ def read_single_keys() -> Iterator[None]:
 
 
 def main() -> int:
-    """Run the demo. Return 0 after ``quit``, 1 after an error, or 130 after an interrupt."""
+    """Parse the options, run the demo and return its exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keep", action="store_true", help="leave the directory with configs and logs behind")
     parser.add_argument("--backend", choices=BACKENDS, default=BACKENDS[0], help="the election backend")
@@ -513,6 +521,13 @@ def main() -> int:
     options = parser.parse_args()
     if options.spread and options.backend != "gossip":
         parser.error("--spread needs --backend gossip")
+    make_fleet = partial(Fleet, backend=options.backend, count=options.nodes, spread=options.spread)
+    script = GOSSIP_SCRIPT if (options.backend, options.nodes) == ("gossip", 3) else DEFAULT_SCRIPT
+    return run_demo(make_fleet, Demo, script, keep=options.keep)
+
+
+def run_demo(make_fleet: Callable[..., Fleet], demo_class: type[Demo], default_script: str, *, keep: bool) -> int:
+    """Run a demo. Return 0 after ``quit``, 1 after an error, or 130 after an interrupt."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # clean up as after Ctrl-C
     screen = Screen()
@@ -521,21 +536,20 @@ def main() -> int:
         print(f"demo: DEMO_PORT={port!r} is not a port from 0 to {MAX_FIRST_PORT}", file=sys.stderr)
         return 1
     try:
-        command = [sys.executable, "-m", "cronstable"]
-        fleet = Fleet(command, options.backend, int(port), options.nodes, spread=options.spread)
+        fleet = make_fleet([sys.executable, "-m", "cronstable"], first_port=int(port))
     except DemoError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1
     try:
-        screen.show(f"starting {options.nodes} daemons ...")
+        screen.show(f"starting {len(fleet.nodes)} daemons ...")
         fleet.start_all()
-        demo = Demo(fleet, screen)
+        demo = demo_class(fleet, screen)
         demo.show_intro()
         script = os.environ.get("DEMO_SCRIPT")
         if script is None and sys.stdin.isatty():
             follow_keys(demo)
         else:
-            play(demo, script or (GOSSIP_SCRIPT if not fleet.uses_lease and options.nodes == 3 else DEFAULT_SCRIPT))
+            play(demo, script or default_script)
     except DemoError as error:
         print(f"demo: {error}", file=sys.stderr)
         return 1
@@ -546,8 +560,8 @@ def main() -> int:
         # A second Ctrl-C must not leave daemons behind. The cleanup has its own timeout.
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
-        fleet.close(keep=options.keep)
-        screen.show(f"all daemons ended{'' if options.keep else ', directory removed'}: {fleet.directory}")
+        fleet.close(keep=keep)
+        screen.show(f"all daemons ended{'' if keep else ', directory removed'}: {fleet.directory}")
     return 0
 
 

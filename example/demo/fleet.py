@@ -118,11 +118,14 @@ class Fleet:
         self.runs.touch()
         names = [f"node-{chr(97 + i)}" for i in range(count)]
         self.store = self._make_store(backend, names, spread=spread)
-        jobs = _JOBS_TEMPLATE.format(runs=self.runs)
+        jobs = self._render_jobs()
         (self.directory / "jobs.yaml").write_text(jobs, encoding="utf-8")
         (self.directory / OTHER_JOBS).write_text(jobs.replace("*/5", "*/7"), encoding="utf-8")
         self.nodes: list[Node] = []
         self._add_nodes(names, find_free_ports(first_port, count))
+
+    def _render_jobs(self) -> str:
+        return _JOBS_TEMPLATE.format(runs=self.runs)
 
     def _add_nodes(self, names: list[str], ports: list[int]) -> None:
         self.nodes += [

@@ -24,10 +24,12 @@ class DemoError(Exception):
     """An error that ends the demo, with a message for the user."""
 
 
-def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+def spawn(command: list[str], log: Path, env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
     """Start a process that appends to ``log``. It gets its own session, so that Ctrl-C reaches only the demo."""
     with log.open("ab") as file:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True)
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=env, start_new_session=True
+        )
 
 
 class Store(Protocol):
