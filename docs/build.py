@@ -61,7 +61,9 @@ def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str,
     for name, child in part.get("properties", {}).items():
         path = f"{key}.{name}" if key else name
         yield path, child
-        yield from _walk(path, child)
+        # The inside of a free-form value, such as a pod template, is not ours to list.
+        if "type" in child:
+            yield from _walk(path, child)
     items = part.get("items", {})
     if "properties" in items:
         yield from _walk(f"{key}[]", items)
