@@ -89,7 +89,7 @@ class JobSet(Struct):
                 self._jobs[name] = Job(
                     name, runner.summary, parsed, prepared.options, source, runner.name, runner.settings
                 )
-            return problems + found
+            return problems + [_name_job(problem, job) for problem in found]
         if not isinstance(command, str | list):
             return problems
         argv = command if isinstance(command, str) else tuple(str(word) for word in command)
@@ -127,6 +127,13 @@ class JobSet(Struct):
         path = (*layer.prefix, *problem.path)
         owner = self.composed.find_owner(path)
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
+
+
+def _name_job(problem: Problem, job: Mapping[str, Json]) -> Problem:
+    """Add the job's name to a problem with an inherited key. Its position in ``defaults`` does not show the job."""
+    if not problem.path or problem.path[0] in job or not isinstance(job.get("name"), str):
+        return problem
+    return replace(problem, message=f"job `{job['name']}`: {problem.message}")
 
 
 def _check_name(name: str) -> Problem | None:

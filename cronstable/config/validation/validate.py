@@ -121,10 +121,7 @@ class Validator:
             else:
                 errors = list(self.validate_job(job))
             # The job's other keys get further checks, so that all mistakes are reported at once.
-            problems = [problem for error in errors for problem in explain_error(error)]
-            if isinstance(job, Map) and any(isinstance(job[key], Map) for key in job.keys() - rule.props.keys()):
-                # The unknown section may be a runner whose plugin is missing, and then no command is needed.
-                problems = [problem for problem in problems if problem != _NO_COMMAND]
+            problems = self._explain_job(job, errors)
             paths = [*(error.absolute_path for error in errors), *(problem.path for problem in problems)]
             checked.invalid_keys[i] = {str(path[0]) for path in paths if path}
             checked.problems += prefix_paths(("jobs", i), problems)
@@ -132,6 +129,14 @@ class Validator:
             if len(checked.invalid_keys) - disabled > MAX_FINDINGS:
                 checked.complete = False
                 return
+
+    def _explain_job(self, job: object, errors: list[ValidationError]) -> list[Problem]:
+        problems = [problem for error in errors for problem in explain_error(error)]
+        if isinstance(job, Map) and any(isinstance(job[key], Map) for key in job.keys() - self.job_rule.props.keys()):
+            # The unknown section may be a runner whose plugin is missing, and then no command is needed.
+            return [problem for problem in problems if problem != _NO_COMMAND]
+        hint = "add " + " or ".join(f"`{key}`" for key in ("command", *sorted(self.composed.runners)))
+        return [Problem((), problem.message, hint=hint) if problem == _NO_COMMAND else problem for problem in problems]
 
 
 def _load_jsonschema(schema: Schema) -> Draft202012Validator:

@@ -49,6 +49,12 @@ def test_a_mistake_gets_one_finding(load_files, keys, path, message):
     assert "hunter2" not in repr(finding)
 
 
+def test_a_job_without_work_is_told_about_the_runners(load_files):
+    (finding,) = load_files(write()).findings
+    assert finding.hint.startswith("add `command` or ")
+    assert "`http`" in finding.hint
+
+
 def test_process_settings_in_defaults_are_accepted(load_files):
     (job,) = load_files(write({"shell": "/bin/sh"}, http=HTTP)).config.jobs
     assert (job.runner, job.command) == ("http", "HTTP POST example.org")
@@ -82,6 +88,17 @@ def test_a_runner_that_cannot_cancel_refuses_settings_that_end_runs(load_with):
     keys = {"executionTimeout": 5, "concurrencyPolicy": "Replace", "onLeaseLost": "kill"}
     result = load_with(cancellable=False)(write(keys, http=HTTP))
     assert {f.path[-1] for f in result.findings if "cannot end a run" in f.message} == set(keys)
+
+
+def test_a_refused_default_names_each_job_that_inherits_it(load_with):
+    keys = {"a": {}, "b": {"executionTimeout": None}, "c": {}, "d": {"executionTimeout": 1}}
+    jobs = [{"name": name, "schedule": "@daily", "http": HTTP, **own} for name, own in keys.items()]
+    result = load_with(cancellable=False)(json.dumps({"defaults": {"executionTimeout": 5}, "jobs": jobs}))
+    assert [(f.path[0], f.message) for f in result.findings] == [
+        ("defaults", "job `a`: `http` cannot end a run"),
+        ("defaults", "job `c`: `http` cannot end a run"),
+        ("jobs", "`http` cannot end a run"),
+    ]
 
 
 def test_the_job_set_id_covers_the_request_but_not_its_secrets(load_files):
