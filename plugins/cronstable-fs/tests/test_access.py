@@ -6,6 +6,7 @@ import contextlib
 from pathlib import Path
 from typing import Any
 
+import anyio
 import pytest
 from cronstable_fs.access import Access
 from cronstable_fs.layout import LockedPaths
@@ -30,14 +31,25 @@ class Lane:
         return BUSY
 
 
+class LateLane(Lane):
+    """A thread pool that reports a busy lock a set number of times and then begins a call at its deadline."""
+
+    async def run(self, call: Any, *, timeout: float, lane: str) -> Any:
+        if self.refusals:
+            return await super().run(call, timeout=timeout, lane=lane)
+        await anyio.sleep(timeout + 0.001)
+        return call()
+
+
+@pytest.mark.parametrize("lane", [Lane, LateLane])
 @pytest.mark.parametrize(
     ("refusals", "message"),
     [(0, "no answer from the mount"), (1, "the lock was not free"), (3, "the lock was not free")],
 )
-def test_timeout_after_a_busy_lock_is_not_reported_as_a_hung_mount(tmp_path: Path, refusals: int, message: str) -> None:
+def test_timeout_after_a_busy_lock_is_not_reported_as_a_hung_mount(tmp_path, lane, refusals, message):
     async def scenario() -> None:
         host: Any = FakeHost(VirtualClock.of_loop(), "a", fs=SystemFiles())
-        host.threads = Lane(refusals)
+        host.threads = lane(refusals)
         access = Access(host, str(tmp_path), (), op_timeout=1.0, lane="fs", platform="linux", created=True)
         place = LockedPaths(str(tmp_path), str(tmp_path / "e"), str(tmp_path / "e.lock"), str(tmp_path), 100)
         with pytest.raises(StoreUnavailable, match=message):

@@ -70,11 +70,7 @@ class Access:
             try:
                 result = await self._run_in_thread(partial(section.run, body), deadline)
             except TimeoutError:
-                attempt.abandoned = True
-                if refused and not (written or attempt.written):
-                    # The mount did answer: it reported a busy lock, and only the last try timed out.
-                    raise self._build_busy_error(operation, paths.file, written) from None
-                raise self._build_timeout_error(operation, paths.file, written or attempt.written) from None
+                result = _Failed(TooLateError())
             finally:
                 # Also on cancellation: a thread that resumes late must not write.
                 attempt.abandoned = True
@@ -88,6 +84,9 @@ class Access:
                 await self._wait_for_lock(operation, paths.file, deadline, written)
             elif not isinstance(result, _Failed):
                 return result
+            elif isinstance(result.error, TooLateError) and refused and not written:
+                # The mount did answer: it reported a busy lock, and only the last try timed out.
+                raise self._build_busy_error(operation, paths.file, written)
             else:
                 retries_left -= 1
                 await self._recover(operation, paths.file, result.error, retries_left, written)
