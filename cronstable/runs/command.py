@@ -70,7 +70,9 @@ async def run_command(
         permit()
 
     runner = CommandRunner(job, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
-    supervisor = RunSupervisor(runner, request, clock=tools.clock, sink=tools.sink, log=tools.log)
+    supervisor = RunSupervisor(
+        runner, request, clock=tools.clock, sink=tools.sink, log=tools.log, cancel_nowait=runner.cancel_nowait
+    )
     try:
         end = await supervisor.follow(await runner.start(request.to_start_request()), timeout)
     except _CancelledBeforeSpawn:
@@ -108,11 +110,7 @@ class CommandRunner:
         self._waiting: anyio.CancelScope | None = None
         self.started: Instant | None = None
         self.ended: Instant | None = None
-
-    @property
-    def was_signalled(self) -> bool:
-        """True if ``cancel`` came before the command's own exit."""
-        return self._kill_at is not None
+        self.was_signalled = False
 
     async def start(self, request: StartRequest) -> str:
         """Spawn the command, and return its pid as the handle."""
@@ -147,15 +145,12 @@ class CommandRunner:
         return _EXIT_CODE_LOST if code is None else RunEnd(code)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
-        """Send SIGTERM to the group. ``follow`` sends SIGKILL when the grace period ends."""
-        if self._process is None or self.ended is not None:
-            return
+        """See ``cancel_nowait``."""
+        self.cancel_nowait(grace)
+
+    def cancel_nowait(self, grace: Seconds) -> None:
+        """Make ``follow`` send SIGTERM to the group, and SIGKILL after ``grace`` seconds."""
         kill_at = self._tools.clock.now().boot + grace
-        if self._kill_at is None:
-            self._process.signal_group(signal.SIGTERM)
-            if _CONTINUE is not None:
-                # A stopped process handles SIGTERM only after it continues.
-                self._process.signal_group(_CONTINUE)
         self._kill_at = kill_at if self._kill_at is None else min(self._kill_at, kill_at)
         if self._waiting is not None:
             self._waiting.cancel()
@@ -189,17 +184,23 @@ class CommandRunner:
 
     async def _wait(self, process: Process) -> int | None:
         """Return the exit code. After ``cancel``, wait for the whole group."""
-        if not self.was_signalled:
-            with anyio.CancelScope() as self._waiting:
-                await process.wait()
-        if self.was_signalled:
-            await self._kill_after_grace(process)
+        with anyio.CancelScope() as self._waiting:
+            if self._kill_at is not None:
+                self._waiting.cancel()
+            await process.wait()
+        if self._waiting.cancelled_caught:
+            await self._end_group(process)
         code = await process.wait()
         self.ended = self._tools.clock.now()
         return code
 
-    async def _kill_after_grace(self, process: Process) -> None:
-        """Wait until the group exits or its grace period ends, then always send SIGKILL."""
+    async def _end_group(self, process: Process) -> None:
+        """Send SIGTERM, wait until the group exits or its grace period ends, and then always send SIGKILL."""
+        self.was_signalled = True
+        process.signal_group(signal.SIGTERM)
+        if _CONTINUE is not None:
+            # A stopped process handles SIGTERM only after it continues.
+            process.signal_group(_CONTINUE)
         while self._kill_at is not None and (left := self._kill_at - self._tools.clock.now().boot) > 0:
             with anyio.move_on_after(min(left, MAX_SLEEP)) as self._waiting:
                 await self._wait_for_group(process)

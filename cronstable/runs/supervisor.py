@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -33,7 +34,8 @@ class Result(Struct, frozen=True):
 class RunSupervisor:
     """Supervises one run of any runner.
 
-    ``end_timeout`` limits the wait for a cancelled run after its grace period.
+    ``end_timeout`` limits the wait for a cancelled run after its grace period. ``cancel_nowait`` is a form of the
+    runner's ``cancel`` that needs no task, if it has one.
     """
 
     def __init__(
@@ -45,6 +47,7 @@ class RunSupervisor:
         sink: LineSink,
         log: logging.Logger,
         end_timeout: Seconds = math.inf,
+        cancel_nowait: Callable[[Seconds], None] | None = None,
     ) -> None:
         self._runner = runner
         self._request = request
@@ -52,6 +55,7 @@ class RunSupervisor:
         self._sink = sink
         self._log = log
         self._end_timeout = end_timeout
+        self._cancel_nowait = cancel_nowait
         options = self._options = request.job.options
         self._captures = {
             stream: StreamCapture(options.save_limit, options.max_line_length)
@@ -64,6 +68,17 @@ class RunSupervisor:
 
     async def follow(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
         """Wait for the run, and end it after ``timeout``. Return None if the runner did not confirm a requested end."""
+        end: RunEnd | None
+        if timeout is None and (cancel := self._cancel_nowait) is not None:
+            # A task group would add a tenth to the CPU time of a short command.
+            with self._request.cancellation.watch(lambda: cancel(self._choose_grace())):
+                end = await self._runner.follow(handle, self._write)
+        else:
+            end = await self._follow_with_tasks(handle, timeout)
+        self._finish_output()
+        return end
+
+    async def _follow_with_tasks(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
         end = None
         # Tasks are started only when needed, because each one delays the other starts of a burst.
         async with anyio.create_task_group() as tasks:
@@ -73,7 +88,6 @@ class RunSupervisor:
                 end = await self._runner.follow(handle, self._write)
             if timeout is not None or self._kill_at is not None:
                 tasks.cancel_scope.cancel()
-        self._finish_output()
         return end
 
     def judge(self, end: RunEnd, detail: str | None = None) -> Result:
@@ -108,10 +122,13 @@ class RunSupervisor:
         self.timed_out = not self._request.cancellation.requested
         self._end(tasks, handle)
 
+    def _choose_grace(self) -> Seconds:
+        asked, timeout = self._request.cancellation.grace, self._options.kill_timeout
+        return timeout if asked is None else min(timeout, asked)
+
     def _end(self, tasks: TaskGroup, handle: str) -> None:
         """Ask the runner to end the run, unless it already has an earlier deadline."""
-        asked, timeout = self._request.cancellation.grace, self._options.kill_timeout
-        grace = timeout if asked is None else min(timeout, asked)
+        grace = self._choose_grace()
         kill_at = self._clock.now().boot + grace
         if self._kill_at is None or kill_at < self._kill_at:
             self._kill_at = kill_at
