@@ -20,6 +20,7 @@ from cronstable.config.validation.conversion import Rule
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, JobOptions, Json
+from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.text_files import read_leniently
 
@@ -54,6 +55,14 @@ _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRunt
 def digest(keys: Mapping[str, Json]) -> bytes:
     """Hash job keys and their values into a short cache key."""
     return hashlib.blake2b(repr(keys).encode("utf-8", "surrogatepass"), digest_size=16).digest()
+
+
+def _drop_defaults(schema: JsonSchema, section: Json) -> Json:
+    """Remove the keys that have their default value, so that writing one does not change the job-set ID."""
+    if not isinstance(section, dict):
+        return section
+    defaults = {key: child["default"] for key, child in schema.get("properties", {}).items() if "default" in child}
+    return {key: value for key, value in section.items() if key not in defaults or value != defaults[key]}
 
 
 class FileDefaults(Struct):
@@ -99,7 +108,9 @@ class OptionsBuilder(Struct):
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
         for name in self.plugins.runners.keys() & merged.keys():
-            fields.setdefault("capture_stdout", self.plugins.runners[name].descriptor.capture_stdout)
+            backend = self.plugins.runners[name].descriptor
+            fields.setdefault("capture_stdout", backend.capture_stdout)
+            merged = {**merged, name: _drop_defaults(backend.schema, merged[name])}
         if "concurrencyPolicy" in merged:
             fields["concurrency_policy"] = ConcurrencyPolicy(str(merged["concurrencyPolicy"]))
         if "clusterPolicy" in merged:

@@ -109,6 +109,21 @@ def test_the_job_set_id_covers_the_request_but_not_its_secrets(load_files):
     assert identify("x", "1") == identify("y", "1") != identify("y", "2")
 
 
+@pytest.mark.parametrize(
+    ("keys", "is_same"),
+    [({"method": "POST"}, True), ({"timeout": 60.0, "keepAlive": False}, True), ({"method": "PUT"}, False)],
+)
+def test_writing_a_runners_default_keeps_the_job_set_id(load_files, keys, is_same):
+    short, long = (load_files(write(http=HTTP | more)).config.job_set_id for more in ({}, keys))
+    assert (short == long) is is_same
+
+
+def test_null_in_place_of_a_runners_default_changes_the_job_set_id(load_with):
+    schema = {"type": "object", "properties": {"limit": {"type": ["number", "null"], "default": 5}}}
+    load = load_with(schema=schema, parse=None, describe=None)
+    assert load(write(http={})).config.job_set_id != load(write(http={"limit": None})).config.job_set_id
+
+
 def test_the_schema_for_editors_wants_exactly_one(plugins):
     validator = Draft202012Validator(compose_schema(plugins))
     jobs = ({}, {"command": "a"}, {"http": HTTP}, {"command": "a", "http": HTTP})
