@@ -19,6 +19,9 @@ RETRY = {"maximumRetries": 1, "initialDelay": 0, "maximumDelay": 1, "backoffMult
 
 
 class Handler(BaseHTTPRequestHandler):
+    def log_message(self, *arguments):
+        """Log nothing, because a request can arrive after its test has ended."""
+
     def answer(self, status, body=b"", missing=0):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body) + missing))

@@ -72,7 +72,7 @@ def environment(wheels: Wheels, tmp_path_factory: pytest.TempPathFactory) -> Pat
     venv = place / "venv"
     succeed([sys.executable, "-m", "venv", venv], cwd=place)
     pip: list[str | Path] = [venv / "bin" / "python", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
-    succeed([*pip, *wheels.values()], cwd=place)
+    succeed([*pip, "--no-compile", *wheels.values()], cwd=place)
     return venv
 
 
