@@ -102,9 +102,14 @@ def expect_document(document: Document | None) -> Document:
 
 
 class StateStoreContract(AsyncContractKit, suite=True):
-    """The tests that every state store must pass. ``crowd`` is the number of handles in the concurrency tests."""
+    """The tests that every state store must pass."""
 
-    crowd = 4
+    crowd = 4  # the earlier name of ``concurrency``
+
+    @property
+    def concurrency(self) -> int:
+        """The number of handles that write at once. A subclass may set another number."""
+        return self.crowd
 
     # -- streams ------------------------------------------------------------------------------------------------------
 
@@ -308,7 +313,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     async def test_of_many_that_write_one_version_exactly_one_does(self, harness: StateHarness) -> None:
         """Exactly one of several concurrent writes over the same version succeeds."""
-        stores = [await open_store(harness) for _ in range(self.crowd)]
+        stores = [await open_store(harness) for _ in range(self.concurrency)]
         version: str | None = None
         for number in range(3):
             done: list[Document] = []
@@ -321,7 +326,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
                     done.append(document)
 
             async with anyio.create_task_group() as tasks:
-                for writer in range(self.crowd):
+                for writer in range(self.concurrency):
                     tasks.start_soon(write, writer)
             assert len(done) == 1
             assert await stores[0].get("d") == done[0]
@@ -353,9 +358,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
                     left -= 1
 
         async with anyio.create_task_group() as tasks:
-            for _ in range(self.crowd):
+            for _ in range(self.concurrency):
                 tasks.start_soon(increment)
-        assert expect_document(await (await open_store(harness)).get("d")).data == b"%d" % (rounds * self.crowd)
+        assert expect_document(await (await open_store(harness)).get("d")).data == b"%d" % (rounds * self.concurrency)
 
     # -- concurrency --------------------------------------------------------------------------------------------------
 
@@ -375,7 +380,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
             store = await open_store(harness)
             after = ""
             while True:
-                over = len(ended) == self.crowd
+                over = len(ended) == self.concurrency
                 for record in await store.read("s", after=after):
                     seen.append(record.data)
                     after = record.name
@@ -384,14 +389,14 @@ class StateStoreContract(AsyncContractKit, suite=True):
                 await anyio.lowlevel.checkpoint()
 
         async with anyio.create_task_group() as tasks:
-            for writer in range(self.crowd):
+            for writer in range(self.concurrency):
                 tasks.start_soon(write, writer)
             tasks.start_soon(follow)
         assert sorted(seen) == sorted(
-            b"%d-%d" % (writer, number) for writer in range(self.crowd) for number in range(each)
+            b"%d-%d" % (writer, number) for writer in range(self.concurrency) for number in range(each)
         )
         assert data_of(await (await open_store(harness)).read("s")) == seen
-        for writer in range(self.crowd):
+        for writer in range(self.concurrency):
             own = [data for data in seen if data.startswith(b"%d-" % writer)]
             assert own == [b"%d-%d" % (writer, number) for number in range(each)]
 
