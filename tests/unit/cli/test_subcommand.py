@@ -1,5 +1,8 @@
 """Help, unquoted expressions and the precedence of plugin commands."""
 
+import subprocess
+import sys
+
 import pytest
 
 from cronstable.cli.main import COMMANDS, run
@@ -27,10 +30,22 @@ def wrap(word):
 """
 
 
-@pytest.mark.parametrize("command", [*COMMANDS, "state gc", "import crontab"])
-def test_every_command_has_short_help(command, capsys):
-    assert run([*command.split(), "-h"]) == 0
-    assert capsys.readouterr().out.startswith(f"Usage: cronstable {command}")
+PRINT_HELP = """
+import sys
+from cronstable.cli.main import run
+
+for command in sys.argv[1:]:
+    print("exit", run([*command.split(), "-h"]), end="\\0")
+"""
+
+
+def test_every_command_has_short_help():
+    # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
+    commands = [*COMMANDS, "state gc", "import crontab"]
+    output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
+    for command, text in zip(commands, output.split("\0")[:-1], strict=True):
+        assert text.startswith(f"Usage: cronstable {command}")
+        assert text.endswith("exit 0")
 
 
 @pytest.fixture
