@@ -234,6 +234,8 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
         "ERR_CONNECTION_RESET",
         "ERR_INCOMPLETE_CHUNKED",
         "ERR_EMPTY_RESPONSE",
+        "ERR_SOCKET_NOT_CONNECTED",  # killed just after it accepted a connection
+        "ERR_CONTENT_LENGTH_MISMATCH",  # killed in the middle of an answer
     )
     shared = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 60}}
     job = {"name": "a", "clusterPolicy": "Leader", "schedule": "* * * * * * *"}
