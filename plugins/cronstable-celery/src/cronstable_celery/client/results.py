@@ -32,7 +32,10 @@ _T = TypeVar("_T")
 
 
 class Results:
-    """After an outage, calls fail at once until ``allow_retry``. ``shared``: any node can read a worker's result."""
+    """The result backend of an app. After an outage, calls fail at once until ``allow_retry`` is called.
+
+    ``shared`` is True if every node can read the results that workers store.
+    """
 
     def __init__(self, app: Celery, tls: TlsFiles) -> None:
         url = str(app.backend_cls or app.conf.result_backend)
