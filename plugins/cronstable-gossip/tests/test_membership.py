@@ -154,13 +154,24 @@ def test_an_indirectly_reachable_node_delays_leadership_by_two_intervals(make_me
     node.record_poll(0, PollSuccess(make_report("x"), 100.1, 100.1), 100.1)
     receive_report(node, 1, 100.2, mutual_agreeing=frozenset({"b", "x"}))
     fail_poll(node, 0, 104.0)
-    assert find_indirect_peers(node.peers) == {"x"}
+    assert find_indirect_peers(node.peers, node.me) == {"x"}
     start = node.candidacy.asked
     for at in (104.1, start + 19.9):
         receive_report(node, 1, at, mutual_agreeing=frozenset({"b", "x"}))
         assert get_claim(node) is Claim.STANDING
     receive_report(node, 1, start + 20.1, mutual_agreeing=frozenset({"b", "x"}))
     assert get_claim(node) is Claim.LEADING
+
+
+@pytest.mark.parametrize(("agreed", "claim"), [(True, Claim.STANDING), (False, Claim.LEADING)])
+def test_a_node_that_a_peer_agrees_with_delays_leadership_before_the_agreement_is_mutual(
+    node: Node, agreed: bool, claim: Claim
+) -> None:
+    members = (*make_report("c").members, Member("x", "i-x", agreed))
+    fail_poll(node, 0, 100.1)
+    for at in (100.2, 100.3):
+        receive_report(node, 1, at, members=members)
+    assert get_claim(node) is claim
 
 
 def test_the_convergence_wait_starts_when_the_listener_opens(node: Node) -> None:

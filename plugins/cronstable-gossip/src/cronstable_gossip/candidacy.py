@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cronstable.api import PeerStatus, Seconds, quorum_size
 from cronstable_gossip.cluster_state import find_rivals, lists_as_agreeing
-from cronstable_gossip.model import Claim, LocalNode, Peer
+from cronstable_gossip.model import Claim, LocalNode, Peer, Report
 
 
 class Candidacy(Struct, frozen=True):
@@ -54,7 +54,7 @@ def advance(
         return replace(before, since=None)
     if is_any_peer_waiting(peers, me):
         return before
-    if before.since is None and find_indirect_peers(peers) and now < before.asked + relay_delay:
+    if before.since is None and find_indirect_peers(peers, me) and now < before.asked + relay_delay:
         return before
     in_reach = [peer for peer in peers if peer.fresh and not peer.is_self]
     if all(peer.sent is not None and peer.sent > before.asked for peer in in_reach):
@@ -62,12 +62,27 @@ def advance(
     return before
 
 
-def find_indirect_peers(peers: Iterable[Peer]) -> set[str]:
-    """Return the names of peers that only other nodes can reach. Such a peer could lead unnoticed."""
+def find_indirect_peers(peers: Iterable[Peer], me: LocalNode) -> frozenset[str]:
+    """Return the names of peers that only other nodes can reach. Such a peer could lead unnoticed.
+
+    A peer that has never answered has no known name. It could be any node that the other peers list.
+    """
     peers = tuple(peers)
-    seen = frozenset().union(*(peer.report.mutual_agreeing for peer in peers if peer.report is not None))
-    names = (peer.node_name for peer in peers if not peer.fresh and not peer.is_self)
-    return {name for name in names if name is not None and name in seen}
+    unreachable = {peer.node_name for peer in peers if not peer.fresh and not peer.is_self}
+    if not unreachable:
+        return frozenset()
+    listed = frozenset().union(*(list_supported(peer.report) for peer in peers if peer.report is not None))
+    if None in unreachable:
+        return listed - {me.name} - {peer.node_name for peer in peers if peer.fresh}
+    return listed & unreachable
+
+
+def list_supported(report: Report) -> frozenset[str]:
+    """Return the nodes that can count this report towards their quorum.
+
+    The agreement need not be mutual yet, because the other node learns that it is mutual one poll earlier.
+    """
+    return report.mutual_agreeing | {member.node_name for member in report.members or () if member.agreed}
 
 
 def require_confirmation(before: Candidacy, now: float) -> Candidacy:

@@ -20,6 +20,7 @@ from cronstable_gossip.candidacy import (
     advance,
     find_indirect_peers,
     find_step_down_deadlines,
+    list_supported,
     may_be_quorate,
     require_confirmation,
 )
@@ -283,11 +284,8 @@ class Node:
         size = count_members(self.peers)
         mutual = {peer.host for peer in find_mutual_peers(self.peers, self._me, size)}
         elected = self.get_state().elected
-        lost = (
-            frozenset(find_indirect_peers(self.peers))
-            if self._is_leader_elect or elected in find_indirect_peers(self.peers)
-            else frozenset()
-        )
+        indirect = find_indirect_peers(self.peers, self._me)
+        lost = indirect if self._is_leader_elect or elected in indirect else frozenset()
         new: list[int] = []
         for i, peer in enumerate(self.peers):
             found, reported = self._find_pending_names(peer, mutual, lost), self._list_owners_of(peer)
@@ -326,7 +324,7 @@ class Node:
         if peer.host not in mutual and not has_acknowledged(report, self._me):
             return me
         spread = self._me.distribution == SPREAD and peer.host in mutual
-        return (lost & report.mutual_agreeing) | (self._find_disputed_owners(report) if spread else frozenset())
+        return (lost & list_supported(report)) | (self._find_disputed_owners(report) if spread else frozenset())
 
     def _find_disputed_owners(self, report: Report) -> frozenset[str]:
         """Return the job owners on which a peer and this node disagree under ``spread``.
