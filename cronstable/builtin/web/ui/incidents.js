@@ -14,6 +14,7 @@ const MAX_LINES = 60;
 const MAX_ERROR_LENGTH = 500;
 const MAX_STREAK = 1000; // the node stops counting here
 const LOG_TIMEOUT_MS = 10_000;
+const DRAW_DELAY_MS = 250;
 const RETRY_MS = 10_000; // missing output may reach the archive later
 
 export class IncidentsView {
@@ -23,6 +24,7 @@ export class IncidentsView {
   #actions;
   #limit = PAGE_SIZE;
   #busy = false;
+  #drawTimer = null;
   #hovered = false;
   #incidents = [];
   #output = new Map(); // the results of #fetchOutput by job name
@@ -74,9 +76,17 @@ export class IncidentsView {
       if (!this.list.isConnected) break;
       if (output && now() < output.retryAt) continue;
       this.#output.set(name, await this.#fetchOutput(name, last.run_id));
-      this.#draw();
+      this.#drawSoon();
     }
     this.#busy = false;
+  }
+
+  /** Draw once for all the output that arrives in a short time. One draw per job would take quadratic time. */
+  #drawSoon() {
+    this.#drawTimer ??= setTimeout(() => {
+      this.#drawTimer = null;
+      this.#draw();
+    }, DRAW_DELAY_MS);
   }
 
   /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them. */
