@@ -22,7 +22,9 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, ConsoleMessage, Page, Request, ViewportSize, expect, sync_playwright
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
+CHROMIUM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
+"""The headless shell comes first. The full browser spends a second of CPU on the toolbar of each window."""
+INSTALL = "apt-get install chromium-headless-shell"
 DEADLINE = 60.0
 WAIT = 30_000
 """Timeout for browser actions, in milliseconds."""
@@ -35,7 +37,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if here in item.path.parents:
             item.add_marker(pytest.mark.integration)
             if CHROMIUM is None:
-                item.add_marker(pytest.mark.skip(reason="Chromium is not installed: apt-get install chromium"))
+                item.add_marker(pytest.mark.skip(reason=f"Chromium is not installed: {INSTALL}"))
 
 
 @dataclass
@@ -180,7 +182,9 @@ def node(daemons: Callable[..., Daemon]) -> Daemon:
 def browser() -> Iterator[Browser]:
     """A browser per module. A longer scope would make its event loop conflict with async tests."""
     with sync_playwright() as playwright:
-        one = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        one = playwright.chromium.launch(
+            executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu", "--disable-software-rasterizer"]
+        )
         yield one
         one.close()
 
@@ -232,6 +236,8 @@ def open_page(browser: Browser, page_errors: PageErrors) -> Iterator[Callable[..
 
     def opened(url: str, *, size: tuple[int, int] = (1280, 800), zone: str = "Europe/Berlin", **options: Any) -> Page:
         viewport: ViewportSize = {"width": size[0], "height": size[1]}
+        # Without a GPU, the pulsing icon of a running job keeps a core busy.
+        options.setdefault("reduced_motion", "reduce")
         context = browser.new_context(viewport=viewport, timezone_id=zone, locale="en-GB", **options)
         context.set_default_timeout(WAIT)
         page = context.new_page()
