@@ -76,6 +76,7 @@ years: $(READY) ## ten simulated cluster-years under faults, in two processes (a
 endurance: $(READY) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
 	$(MAKE) years test-install
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(BIN)/python -m pytest tests/live
+	CRONSTABLE_ENDURANCE_ROUNDS=10 $(BIN)/python -m pytest -m endurance --ignore tests/live
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/unit/testing/sim plugins/cronstable-gossip
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
 

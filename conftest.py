@@ -25,6 +25,12 @@ def pytest_sessionstart() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip the long runs outside ``make endurance``."""
+    if item.get_closest_marker("endurance") and "CRONSTABLE_ENDURANCE_ROUNDS" not in os.environ:
+        pytest.skip("a long run: make endurance")
+
+
 def pytest_collection_finish() -> None:
     """Exclude the collected tests from garbage collection, because scanning them pauses the running test."""
     gc.freeze()

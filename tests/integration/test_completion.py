@@ -34,22 +34,27 @@ def config(tmp_path: Path) -> str:
     return str(path)
 
 
+@pytest.fixture(scope="module")
+def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with the completion script of each shell."""
+    directory = tmp_path_factory.mktemp("scripts")
+    for shell in ("bash", "zsh", "fish"):
+        made = [sys.executable, "-m", "cronstable", "completion", shell]
+        (directory / shell).write_bytes(subprocess.run(made, capture_output=True, check=True, timeout=DEADLINE).stdout)
+    return directory
+
+
 @pytest.fixture
-def environ(tmp_path: Path) -> dict[str, str]:
+def environ(tmp_path: Path, scripts: Path) -> dict[str, str]:
     """An environment with a ``cronstable`` wrapper that completes normally and otherwise records its arguments."""
-    command, scripts = tmp_path / "bin" / "cronstable", tmp_path / "scripts"
+    command = tmp_path / "bin" / "cronstable"
     command.parent.mkdir()
-    scripts.mkdir()
     command.write_text(
         "#!/bin/sh\n"
         f'if [ -n "$_CRONSTABLE_COMPLETE" ]; then exec "{sys.executable}" -m cronstable "$@"; fi\n'
         f'"{sys.executable}" -c \'import json, sys; print("WORDS", json.dumps(sys.argv[1:]), "END")\' "$@"\n'
     )
     command.chmod(0o755)
-    for shell in ("bash", "zsh", "fish"):
-        made = [sys.executable, "-m", "cronstable", "completion", shell]
-        script = subprocess.run(made, capture_output=True, check=True, timeout=DEADLINE).stdout
-        (scripts / shell).write_bytes(script)
     kept = {key: value for key, value in os.environ.items() if "CRONSTABLE" not in key and key != "BASH_ENV"}
     return {
         **kept,

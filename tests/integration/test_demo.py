@@ -172,7 +172,7 @@ def test_etcd_demo_survives_a_kill_and_a_store_outage() -> None:
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl on this machine, which makes the certificates")
 @pytest.mark.parametrize(
     ("count", "options"),
-    [(3, ()), (5, ("--spread",)), (10, ("--spread",))],
+    [(3, ()), (5, ("--spread",)), pytest.param(10, ("--spread",), marks=pytest.mark.endurance)],
     ids=["demo-gossip", "demo-grand-tour", "demo-cluster-large"],
 )
 def test_gossip_demo_survives_a_kill(count: int, options: tuple[str, ...]) -> None:

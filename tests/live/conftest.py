@@ -27,6 +27,8 @@ import yaml
 
 TTL = 5
 PER_SECOND = "* * * * * * *"
+FAST_POLL, SLOW_POLL = 0.02, 0.15
+"""Seconds between polls. Fast polls all the time would cost the daemons more CPU than their own work."""
 
 
 Ports = Callable[[int], list[int]]
@@ -120,6 +122,7 @@ class Fleet:
         self.since = 0.0
         self.nodes: list[Node] = []
         self._stop = threading.Event()
+        self._changed_at = float("-inf")
         for i, port in enumerate(ports):
             name = f"node-{chr(97 + i)}"
             config = directory / f"{name}.yaml"
@@ -141,11 +144,16 @@ class Fleet:
             thread.start()
 
     def _poll(self, node: Node) -> None:
-        while not self._stop.wait(0.02):
+        """Record a node's answers. Poll fast for a second after any node's view changes, when leaders could overlap."""
+        before = None
+        while not self._stop.wait(FAST_POLL if time.monotonic() < self._changed_at + 1 else SLOW_POLL):
             asked = time.monotonic()
             view = node.cluster()
             if view is not None:
                 node.answers.append(Answer(asked, time.monotonic(), bool(view.get("is_leader"))))
+            state = view and [view.get(key) for key in ("is_leader", "leader", "quorate")]
+            if state != before:
+                before, self._changed_at = state, time.monotonic()
 
     def leaders(self) -> list[Node]:
         """Return the nodes that currently report that they lead."""
@@ -279,13 +287,16 @@ def _find_leading_spans(answers: list[Answer]) -> list[tuple[float, float]]:
 
 
 def wait_until(condition: Callable[[], object], within: float, what: str) -> None:
-    """Wait for a condition with a deadline."""
+    """Wait for a condition with a deadline. A condition that is expensive to check is checked less often."""
     deadline = time.monotonic() + within
     pause = threading.Event()
-    while not condition():
-        if time.monotonic() > deadline:
+    while True:
+        began = time.monotonic()
+        if condition():
+            return
+        if began > deadline:
             pytest.fail(f"waited {within:g} s for {what}")
-        pause.wait(0.02)
+        pause.wait(min(SLOW_POLL, max(FAST_POLL, 50 * (time.monotonic() - began))))
 
 
 STAMP = (

@@ -782,7 +782,7 @@ class Owners:
 def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_intervals(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, rounds: int
 ) -> None:
-    """Restart ten times, or a hundred times (eight minutes) with ``CRONSTABLE_ENDURANCE_ROUNDS=10``."""
+    """Restart four times, or a hundred times (eight minutes) with ``CRONSTABLE_ENDURANCE_ROUNDS=10``."""
     mesh = make_mesh(timeout=TIMEOUT)
 
     def spread(i: int) -> str:
@@ -804,7 +804,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     waiting(owners.seen, 30, "each job to have an owner")
     order = random.Random(5)
     with StallDetector() as ticker:
-        for _ in range(10 if rounds <= 2 else 10 * rounds):
+        for _ in range(4 if rounds <= 2 else 10 * rounds):
             node = order.choice(fleet.nodes)
             for again in (True, False):
                 owners.note()
