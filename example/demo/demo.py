@@ -115,7 +115,8 @@ class Demo:
         self._leader: str | None = None
         self._last_signal: tuple[str, float, str] | None = None
         self._last_leader_run: Run | None = None
-        self._runs_seen: list[Run] = []
+        self._runs_seen: set[tuple[str, str]] = set()
+        """The node and reason of each run of the Leader job since the latest fault or repair."""
         self._decided: dict[tuple[str, str], datetime] = {}
         self._skip_counts: Counter[str] = Counter()
         self._dashboards_shown = False
@@ -159,10 +160,13 @@ class Demo:
 
     def poll(self) -> None:
         """Poll the nodes and print the changes."""
+        # Read the runs first, so that a new leader is announced before its first run.
+        runs = list(self._read_runs())
         self._poll_leader()
         if isinstance(self._fleet.store, Peers):
             self._poll_peers(self._fleet.store)
-        self._poll_runs()
+        for run in runs:
+            self._show_run(run)
         if time.monotonic() >= self._skips_due:
             self._skips_due = time.monotonic() + SKIP_POLL_SECONDS
             self._poll_skips()
@@ -223,17 +227,16 @@ class Demo:
         self._screen.show(f"  dashboard: {leader.url}/ is the leader's", "1")
         self._screen.show(f"             {other.url}/#/cluster stays: watch leadership move there")
 
-    def _poll_runs(self) -> None:
+    def _read_runs(self) -> Iterator[Run]:
         for text in iter(self._runs.readline, ""):
             self._line += text
             if not self._line.endswith("\n"):
                 return
             words, self._line = self._line.split(), ""
             if len(words) == 4:
-                self._show_run(Run(*words))
+                yield Run(*words)
 
     def _show_run(self, run: Run) -> None:
-        self._runs_seen.append(run)
         if run.job == LEADER_JOB:
             self._note_gap(run)
             self._last_leader_run = run
@@ -241,6 +244,8 @@ class Demo:
         # If the node has been killed since, only the job's own log line is available.
         due, reason = (decision["scheduled_at"], decision["reason"]) if decision else (run.scheduled_at, "?")
         self._screen.show(f"{due[11:19]}  {run.node}  run   {reason:<11} {run.job}")
+        if run.job == LEADER_JOB:
+            self._runs_seen.add((run.node, reason))
 
     def _note_gap(self, run: Run) -> None:
         before = self._last_leader_run
@@ -374,10 +379,11 @@ class Demo:
     def _toggle_store(self, away: bool) -> None:
         if away:
             self._fleet.store.stop()
-            self._leader = None
-            self._runs_seen.clear()
         else:
             self._fleet.store.start()
+        # A leader keeps running jobs in the first seconds of an outage. Those runs do not show a recovery.
+        self._leader = None
+        self._runs_seen.clear()
 
     def _restart(self) -> Iterator[None]:
         for node in self._fleet.nodes:
@@ -390,7 +396,8 @@ class Demo:
         return {
             "leader": lambda: self._leader is not None,
             "moved": lambda: self._moved,
-            "run": lambda: any(run.job == LEADER_JOB and run.node == self._leader for run in self._runs_seen),
+            "run": lambda: any((self._leader, reason) in self._runs_seen for reason in ("leader", "owner")),
+            "catch-up": lambda: (self._leader, "catch-up") in self._runs_seen,
             "nobody": lambda: self._leaderless >= LEADERLESS_POLLS,
             "drifted": lambda: "drifted" in self._list_statuses(),
             "conflict": lambda: any(view.get("conflict") for view in self._views.values()),

@@ -72,7 +72,7 @@ def assert_nothing_is_left(output: str, count: int = 3) -> None:
 @pytest.fixture(scope="module")
 def frozen() -> subprocess.CompletedProcess[str]:
     """A demo whose leader was frozen and woke up."""
-    done = run_script("wait run; stop; wait moved; wait run; cont; wait run; quit")
+    done = run_script("wait run; stop; wait moved; wait catch-up; wait run; cont; wait run; quit")
     assert done.returncode == 0, done.stderr
     return done
 
