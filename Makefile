@@ -26,13 +26,14 @@ help: ## list the targets
 venv: $(READY) ## create .venv; it is rebuilt when a pyproject.toml changes
 
 # Older versions of pip cannot read [dependency-groups], so the list is extracted first.
+# Most installed modules are never imported, so pip does not compile them.
 $(READY): pyproject.toml $(PLUGINS)
 	rm -rf $(VENV)
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["dependency-groups"]["dev"], sep="\n")' > $(VENV)/tools.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/tools.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(VENV)/tools.txt
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
 	touch $@
 
 lint: $(READY) ## run ruff, mypy --strict and the import contracts
@@ -52,8 +53,10 @@ pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 	$(BIN)/python -m pytest -n $(WORKERS) --dist loadfile $(PYTEST_ARGS)
 
 # The tests run even if lint fails, so the last line is always pytest's summary.
+# A collection beside lint compiles the tests once. Otherwise each worker would compile them.
 test: $(READY) ## run lint and all tests
-	@status=0; $(MAKE) lint || status=$$?; $(MAKE) pytest || status=$$?; exit $$status
+	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1 & \
+	status=0; $(MAKE) lint || status=$$?; wait; $(MAKE) pytest || status=$$?; exit $$status
 
 check: $(READY) ## run lint and the tests that need no server
 	$(MAKE) lint

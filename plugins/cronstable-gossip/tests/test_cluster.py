@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -729,9 +730,12 @@ class Ownership:
         return self._double / self._looks
 
 
+RESTARTS = 100 if "CRONSTABLE_SIM_SEEDS" in os.environ else 30
+
+
 async def restart_singly(c: Any, draw: random.Random) -> None:
     """Restart nodes one at a time, with random downtimes."""
-    for _ in range(100):
+    for _ in range(RESTARTS):
         name = draw.choice("abcde")
         await c.stop(name)
         await c.pause(draw.random() * draw.choice((0.1, 1, 3)))
@@ -748,7 +752,7 @@ async def restart_in_pairs(c: Any, draw: random.Random) -> None:
         await c.pause(draw.random() * draw.choice((0.1, 1, 3)))
         await c.start(name, "abcde")
 
-    for _ in range(50):
+    for _ in range(RESTARTS // 2):
         async with anyio.create_task_group() as both:
             for name in draw.sample("abcde", 2):
                 both.start_soon(restart, name)
@@ -757,7 +761,7 @@ async def restart_in_pairs(c: Any, draw: random.Random) -> None:
 
 @pytest.mark.parametrize(("hangs_up", "bound"), [(True, 0.3), (False, 1.5)], ids=["hanging up", "silently"])
 @pytest.mark.parametrize("restarts", [restart_singly, restart_in_pairs])
-def test_a_hundred_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_for_two_intervals(
+def test_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_for_two_intervals(
     cluster: Play, restarts: Callable[[Any, random.Random], Any], hangs_up: bool, bound: float
 ) -> None:
     """The interval is one second. In the silent case, the network hides closed connections."""
