@@ -6,6 +6,7 @@ import fcntl
 import http.client
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -31,8 +32,8 @@ STOP_TIMEOUT = 10.0
 REQUEST_TIMEOUT = 0.5
 PORTS = range(16_000, 20_000)
 """Ports below the ephemeral range, so that no outgoing connection takes one before the daemon binds it."""
-_unused_ports = iter([*PORTS[os.getpid() % len(PORTS) :], *PORTS[: os.getpid() % len(PORTS)]])
-"""Ports not yet handed out. The start depends on the PID, so that parallel demos rarely collide."""
+_unused_ports = iter(random.sample(PORTS, len(PORTS)))
+"""Ports not yet handed out. The order is random, so that parallel demos rarely collide."""
 
 _JOBS_TEMPLATE = """\
 # The job set. All nodes include this one file, so they have the same job-set ID.
