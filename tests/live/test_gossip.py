@@ -634,6 +634,7 @@ def noticed(fleet: Fleet) -> bool:
     return any(peer["status"] != "agreed" for view in views if view for peer in view["peers"])
 
 
+@pytest.mark.endurance
 def test_certificate_rotation_keeps_the_leader(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -779,10 +780,11 @@ class Owners:
         return {job: list(pairwise(sorted(times))) for job, times in self._owned.items()}
 
 
+@pytest.mark.endurance
 def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_intervals(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, rounds: int
 ) -> None:
-    """Restart four times, or a hundred times (eight minutes) with ``CRONSTABLE_ENDURANCE_ROUNDS=10``."""
+    """Restart ten times per round. ``make endurance`` has ten rounds, which take eight minutes."""
     mesh = make_mesh(timeout=TIMEOUT)
 
     def spread(i: int) -> str:
@@ -804,7 +806,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     waiting(owners.seen, 30, "each job to have an owner")
     order = random.Random(5)
     with StallDetector() as ticker:
-        for _ in range(4 if rounds <= 2 else 10 * rounds):
+        for _ in range(10 * rounds):
             node = order.choice(fleet.nodes)
             for again in (True, False):
                 owners.note()
@@ -853,6 +855,7 @@ THIN = "a b: ad ae bc bd"
 """An entry of thin-bridges.txt: the leaders, then the working links."""
 
 
+@pytest.mark.endurance
 def test_a_thin_bridge_gives_two_leaders_until_the_network_heals(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, repo: Path
 ) -> None:
