@@ -66,6 +66,10 @@ def measure(case: Case, name: str, bursts: int) -> tuple[float, ...]:
         jobs = ({"name": f"due-{i}", "schedule": schedule, **engine.job} for i in range(case.jobs))
         with run_daemon(case, [f"  - {json.dumps(job)}\n" for job in jobs]) as daemon:
             daemon.wait_until_up(case.timeout)
+            while time.time() > first - 1:
+                # The daemon started slowly. It may have caught this burst, so let that end and time the next.
+                sleep_until(first + period / 2)
+                first += period
             rows = [
                 (*_time_burst(engine, case, daemon, first + i * period), _time_bare_loop(engine, case))
                 for i in range(bursts)
