@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import signal
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -304,7 +304,9 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
 
 
 def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_page: Any) -> None:
-    hourly, name = {"schedule": "17 * * * *"}, 'a, "b"; c\\d'
+    # The hourly jobs are far from due, so that "beat" is always the next job.
+    minute = f"{(datetime.now(UTC).minute + 30) % 60:02}"
+    hourly, name = {"schedule": f"{minute} * * * *"}, 'a, "b"; c\\d'
     node = daemons(
         {"name": name, **hourly}, {"name": "also", **hourly}, {"name": "beat", "schedule": "* * * * *"}, name="plan"
     )
@@ -312,19 +314,20 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     page = open_page(f"{node.url}#/schedule")
     plan = page.get_by_role("region", name="Schedule")
     expect(plan.get_by_text("with 3 jobs")).to_be_visible()
-    expect(plan.locator(".minute")).to_have_count(25)
-    expect(plan.locator(".minute .l4")).to_have_count(24)
     expect(plan.locator(".minute span[title]")).to_have_count(1440)
+    expect(plan.locator(".minute .l4")).to_have_count(24)
+    # A day that starts on the hour fills 24 rows. Any other has a partial row at each end.
+    assert plan.locator(".minute").count() in (24, 25)
     starts = plan.get_by_label("Jobs of the chosen minute").get_by_role("button")
     plan.locator(".minute .l4").nth(1).click()
     expect(starts).to_have_text([name, "also", "beat"])
     page.keyboard.press("ArrowRight")
     expect(starts).to_have_text(["beat"])
-    plan.get_by_label("What runs at").fill("02:17")
-    expect(plan.get_by_text(re.compile("^3 jobs at .* 02:17:00 UTC"))).to_be_visible()
+    plan.get_by_label("What runs at").fill(f"02:{minute}")
+    expect(plan.get_by_text(re.compile(f"^3 jobs at .* 02:{minute}:00 UTC"))).to_be_visible()
     expect(plan.locator("tbody tr").first).to_contain_text("beat")
     expect(plan.locator(".day")).to_have_count(7)
-    expect(plan.locator(".day").nth(2)).to_contain_text(f"00:17 {name} and 23 more")
+    expect(plan.locator(".day").nth(2)).to_contain_text(f"00:{minute} {name} and 23 more")
     expect(plan.get_by_text("Too frequent to show: beat.")).to_be_visible()
     expect(plan.get_by_text("Once a day:")).to_contain_text("(1 start)")
     with page.expect_download() as given:

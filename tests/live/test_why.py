@@ -57,7 +57,10 @@ def test_why_explains_a_run_on_the_leader_and_a_skip_on_the_follower(
     assert f"  skipped on {follower.name}: another node leads (not-leader)" in skipped.stdout.splitlines()
     assert f"    ask {leader.name} what it did" in skipped.stdout.splitlines()
 
-    as_json = run_why("tick", scheduled_at, "-c", str(leader.config), "--json")
+    # A node without a state store keeps twenty runs, so this check needs a recent one.
+    _, recent = fleet.wait_for_next_run()
+    fleet.wait_for_next_run()
+    as_json = run_why("tick", recent, "-c", str(leader.config), "--json")
     (row,) = json.loads(as_json.stdout)["decisions"]
     assert row["verdict"] == "run"
     assert [(run["outcome"], run["run_id"]) for run in row["runs"]] == [("success", row["run_id"])]

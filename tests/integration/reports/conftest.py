@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
 import ssl
@@ -186,7 +187,9 @@ class ClosingController(Controller):
         for smtp in getattr(self, "made", []):
             for transport in (smtp.transport, smtp._original_transport):
                 if transport is not None:
-                    transport.abort()
+                    # Python 3.11.2 cannot abort a TLS transport that was closed twice.
+                    with contextlib.suppress(AttributeError):
+                        transport.abort()
         # A transport is closed by the loop, one round later.
         for _ in range(3):
             await asyncio.sleep(0)
