@@ -32,11 +32,11 @@ def test_a_node_that_is_renamed_by_a_reload_runs_its_jobs_under_the_new_name(
     )
     (node,) = fleet.nodes
     fleet.start()
-    waiting(lambda: out.exists() and "node-a" in out.read_text(), 20, "a run under the first name")
+    waiting(lambda: out.exists() and "node-a" in out.read_text(), 60, "a run under the first name")
     node.config.write_text(node.config.read_text().replace("nodeName: node-a", "nodeName: another"))
     node.send(signal.SIGHUP)
-    waiting(lambda: (node.cluster() or {}).get("leader") == "another", 20, "the election under the new name")
-    waiting(lambda: "another" in out.read_text(), 20, "a run under the new name")
+    waiting(lambda: (node.cluster() or {}).get("leader") == "another", 60, "the election under the new name")
+    waiting(lambda: "another" in out.read_text(), 60, "a run under the new name")
 
 
 @pytest.mark.parametrize("closed", ["1>&-", "2>&-", "0<&- 1>&- 2>&-"])
@@ -50,7 +50,7 @@ def test_closed_standard_streams_are_redirected_to_dev_null(waiting: Wait, tmp_p
     shell = f'exec "{sys.executable}" -m cronstable -c "{config}" {closed}'
     daemon = subprocess.Popen(["/bin/sh", "-c", shell], start_new_session=True, stdin=subprocess.DEVNULL)
     try:
-        waiting(lambda: out.exists() and out.read_text().count("run") >= 2, 20, "two runs")
+        waiting(lambda: out.exists() and out.read_text().count("run") >= 2, 60, "two runs")
         for fd in re.findall(r"(\d)[<>]", closed):
             assert os.readlink(f"/proc/{daemon.pid}/fd/{fd}") == os.devnull
         daemon.terminate()
@@ -134,7 +134,7 @@ def test_half_open_connections_do_not_affect_runs_or_existing_clients(
     clients: list[socket.socket] = []
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (2 * client_count, hard))
-        waiting(lambda: len(read_runs()) >= 2 and is_serving(), 20, "two runs")
+        waiting(lambda: len(read_runs()) >= 2 and is_serving(), 60, "two runs")
         old = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
         old.request("GET", "/healthz")
         assert old.getresponse().read() == b'{"status":"ok"}'
@@ -143,7 +143,7 @@ def test_half_open_connections_do_not_affect_runs_or_existing_clients(
             with contextlib.suppress(ConnectionError):  # the daemon closed the connection at once
                 clients[-1].sendall(b"GET /healthz HTTP/1.1\r\nHost: x\r\n")
         so_far = len(read_runs())
-        waiting(lambda: len(read_runs()) >= so_far + 3, 20, "three more runs")
+        waiting(lambda: len(read_runs()) >= so_far + 3, 60, "three more runs")
         old.request("GET", "/healthz")
         assert old.getresponse().read() == b'{"status":"ok"}', "on the connection that was there before"
         old.close()

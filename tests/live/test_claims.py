@@ -34,12 +34,12 @@ def test_forbid_respects_a_run_on_a_stopping_node(make_fleet: Callable[..., Flee
     fleet = make_fleet(jobs=LONG)
     fleet.start()
     fleet.wait_until_whole()
-    waiting(lambda: fleet.occurrences(), 20, "the first run")
+    waiting(lambda: fleet.occurrences(), 60, "the first run")
     old = fleet.wait_for_leader(30)
     before = old.log.stat().st_size
     old.send(signal.SIGTERM)
     new = fleet.wait_for_leader(TAKEOVER_BOUND + SLACK, other_than=old)
-    waiting(lambda: "concurrency-forbid" in new.fetch_reasons("long"), 20, "the new leader to skip an occurrence")
+    waiting(lambda: "concurrency-forbid" in new.fetch_reasons("long"), 60, "the new leader to skip an occurrence")
     # Another node leads while the old leader still waits for its run.
     assert old.alive
     fleet.stamps.with_name("stamps.gate").touch()

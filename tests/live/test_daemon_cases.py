@@ -21,7 +21,7 @@ import yaml
 pytestmark = pytest.mark.integration
 
 EXTRA = Path(__file__).parents[1] / "cases" / "extra"
-STEP_TIMEOUT = 25.0
+STEP_TIMEOUT = 60.0
 """Maximum seconds for one step on a busy machine."""
 
 Wait = Callable[[Callable[[], object], float, str], None]

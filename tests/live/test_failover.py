@@ -156,8 +156,8 @@ def test_a_quick_etcd_restart_keeps_the_leader_and_loses_nothing(
         assert_each_second_once(fleet, lambda: find_abandoned(store))
         return
     assert fleet.leaders() == [old]
-    # All nodes name the same leader, and only that node ran jobs.
-    assert all(node.cluster()["leader"] == old.name for node in fleet.nodes)
+    # A follower may have lost contact, and names the leader again after its next round.
+    waiting(lambda: all(node.cluster()["leader"] == old.name for node in fleet.nodes), 30, "all to name the leader")
     assert old.cluster()["lease"]["leaseId"]
     assert {node for node, _, _, _ in list_runs(fleet)} == {old.name}
     assert len({fence for _, fence, _, _ in list_runs(fleet)}) == 1

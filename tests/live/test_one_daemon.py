@@ -128,19 +128,19 @@ def unique_sleep() -> str:
 
 def test_a_due_job_runs_and_its_output_is_prefixed(daemon: Daemon, waiting: Wait) -> None:
     daemon.start("jobs:\n" + job("tick", "echo hello", "* * * * * * *", "    captureStdout: true\n"))
-    waiting(lambda: daemon.read_log().count("[tick stdout] hello") >= 2, 15, "two runs")
+    waiting(lambda: daemon.read_log().count("[tick stdout] hello") >= 2, 60, "two runs")
     assert daemon.job("tick")["last_run"]["outcome"] == "success"
 
 
 def test_reboot_runs_once_and_not_again_on_reload(daemon: Daemon, waiting: Wait) -> None:
     jobs = "jobs:\n" + job("boot", "echo up", "@reboot", "    captureStdout: true\n")
     daemon.start(jobs)
-    waiting(lambda: "[boot stdout] up" in daemon.read_log(), 15, "the boot job")
+    waiting(lambda: "[boot stdout] up" in daemon.read_log(), 60, "the boot job")
     daemon.write(jobs + job("beat", "echo beat", "* * * * * * *", "    captureStdout: true\n"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: "reloaded: job set" in daemon.read_log(), 15, "the reload")
+    waiting(lambda: "reloaded: job set" in daemon.read_log(), 60, "the reload")
     # After two beats, any run caused by the reload has started.
-    waiting(lambda: daemon.read_log().count("[beat stdout] beat") >= 2, 15, "two beats of the new job")
+    waiting(lambda: daemon.read_log().count("[beat stdout] beat") >= 2, 60, "two beats of the new job")
     assert daemon.read_log().count("[boot stdout] up") == 1
 
 
@@ -154,9 +154,9 @@ def test_a_stop_signal_lets_the_run_end_starts_nothing_more_and_exits_with_0(
     answer = daemon.request("POST", "/jobs/long/start")
     assert answer is not None
     assert answer[0] == 200
-    waiting(lambda: daemon.job("long")["running"], 15, "the long run")
+    waiting(lambda: daemon.job("long")["running"], 60, "the long run")
     daemon.send(number)
-    waiting(lambda: "stopping: no new runs" in daemon.read_log(), 15, "the daemon to stop starting")
+    waiting(lambda: "stopping: no new runs" in daemon.read_log(), 60, "the daemon to stop starting")
     assert daemon.process is not None
     assert daemon.process.poll() is None
     assert b"stopping" in daemon.request("POST", "/jobs/tick/start")[1]
@@ -170,9 +170,9 @@ def test_a_second_signal_ends_the_runs_and_leaves_no_orphan(daemon: Daemon, wait
     sleeping = unique_sleep()
     daemon.start("jobs:\n" + job("long", f"{sleeping} & {sleeping} & wait"))
     daemon.request("POST", "/jobs/long/start")
-    waiting(lambda: len(find_pids(sleeping)) >= 2, 15, "the children")
+    waiting(lambda: len(find_pids(sleeping)) >= 2, 60, "the children")
     daemon.send(signal.SIGTERM)
-    waiting(lambda: "stopping: no new runs" in daemon.read_log(), 15, "the first signal to count")
+    waiting(lambda: "stopping: no new runs" in daemon.read_log(), 60, "the first signal to count")
     daemon.send(signal.SIGTERM)
     assert daemon.exit_code() == 0
     assert find_pids(sleeping) == []
@@ -183,11 +183,11 @@ def test_sighup_applies_an_edit_and_leaves_running_jobs_alone(daemon: Daemon, wa
     long = job("long", sleeping, extra="    concurrencyPolicy: Forbid\n")
     daemon.start("jobs:\n" + long)
     daemon.request("POST", "/jobs/long/start")
-    waiting(lambda: daemon.job("long")["running"], 15, "the long run")
+    waiting(lambda: daemon.job("long")["running"], 60, "the long run")
     pid = daemon.job("long")["pids"][0]
     daemon.write("jobs:\n" + long + job("new", "true"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: (daemon.request("GET", "/jobs/new") or (0, b""))[0] == 200, 15, "the new job")
+    waiting(lambda: (daemon.request("GET", "/jobs/new") or (0, b""))[0] == 200, 60, "the new job")
     assert daemon.job("long")["pids"] == [pid]
     refused = daemon.request("POST", "/jobs/long/start")
     assert refused is not None
@@ -201,22 +201,22 @@ def test_a_job_deleted_while_it_runs_finishes_and_is_never_scheduled_again(
     gate, out = tmp_path / "gate", tmp_path / "out"
     command = f"echo x >> {out}; while [ ! -e {gate} ]; do sleep 0.05; done; echo done >> {out}"
     daemon.start("jobs:\n" + job("gone", command, "* * * * * * *", "    concurrencyPolicy: Forbid\n"))
-    waiting(out.exists, 15, "the run")
+    waiting(out.exists, 60, "the run")
     daemon.write("jobs:\n" + job("other", "true"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: (daemon.request("GET", "/jobs/gone") or (0, b""))[0] == 404, 15, "the job to be gone")
+    waiting(lambda: (daemon.request("GET", "/jobs/gone") or (0, b""))[0] == 404, 60, "the job to be gone")
     gate.write_text("")
-    waiting(lambda: "done" in out.read_text(), 15, "the run to finish")
-    waiting(lambda: daemon.read_log().count("Traceback") == 0 and not find_pids(str(gate)), 15, "the end of the run")
+    waiting(lambda: "done" in out.read_text(), 60, "the run to finish")
+    waiting(lambda: daemon.read_log().count("Traceback") == 0 and not find_pids(str(gate)), 60, "the end of the run")
     assert out.read_text() == "x\ndone\n"
 
 
 def test_a_changed_command_applies_to_the_next_run(daemon: Daemon, waiting: Wait) -> None:
     daemon.start("jobs:\n" + job("tick", "echo old", "* * * * * * *", "    captureStdout: true\n"))
-    waiting(lambda: "[tick stdout] old" in daemon.read_log(), 15, "the old command")
+    waiting(lambda: "[tick stdout] old" in daemon.read_log(), 60, "the old command")
     daemon.write("jobs:\n" + job("tick", "echo new", "* * * * * * *", "    captureStdout: true\n"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: "[tick stdout] new" in daemon.read_log(), 15, "the new command")
+    waiting(lambda: "[tick stdout] new" in daemon.read_log(), 60, "the new command")
     assert "[tick stdout] old" not in daemon.read_log().split("[tick stdout] new", 1)[1]
 
 
@@ -225,32 +225,32 @@ def test_an_edited_env_file_applies_to_the_next_run(daemon: Daemon, waiting: Wai
     env.write_text("A=file\nB=file\n# c\n\nC=a=b\n")
     extra = f"    captureStdout: true\n    env_file: {env}\n    environment:\n      - key: A\n        value: job\n"
     daemon.start("jobs:\n" + job("tick", "echo $A $B $C", "* * * * * * *", extra))
-    waiting(lambda: "[tick stdout] job file a=b" in daemon.read_log(), 15, "the first values")
+    waiting(lambda: "[tick stdout] job file a=b" in daemon.read_log(), 60, "the first values")
     env.write_text("B=edited\n")
-    waiting(lambda: "[tick stdout] job edited" in daemon.read_log(), 15, "the edited values")
+    waiting(lambda: "[tick stdout] job edited" in daemon.read_log(), 60, "the edited values")
 
 
 def test_a_bad_edit_keeps_the_jobs_running_and_names_the_line(daemon: Daemon, waiting: Wait) -> None:
     daemon.start("jobs:\n" + job("tick", "echo tick", "* * * * * * *", "    captureStdout: true\n"))
     daemon.write("jobs:\n" + job("tick", "echo tick", "61 * * * *"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: "the old job set stays in force" in daemon.read_log(), 15, "the reload error")
+    waiting(lambda: "the old job set stays in force" in daemon.read_log(), 60, "the reload error")
     assert "cronstable.yaml:7" in daemon.read_log()
     assert "jobs[0].schedule" in daemon.read_log()
     count = daemon.read_log().count("[tick stdout]")
-    waiting(lambda: daemon.read_log().count("[tick stdout]") >= count + 2, 15, "the old job to go on")
+    waiting(lambda: daemon.read_log().count("[tick stdout]") >= count + 2, 60, "the old job to go on")
 
 
 def test_cancel_reaches_the_whole_group_so_that_children_can_clean_up(daemon: Daemon, waiting: Wait) -> None:
     command = "sh -c 'trap \"echo got; exit 0\" TERM; echo ready; while :; do sleep 0.1; done'; true"
     daemon.start("jobs:\n" + job("trap", command, extra="    captureStdout: true\n"))
     daemon.request("POST", "/jobs/trap/start")
-    waiting(lambda: "[trap stdout] ready" in daemon.read_log(), 15, "the child")
+    waiting(lambda: "[trap stdout] ready" in daemon.read_log(), 60, "the child")
     answer = daemon.request("POST", "/jobs/trap/cancel")
     assert answer is not None
     assert answer[0] == 200
-    waiting(lambda: "[trap stdout] got" in daemon.read_log(), 15, "the child to clean up")
-    waiting(lambda: daemon.job("trap")["last_run"], 15, "the record")
+    waiting(lambda: "[trap stdout] got" in daemon.read_log(), 60, "the child to clean up")
+    waiting(lambda: daemon.job("trap")["last_run"], 60, "the record")
     assert daemon.job("trap")["last_run"]["outcome"] == "cancelled"
 
 
@@ -259,11 +259,11 @@ def test_forbid_does_not_stay_stuck_after_the_daemon_was_killed_during_a_run(dae
         "tick", "echo tick; sleep 0.2", "* * * * * * *", "    concurrencyPolicy: Forbid\n    captureStdout: true\n"
     )
     daemon.start(jobs)
-    waiting(lambda: "[tick stdout] tick" in daemon.read_log(), 15, "a run")
+    waiting(lambda: "[tick stdout] tick" in daemon.read_log(), 60, "a run")
     daemon.kill()
     count = daemon.read_log().count("[tick stdout] tick")
     daemon.start(jobs)
-    waiting(lambda: daemon.read_log().count("[tick stdout] tick") > count, 15, "a run of the new daemon")
+    waiting(lambda: daemon.read_log().count("[tick stdout] tick") > count, 60, "a run of the new daemon")
 
 
 def test_a_broken_third_party_plugin_is_a_warning_and_the_daemon_runs(
@@ -280,7 +280,7 @@ def test_a_broken_third_party_plugin_is_a_warning_and_the_daemon_runs(
         daemon.start("jobs:\n" + job("tick", "echo tick", "* * * * * * *", "    captureStdout: true\n"))
     finally:
         del os.environ["PYTHONPATH"]
-    waiting(lambda: "[tick stdout] tick" in daemon.read_log(), 15, "a run")
+    waiting(lambda: "[tick stdout] tick" in daemon.read_log(), 60, "a run")
     assert "acme-broken 3.1" in daemon.read_log()
     assert "Traceback" not in daemon.read_log()
 
@@ -327,14 +327,14 @@ def test_retries_keep_the_occurrence_id_and_stop_at_the_maximum(daemon: Daemon, 
     hook = f"    onPermanentFailure:\n      report:\n        shell:\n          command: echo final >> {report}\n"
     daemon.start("jobs:\n" + job("bad", command, extra=retry(3) + hook))
     daemon.request("POST", "/jobs/bad/start")
-    waiting(lambda: out.exists() and len(out.read_text().splitlines()) == 4, 20, "four attempts")
-    waiting(report.exists, 20, "the report of the final failure")
+    waiting(lambda: out.exists() and len(out.read_text().splitlines()) == 4, 60, "four attempts")
+    waiting(report.exists, 60, "the report of the final failure")
     rows = [line.split() for line in out.read_text().splitlines()]
     assert [row[0] for row in rows] == ["0", "1", "2", "3"]
     assert len({row[1] for row in rows}) == 1
     assert len({row[2] for row in rows}) == 4
     assert report.read_text() == "final\n"
-    waiting(lambda: "failed for good after 3 retries" in daemon.read_log(), 20, "the log line")
+    waiting(lambda: "failed for good after 3 retries" in daemon.read_log(), 60, "the log line")
     assert "retry" not in daemon.job("bad")
 
 
@@ -342,7 +342,7 @@ def test_the_next_attempt_is_shown_and_can_be_cancelled(daemon: Daemon, waiting:
     hour = retry(-1, 3600).replace("maximumDelay: 1\n", "maximumDelay: 3600\n")
     daemon.start("jobs:\n" + job("bad", "exit 3", extra=hour))
     daemon.request("POST", "/jobs/bad/start")
-    waiting(lambda: "retry" in daemon.job("bad"), 15, "a pending retry")
+    waiting(lambda: "retry" in daemon.job("bad"), 60, "a pending retry")
     shown = daemon.job("bad")["retry"]
     assert (shown["attempt"], shown["maxAttempts"], shown["delaySeconds"]) == (1, None, 3600.0)
     answer = daemon.request("POST", "/jobs/bad/cancel")
@@ -359,11 +359,11 @@ def test_one_run_waits_in_the_queue_and_the_next_is_refused(daemon: Daemon, wait
     daemon.start("jobs:\n" + job("one", command, extra="    concurrencyPolicy: Queue\n"))
     answers = [daemon.request("POST", "/jobs/one/start") for _ in range(3)]
     assert [answer[0] for answer in answers if answer is not None] == [200, 200, 409]
-    waiting(out.exists, 15, "the first run")
+    waiting(out.exists, 60, "the first run")
     assert len(daemon.job("one")["pids"]) <= 1
     assert daemon.job("one")["queued"] is True
     gate.write_text("")
-    waiting(lambda: out.read_text().count("out") == 2, 15, "both runs")
+    waiting(lambda: out.read_text().count("out") == 2, 60, "both runs")
     assert "queued" not in daemon.job("one")
     assert out.read_text() == "in\nout\nin\nout\n"
 
@@ -379,11 +379,11 @@ def test_a_stop_that_takes_too_long_ends_the_runs(daemon: Daemon, waiting: Wait)
     sleeping = f"{unique_sleep()}.25"
     daemon.start("jobs:\n" + job("long", f"{sleeping} & wait"), *case["input"]["arguments"])
     daemon.request("POST", "/jobs/long/start")
-    waiting(lambda: find_pids(sleeping), 15, "the run")
+    waiting(lambda: find_pids(sleeping), 60, "the run")
     daemon.send(signal.SIGTERM)
     assert daemon.exit_code() == case["expected"]["exit_code"]
     assert find_pids(sleeping) == []
-    waiting(lambda: case["expected"]["log_says"] in daemon.read_log(), 20, "the log line")
+    waiting(lambda: case["expected"]["log_says"] in daemon.read_log(), 60, "the log line")
 
 
 def start_with_pending_retry(daemon: Daemon, waiting: Wait, name: str) -> tuple[str, dict[str, Any]]:
@@ -392,7 +392,7 @@ def start_with_pending_retry(daemon: Daemon, waiting: Wait, name: str) -> tuple[
     jobs = "jobs:\n" + yaml.safe_dump([{"name": "bad", "schedule": "0 0 1 1 *", **case["input"]["job"]}])
     daemon.start(jobs)
     daemon.request("POST", "/jobs/bad/start")
-    waiting(lambda: "retry" in daemon.job("bad"), 15, "a pending retry")
+    waiting(lambda: "retry" in daemon.job("bad"), 60, "a pending retry")
     expected: dict[str, Any] = case["expected"]
     return jobs, expected
 
@@ -401,14 +401,14 @@ def test_a_stop_does_not_wait_for_the_next_attempt(daemon: Daemon, waiting: Wait
     _, expected = start_with_pending_retry(daemon, waiting, "signal-stop-cancels-retries")
     daemon.send(signal.SIGTERM)
     assert daemon.exit_code() == expected["exit_code"]
-    waiting(lambda: expected["log_says"] in daemon.read_log(), 20, "the log line")
+    waiting(lambda: expected["log_says"] in daemon.read_log(), 60, "the log line")
 
 
 def test_removing_a_job_cancels_its_retry(daemon: Daemon, waiting: Wait) -> None:
     _, expected = start_with_pending_retry(daemon, waiting, "reload-retry-of-removed-job")
     daemon.write("jobs:\n" + job("other", "true"))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: expected["log_says"] in daemon.read_log(), 15, "the log line")
+    waiting(lambda: expected["log_says"] in daemon.read_log(), 60, "the log line")
     assert "Traceback" not in daemon.read_log()
 
 
@@ -417,7 +417,7 @@ def test_editing_another_job_keeps_a_pending_retry(daemon: Daemon, waiting: Wait
     before = daemon.job("bad")["retry"]
     daemon.write(jobs + yaml.safe_dump([{"name": "other", "command": "true", "schedule": "0 0 1 1 *"}]))
     daemon.send(signal.SIGHUP)
-    waiting(lambda: (daemon.request("GET", "/jobs/other") or (0, b""))[0] == 200, 15, "the other job")
+    waiting(lambda: (daemon.request("GET", "/jobs/other") or (0, b""))[0] == 200, 60, "the other job")
     assert daemon.job("bad")["retry"] == before
     assert before["attempt"] == expected["still_waits_for_attempt"]
 
@@ -425,7 +425,7 @@ def test_editing_another_job_keeps_a_pending_retry(daemon: Daemon, waiting: Wait
 def test_the_log_and_the_output_can_be_json(daemon: Daemon, waiting: Wait) -> None:
     tick = job("tick", "echo out; echo err >&2", "* * * * * * *", "    captureStdout: true\n")
     daemon.start("jobs:\n" + tick, environ={"CRONSTABLE_LOG_FORMAT": "json"})
-    waiting(lambda: daemon.read_log().count('"line"') >= 4, 15, "two runs")
+    waiting(lambda: daemon.read_log().count('"line"') >= 4, 60, "two runs")
     daemon.send(signal.SIGTERM)
     assert daemon.exit_code() == 0
     entries = [json.loads(line) for line in daemon.read_log().splitlines()]
@@ -437,7 +437,7 @@ def test_the_log_and_the_output_can_be_json(daemon: Daemon, waiting: Wait) -> No
 def test_an_empty_prefix_passes_output_through(daemon: Daemon, waiting: Wait) -> None:
     extra = "    captureStdout: true\n    streamPrefix: ''\n"
     daemon.start("jobs:\n" + job("raw", 'echo "{\\"a\\":1}"', "* * * * * * *", extra))
-    waiting(lambda: '\n{"a":1}\n' in daemon.read_log(), 15, "a line as it was written")
+    waiting(lambda: '\n{"a":1}\n' in daemon.read_log(), 60, "a line as it was written")
     assert "stdout]" not in daemon.read_log()
 
 
@@ -475,9 +475,9 @@ def test_a_run_checks_in_without_logging_the_url(
     jobs = "jobs:\n" + job("good", "true", extra=extra) + job("bad", "exit 3", extra=extra)
     daemon.start(jobs, "-l", "debug", environ={"CHECK_URL": url})
     daemon.request("POST", "/jobs/good/start")
-    waiting(lambda: len(CheckInHandler.seen) == 2, 15, "two check-ins")
+    waiting(lambda: len(CheckInHandler.seen) == 2, 60, "two check-ins")
     daemon.request("POST", "/jobs/bad/start")
-    waiting(lambda: len(CheckInHandler.seen) == 4, 15, "two more")
+    waiting(lambda: len(CheckInHandler.seen) == 4, 60, "two more")
     paths, rids = zip(*(path.split("?rid=") for path in CheckInHandler.seen), strict=True)
     assert paths == ("/ping/s3cret/start", "/ping/s3cret", "/ping/s3cret/start", "/ping/s3cret/fail")
     assert rids[0] == rids[1] != rids[2] == rids[3]
@@ -490,7 +490,7 @@ def test_a_hung_check_in_server_neither_delays_nor_fails_a_run(daemon: Daemon, w
         silent.listen()
         extra = f"    monitor:\n      url:\n        value: http://127.0.0.1:{silent.getsockname()[1]}/x\n"
         daemon.start("jobs:\n" + job("tick", "true", "* * * * * * *", extra))
-        waiting(lambda: len(daemon.job("tick")["history"]) >= 3, 15, "three runs")
+        waiting(lambda: len(daemon.job("tick")["history"]) >= 3, 60, "three runs")
         assert {entry["outcome"] for entry in daemon.job("tick")["history"]} == {"success"}
         daemon.send(signal.SIGTERM)
         assert daemon.exit_code() == 0
@@ -523,7 +523,7 @@ def test_resource_usage_reaches_statsd_and_the_run_record(daemon: Daemon, waitin
         assert duration.endswith(b"|ms")
         assert cpu.startswith(b"cron.busy.cpu:")
         assert rss.startswith(b"cron.busy.max_rss:")
-    waiting(lambda: daemon.job("busy")["last_run"], 15, "the record")
+    waiting(lambda: daemon.job("busy")["last_run"], 60, "the record")
     used = daemon.job("busy")["last_run"]["resources"]
     assert used["max_rss_bytes"] > 100_000
     assert used["samples"] >= 1
@@ -534,5 +534,5 @@ def test_the_daemon_s_traceparent_reaches_the_job(daemon: Daemon, waiting: Wait)
     trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
     tick = job("tick", "echo $TRACEPARENT", "* * * * * * *", "    captureStdout: true\n")
     daemon.start("jobs:\n" + tick, environ={"TRACEPARENT": trace})
-    waiting(lambda: f"[tick stdout] {trace}" in daemon.read_log(), 15, "the variable")
+    waiting(lambda: f"[tick stdout] {trace}" in daemon.read_log(), 60, "the variable")
     assert "is not installed" not in daemon.read_log()

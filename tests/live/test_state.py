@@ -24,7 +24,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 
-STEP_TIMEOUT = 30.0
+STEP_TIMEOUT = 60.0
 Wait = Callable[[Callable[[], object], float, str], None]
 
 

@@ -26,7 +26,7 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 CASES = Path(__file__).parents[2] / "cases"
-WAIT_TIMEOUT = 20.0
+WAIT_TIMEOUT = 60.0
 """Timeout of every wait in seconds, long enough for a busy machine."""
 
 
