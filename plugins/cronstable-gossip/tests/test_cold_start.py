@@ -49,3 +49,19 @@ def test_links_that_come_up_in_any_order_never_give_two_leaders(cluster, names):
         return cluster(scenario, "")
 
     assert [seed for seed in range(SEEDS) if play(random.Random(seed)).double] == []
+
+
+def test_a_staggered_start_has_a_leader_long_before_the_first_interval_ends(cluster):
+    """The leader need not be the lowest name. A node that started earlier may lead until its next poll."""
+
+    def play(draw):
+        async def scenario(c):
+            async with anyio.create_task_group() as starts:
+                for name in draw.sample("abcde", 5):
+                    starts.start_soon(c.start, name, "abcde")
+                    await c.pause(draw.random() * draw.choice([0.02, 0.3, 1.5]))
+            await until(c.leaders, within=3)
+
+        return cluster(scenario, "", interval=30, timeout=10)
+
+    assert [seed for seed in range(SEEDS) if play(random.Random(seed)).double] == []
