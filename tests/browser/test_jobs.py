@@ -317,7 +317,8 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     expect(plan.locator(".minute span[title]")).to_have_count(1440)
     expect(plan.locator(".minute .l4")).to_have_count(24)
     # A day that starts on the hour fills 24 rows. Any other has a partial row at each end.
-    assert plan.locator(".minute").count() in (24, 25)
+    rows, blanks = (plan.locator(selector).count() for selector in (".minute", ".minute .none"))
+    assert (rows, blanks) in ((24, 0), (25, 60))
     starts = plan.get_by_label("Jobs of the chosen minute").get_by_role("button")
     plan.locator(".minute .l4").nth(1).click()
     expect(starts).to_have_text([name, "also", "beat"])
