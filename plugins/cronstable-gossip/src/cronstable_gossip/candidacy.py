@@ -80,7 +80,7 @@ def find_indirect_peers(peers: Iterable[Peer], me: LocalNode) -> frozenset[str]:
 def list_supported(report: Report) -> frozenset[str]:
     """Return the nodes that can count this report towards their quorum.
 
-    The agreement need not be mutual yet, because the other node learns that it is mutual one poll earlier.
+    A node counts the report as soon as it is listed as agreeing. The reporter may not call the agreement mutual yet.
     """
     return report.mutual_agreeing | {member.node_name for member in report.members or () if member.agreed}
 
