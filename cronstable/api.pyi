@@ -1,8 +1,12 @@
 # The public names of cronstable.api. Type checkers read this file, and so does api.py at run time.
 
 from cronstable.cron.describe import describe as describe
+from cronstable.cron.exclusions import Exclusion as Exclusion
+from cronstable.cron.exclusions import NamedCalendar as NamedCalendar
 from cronstable.cron.expression import Schedule as Schedule
 from cronstable.cron.expression import ScheduleError as ScheduleError
+from cronstable.cron.forms import parse_schedule as parse_schedule
+from cronstable.cron.forms import parse_schedule_text as parse_schedule_text
 from cronstable.model.clock import Clock as Clock
 from cronstable.model.clock import EpochSeconds as EpochSeconds
 from cronstable.model.clock import Instant as Instant
@@ -24,6 +28,7 @@ from cronstable.model.decision import DecisionRecord as DecisionRecord
 from cronstable.model.decision import Reason as Reason
 from cronstable.model.decision import Verdict as Verdict
 from cronstable.model.definition import Definition as Definition
+from cronstable.model.definition import define_calendars as define_calendars
 from cronstable.model.definition import definitions as definitions
 from cronstable.model.definition import seal as seal
 from cronstable.model.definition import sealing_key as sealing_key
@@ -91,6 +96,8 @@ from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger
 from cronstable.model.runs import merge_rows as merge_rows
+from cronstable.plugin.calendar_source import CalendarContext as CalendarContext
+from cronstable.plugin.calendar_source import CalendarDates as CalendarDates
 from cronstable.plugin.certificate_expiry import parse_expiry_times as parse_expiry_times
 from cronstable.plugin.config_text import format_config as format_config
 from cronstable.plugin.connection import build_secret_schema as build_secret_schema
@@ -188,6 +195,7 @@ from cronstable.plugin.contract.system import Rng as Rng
 from cronstable.plugin.contract.system import Started as Started
 from cronstable.plugin.contract.system import Threads as Threads
 from cronstable.plugin.descriptors import API_VERSION as API_VERSION
+from cronstable.plugin.descriptors import CalendarSource as CalendarSource
 from cronstable.plugin.descriptors import Capability as Capability
 from cronstable.plugin.descriptors import CliCommand as CliCommand
 from cronstable.plugin.descriptors import ConfigFragment as ConfigFragment

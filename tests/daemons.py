@@ -532,7 +532,9 @@ class Fleet:
             document["state"] = {**place, **self.state_keys}
         path = self.directory / f"{hostname}.yaml"
         path.write_text(json.dumps(document))
-        result = load(str(path), plugins=self.plugins, environ=self.environ, hostname=hostname)
+        result = load(
+            str(path), plugins=self.plugins, environ=self.environ, hostname=hostname, now=self.clock.now().wall
+        )
         if result.config is not None:
             loaded = iter(result.config.jobs)
             jobs = tuple(_make_slow_to_prepare(job if isinstance(job, Job) else next(loaded)) for job in self.jobs)

@@ -1,4 +1,4 @@
-"""Provides the schema of jobs and of the top-level keys ``include`` and ``logging``.
+"""Provides the schema of jobs and of the top-level keys ``include``, ``calendars`` and ``logging``.
 
 Job keys are declared in ``model/job.py``. This module adds the schemas of ``params``, ``sla``, ``alert`` and ``http``.
 """
@@ -70,6 +70,12 @@ _FILES: Final = ConfigFragment(
             "items": {"type": "string"},
             "description": "Other files to read first, relative to this one.",
             "examples": [["common.yaml"]],
+        },
+        "calendars": {
+            "type": "object",
+            "description": "Named sets of days and times, which a job leaves out with `except`.",
+            "additionalProperties": {"type": "object", "description": "One calendar.", "additionalProperties": False},
+            "examples": [{}],
         },
         "logging": {
             "type": "object",
@@ -147,6 +153,6 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Provide the job keys, ``include`` and ``logging``."""
+    """Provide the job keys, ``include``, ``calendars`` and ``logging``."""
     yield _JOB
     yield _FILES

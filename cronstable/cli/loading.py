@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.plugin.manager import Plugins, load_plugins
+from cronstable.system.clock import SystemClock
 
 
 def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
@@ -21,7 +22,8 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
 
 def create_loader(path: str, plugins: Plugins) -> Callable[[], LoadResult]:
     """Return a function that loads the configuration at ``path`` each time it is called."""
-    return lambda: load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname())
+    clock = SystemClock()
+    return lambda: load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=clock.now().wall)
 
 
 def load_once(path: str) -> LoadResult:

@@ -27,11 +27,12 @@ _SAMPLE_DAYS: Final = ("2036-01-15", "2036-07-15")
 class CrontabJobs:
     """Builds the jobs of one user crontab, each named ``<file name>:<line>``."""
 
-    def __init__(self, file: str, text: str, options: OptionsBuilder, findings: Findings) -> None:
+    def __init__(self, file: str, text: str, options: OptionsBuilder, findings: Findings, now: int) -> None:
         self._file = file
         self._text = text
         self._options = options
         self._findings = findings
+        self._now = now
         self._advised: set[str] = set()
 
     def __iter__(self) -> Iterator[Job]:
@@ -81,9 +82,12 @@ class CrontabJobs:
         return JobSettings(replace(settings.options, from_crontab=True), settings.zone)
 
     def _check_job(self, line: CronLine, job: Job, like_cron: bool) -> None:
-        if job.schedule.never_fires:
-            self._report(line.number, job.schedule.findings()[0], None, Severity.ADVISORY)
-        if line.zone is None and not job.schedule.reboot and (host := self._host_zone) is not None:
+        for remark in job.schedule.review(self._now, thorough=False):
+            hint = remark.hint and re.sub(r'`schedule: "([^"]*)"`', r"`\1`", remark.hint).replace(
+                "}`", "}` in a YAML job"
+            )
+            self._report(line.number, remark.message, hint, Severity.NOTE if remark.is_note else Severity.ADVISORY)
+        if line.zone is None and job.schedule.timed and (host := self._host_zone) is not None:
             name, is_known = host
             if not is_known:
                 message = f"TZ={name} is not an IANA time zone, so the times of this crontab do not follow it"

@@ -29,8 +29,8 @@ def _format_line(finding: Finding) -> str:
     if finding.path:
         parts.append(format_key_path(finding.path))
     message = finding.message
-    if finding.severity is Severity.ADVISORY:
-        message = f"advisory: {message}"
+    if finding.severity is not Severity.ERROR:
+        message = f"{finding.severity}: {message}"
     if finding.allowed:
         message += f"; allowed: {', '.join(finding.allowed)}"
     if finding.hint:

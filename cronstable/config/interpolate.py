@@ -25,6 +25,14 @@ _PATHS: Final = frozenset({"env_file", "fromFile"})
 _UNDECLARED: Final = Rule({}, {}, False)
 
 
+def resolve_path(directory: str, path: str) -> str:
+    """Resolve a path against a file's directory, unless it exists only in the working directory."""
+    candidate = os.path.join(directory, path)
+    if os.path.isabs(path) or (not os.path.exists(candidate) and os.path.exists(path)):
+        return path
+    return candidate
+
+
 class Interpolator(Struct):
     """Expands the values of one file in place. ``directory`` is the file's directory.
 
@@ -80,13 +88,6 @@ class Interpolator(Struct):
         elif key != "logging":
             self._expand_node(key, value, (key,))
 
-    def _resolve_path(self, path: str) -> str:
-        """Resolve a path against the file's directory, unless it exists only in the working directory."""
-        candidate = os.path.join(self.directory, path)
-        if os.path.isabs(path) or (not os.path.exists(candidate) and os.path.exists(path)):
-            return path
-        return candidate
-
     def _find_rule(self, path: KeyPath) -> Rule:
         """Return what the schema says about the value at ``path``."""
         rule = self.rule
@@ -117,7 +118,7 @@ class Interpolator(Struct):
                 new = self.expand(value, (*path, key))
                 # A runner's section may hold the user's own data, whose keys mean nothing to the host.
                 if key in _PATHS and new and (not in_runner or self._find_rule((*path, key)).path):
-                    new = self._resolve_path(new)
+                    new = resolve_path(self.directory, new)
                 if new is not value:
                     node[key] = new
             else:

@@ -85,7 +85,11 @@ class OptionsBuilder(Struct):
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
         key = defaults.key + digest(keys)
         if key not in self._cache:
-            self._cache[key] = self._prepare(deep_merge(defaults.merged, keys) if defaults.merged else keys)
+            merged = deep_merge(defaults.merged, keys) if defaults.merged else keys
+            if keys.get("except") == [] and "jobs[].except" not in self.plugins.overridden:
+                # Other lists add to the inherited one. An empty list can only mean to drop it.
+                merged = {**merged, "except": []}
+            self._cache[key] = self._prepare(merged)
         return self._cache[key]
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, Literal, overload
+from typing import Any, Final, overload
 
 from msgspec import Struct, field
 
+from cronstable.config.calendars import Calendars
 from cronstable.config.document import Document, Map
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
@@ -16,12 +17,13 @@ from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.validate import Validation
 from cronstable.cron.expression import Schedule, ScheduleError
-from cronstable.model.finding import Finding, KeyPath, Problem, Severity
-from cronstable.model.job import Job, Json
+from cronstable.cron.forms import parse_schedule
+from cronstable.cron.lint import Remark
+from cronstable.model.finding import Finding, Problem, Severity
+from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.printable import is_printable
 
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
-_STANDARD_COLUMNS: Final = ("minute", "hour", "dayOfMonth", "month", "dayOfWeek")
 
 
 class JobSet(Struct):
@@ -30,9 +32,11 @@ class JobSet(Struct):
     options: OptionsBuilder
     composed: ComposedSchema
     findings: Findings
+    now: int
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
+    _with_calendars: list[tuple[str, JobOptions, tuple[Layer, ...]]] = field(default_factory=list)
 
     @property
     def jobs(self) -> Iterable[Job]:
@@ -53,9 +57,40 @@ class JobSet(Struct):
             prepared = self.options.prepare(own, defaults)
             complete = not invalid_keys or not prepared.options.enabled
             problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=complete)]
+            if not problems and "except" not in prepared.options.raw:
+                continue
+            layers = (Layer(document, ("jobs", i)), *defaults.layers)
             for problem in problems:
-                layers = (Layer(document, ("jobs", i)), *defaults.layers)
                 self._report(layers, problem if prepared.options.enabled else excuse_disabled(problem))
+            if prepared.options.calendars:
+                self._with_calendars.append((str(job.get("name")), prepared.options, layers))
+
+    def apply_calendars(self, calendars: Calendars) -> None:
+        """Give the jobs the calendars that they name. Call this last, because any file can define a calendar."""
+        schedules: dict[tuple[Schedule, tuple[str, ...]], tuple[Schedule, list[Problem]]] = {}
+        for name, options, layers in self._with_calendars:
+            job, names = self._jobs.get(name), options.calendars
+            for missing in names:
+                if missing not in calendars.usable and (problem := calendars.check_reference(missing)) is not None:
+                    self._report_item(layers, missing, problem if options.enabled else excuse_disabled(problem))
+            if job is None or job.options is not options:
+                continue
+            if (found := schedules.get((job.schedule, names))) is None:
+                schedule = job.schedule.with_calendars(filter(None, map(calendars.usable.get, names)))
+                found = schedules[job.schedule, names] = schedule, _to_problems(schedule.review_calendars(self.now))
+            self._jobs[name] = replace(job, schedule=found[0])
+            for problem in found[1] if options.enabled else ():
+                self._report(layers, problem)
+
+    def _report_item(self, layers: Sequence[Layer], name: str, problem: Problem) -> None:
+        """Report a problem at the item ``name`` of ``except``, in the layer that lists it."""
+        for layer in layers:
+            keys: Any = layer.document.root
+            for step in layer.prefix:
+                keys = keys[step]
+            if isinstance(names := keys.get("except"), list) and name in names:
+                self._report([layer], replace(problem, path=("except", names.index(name))))
+                return
 
     def add_jobs(self, jobs: Iterable[Job]) -> None:
         """Add the jobs of a crontab and report duplicate names."""
@@ -79,11 +114,13 @@ class JobSet(Struct):
         if isinstance(name, str):
             complete &= self._reserve_name(document, i, name, line, enabled=prepared.options.enabled)
         parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
+        if parsed is not None:
+            problems += _to_problems(parsed.review(self.now if prepared.options.enabled else None, thorough=False))
         if "onFailure" in prepared.options.raw and prepared.options.enabled and parsed is not None and complete:
             # Imported late, because most configurations have no retries.
             from cronstable.config.validation.retries import check_retries
 
-            problems += check_retries(str(name), parsed.calendar, prepared.options.raw)
+            problems += check_retries(str(name), parsed, prepared.options.raw)
         if not self.composed.runners.isdisjoint(job):
             # Imported late, because most configurations have only commands.
             from cronstable.config.validation.runners import parse_runner
@@ -156,30 +193,19 @@ def _describe_duplicate(name: str, file: str, other: tuple[str, int]) -> Problem
 
 
 def _parse_schedule(name: str, schedule: Json, prepared: JobSettings) -> tuple[Schedule | None, list[Problem]]:
-    day_match: Literal["any", "all"] = "any"
-    if isinstance(schedule, dict):
-        problem = _check_columns(schedule)
-        if problem is not None:
-            return None, [problem]
-        day_match = "all" if schedule.get("dayMatch") == "all" else "any"
-        expression = _join_columns(schedule)
-    elif isinstance(schedule, str):
-        expression = schedule
-    else:
+    if schedule is None:
         return None, []
     try:
-        parsed = Schedule.parse(expression, job_name=name, zone=prepared.zone, day_match=day_match)
+        return parse_schedule(schedule, job_name=name, zone=prepared.zone), []
     except ScheduleError as error:
-        where: KeyPath = ("schedule",)
-        if isinstance(schedule, dict) and error.field in schedule:
-            where = ("schedule", error.field)
-        message = str(error)
-        if name and name not in message:
-            message = f"job `{name}`: {message}"
-        return None, [Problem(where, message, hint=error.hint)]
-    # These two cases are usually mistakes. `cronstable explain` shows the other lint findings.
-    remarks = parsed.findings()[:1] if parsed.never_fires or _looks_like_seconds(expression) else ()
-    return parsed, [Problem(("schedule",), remark, Severity.ADVISORY) for remark in remarks]
+        return None, [Problem(("schedule", *error.path), str(error), hint=error.hint)]
+
+
+def _to_problems(remarks: Iterable[Remark]) -> list[Problem]:
+    return [
+        Problem(("schedule",), each.message, Severity.NOTE if each.is_note else Severity.ADVISORY, hint=each.hint)
+        for each in remarks
+    ]
 
 
 def _check_command(command: str | tuple[str, ...]) -> str | None:
@@ -189,30 +215,6 @@ def _check_command(command: str | tuple[str, ...]) -> str | None:
     if "\0" in command if isinstance(command, str) else any("\0" in word for word in command):
         return "contains a NUL character"
     return None
-
-
-def _looks_like_seconds(expression: str) -> bool:
-    words = expression.split()
-    return len(words) == 6 and words[5] == "*"
-
-
-def _check_columns(schedule: Mapping[str, Json]) -> Problem | None:
-    for column, value in schedule.items():
-        if column != "dayMatch" and (not isinstance(value, str) or len(value.split()) != 1):
-            return Problem(("schedule", column), "must be exactly one cron column")
-        if value == "~":
-            return Problem(("schedule", column), "`~` may be YAML's null or a derived value", hint='write "*" or H')
-    return None
-
-
-def _join_columns(schedule: Mapping[str, Json]) -> str:
-    """Join named columns into an expression of 5, 6 (with year) or 7 (with second and year) columns."""
-    columns = [str(schedule.get(column, "*")) for column in _STANDARD_COLUMNS]
-    if "second" in schedule:
-        return " ".join([str(schedule["second"]), *columns, str(schedule.get("year", "*"))])
-    if "year" in schedule:
-        return " ".join([*columns, str(schedule["year"])])
-    return " ".join(columns)
 
 
 class MergedJobs(Sequence[dict[str, Json]]):

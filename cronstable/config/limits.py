@@ -23,5 +23,8 @@ MAX_INCLUDE_DEPTH: Final = 100
 MAX_DEFAULTS: Final = 10_000
 """Maximum ``defaults`` sections that one file inherits. Files that include each other's includes multiply them."""
 
+MAX_EXCLUSIONS: Final = 500_000
+"""Maximum dates and times that one source gives a calendar."""
+
 MAX_FINDINGS: Final = 1000
-"""Maximum errors, and maximum advisories, that are reported."""
+"""Maximum findings of each severity that are reported."""

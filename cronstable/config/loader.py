@@ -10,6 +10,8 @@ from msgspec import Struct, field
 
 from cronstable.config import backends
 from cronstable.config.backends import Selection
+from cronstable.config.calendars import SECTION as CALENDARS
+from cronstable.config.calendars import Calendars
 from cronstable.config.crontab_jobs import CrontabJobs
 from cronstable.config.document import Map
 from cronstable.config.files import Reader, Source, list_includes
@@ -40,15 +42,17 @@ from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import JOB_KEYS, ClusterPolicy, Job, Json
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
+from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import KEY, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
 
 
-def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str) -> LoadResult:
+def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str, now: float) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
-    ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name.
+    ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name. ``now`` is the Unix time,
+    for warnings about dates.
     """
     findings = Findings()
     reader = Reader(findings)
@@ -59,9 +63,9 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
         return LoadResult(None, findings.sorted(), ())
     validator = Validator(composed)
     options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins)
-    loader = _Loader(
-        plugins, environ, hostname, findings, reader, validator, options, JobSet(options, composed, findings)
-    )
+    calendars = Calendars(plugins, findings, reader.watched, now)
+    job_set = JobSet(options, composed, findings, int(now))
+    loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars)
     try:
         for entry in reader.list_files(path):
             source = reader.read(entry)
@@ -83,6 +87,7 @@ class _Loader(Struct):
     validator: Validator
     options: OptionsBuilder
     job_set: JobSet
+    calendars: Calendars
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
@@ -93,6 +98,7 @@ class _Loader(Struct):
 
     def finish(self) -> LoadResult:
         """Run the checks that span all files and return the result."""
+        self.job_set.apply_calendars(self.calendars)
         if "state" not in self._section_places:
             self._check_jobs_without_state()
         findings = self.findings.sorted()
@@ -153,7 +159,7 @@ class _Loader(Struct):
             return done
         document, root = source.document, source.document.root
         if source.crontab is not None:
-            jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings))
+            jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings, self.job_set.now))
             self._count_jobs(source, len(jobs))
             self.job_set.add_jobs(jobs)
         if root is None:
@@ -174,9 +180,16 @@ class _Loader(Struct):
         inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
         self.job_set.add_file(document, checked, defaults)
         self._load_sections(source, root, checked, selections)
+        if self._has_calendars and isinstance(section := root.get(CALENDARS), dict):
+            self.calendars.add_file(document, section, [*checked.invalid_paths, *(problem.path for problem in unset)])
         if all(problem.severity is Severity.ADVISORY for problem in invalid):
             self._run_plugin_checks(source, root, defaults, checked)
         return inherited
+
+    @property
+    def _has_calendars(self) -> bool:
+        """False if the key ``calendars`` is not the host's."""
+        return CALENDARS in self.validator.rule.props and CALENDARS not in self.plugins.overridden
 
     def _count_jobs(self, source: Source, count: int) -> None:
         self._job_count += count
@@ -194,6 +207,10 @@ class _Loader(Struct):
             return Problem(problem.path, "a runner cannot be set in `defaults`", hint=hint)
         if not problem.message.startswith(UNKNOWN_KEY):
             return problem
+        if len(problem.path) == 3 and problem.path[0] == CALENDARS and self._has_calendars:
+            name = str(problem.path[2]) if self.plugins.calendar_sources else "dates"
+            if missing := self.plugins.explain_missing(CALENDAR_SOURCE, name):
+                return replace(problem, allowed=(), hint=missing)
         foreign = explain_foreign_key(problem.path)
         if foreign is None and problem.hint is not None:
             return problem
@@ -278,7 +295,7 @@ class _Loader(Struct):
     ) -> None:
         schemas = self.validator.schema["properties"]
         for key, value in root.items():
-            if key in _NOT_SECTIONS or key not in schemas:
+            if key in _NOT_SECTIONS or key not in schemas or (key == CALENDARS and self._has_calendars):
                 continue
             line, _, _ = source.document.locate((key,))
             first = self._section_places.setdefault(key, (source.path, line))

@@ -94,7 +94,7 @@ class Findings(Struct):
         if self._counts[severity] <= MAX_FINDINGS:
             self._found[finding] = None
             return
-        kind = "errors" if severity is Severity.ERROR else "advisories"
+        kind = "advisories" if severity is Severity.ADVISORY else f"{severity}s"
         message = f"there are more than {MAX_FINDINGS} {kind}; the others are not shown"
         self._found[Finding(finding.file, finding.line, finding.column, (), message, severity)] = None
         if severity is Severity.ERROR:
@@ -115,7 +115,7 @@ class Findings(Struct):
 
 def excuse_disabled(problem: Problem) -> Problem:
     """Turn an error of a disabled job into an advisory, so that it does not stop the other jobs."""
-    if problem.severity is Severity.ADVISORY:
+    if problem.severity is not Severity.ERROR:
         return problem
     return replace(problem, message=f"{problem.message} (the job is disabled)", severity=Severity.ADVISORY)
 

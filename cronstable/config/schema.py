@@ -57,6 +57,8 @@ class ComposedSchema(Struct, frozen=True):
     def find_owner(self, path: KeyPath) -> str:
         """Return the distribution that owns ``path`` or its nearest parent."""
         steps = to_dotted_path(path).split(".")
+        if len(path) > 2 and (source := self.owners.get(f"{path[0]}.*.{path[2]}")) is not None:
+            return source
         for end in range(len(steps), 0, -1):
             owner = self.owners.get(".".join(steps[:end]))
             if owner is not None:
@@ -90,6 +92,11 @@ def compose(plugins: Plugins) -> ComposedSchema:
     for key, part in tree.keys.items():
         if key != "jobs":
             properties[key] = _render(key, part, conflicts)
+    if "calendars" in properties and "calendars" not in plugins.overridden:
+        sources = {name: source.descriptor.schema for name, source in plugins.calendar_sources.items()}
+        calendar = {**properties["calendars"]["additionalProperties"], "properties": sources}
+        properties["calendars"]["additionalProperties"] = calendar
+        owners |= {f"calendars.*.{name}": each.plugin.distribution for name, each in plugins.calendar_sources.items()}
     root: Schema = {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "https://cronstable.dev/schema/cronstable",

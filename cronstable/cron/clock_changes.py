@@ -10,7 +10,7 @@ Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.ca
 from __future__ import annotations
 
 from bisect import bisect_left
-from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 
 from msgspec import Struct
@@ -51,6 +51,32 @@ class ClockChange(Struct, frozen=True):
 def get_offset(instant: int, zone: tzinfo) -> int:
     """Return the zone's offset at ``instant``, in seconds east of UTC."""
     return _to_seconds((_EPOCH + timedelta(seconds=instant)).astimezone(zone).utcoffset())
+
+
+def to_wall(moment: date) -> int:
+    """Return the wall time of a date's midnight, or of a time. Its zone is ignored."""
+    time = moment.hour * 3600 + moment.minute * 60 + moment.second if isinstance(moment, datetime) else 0
+    return (moment.toordinal() - _EPOCH.toordinal()) * 86_400 + time
+
+
+def to_instant(wall: int, zone: tzinfo) -> int:
+    """Return when the clock first reaches ``wall``: at the end of a gap, or in the first pass of a fold."""
+    if not 2 * EARLIEST <= wall <= LATEST - EARLIEST:
+        return wall
+    change = _resolve_wall(wall, zone)
+    if not isinstance(change, ClockChange):
+        return wall - change
+    return change.at if change.is_gap else wall - change.before
+
+
+def find_reached_wall(instant: int, zone: tzinfo) -> int:
+    """Return the latest wall time that the clock has reached by ``instant``. It stands still in a second pass."""
+    if not EARLIEST <= instant <= LATEST:
+        return instant
+    local = (_EPOCH + timedelta(seconds=instant)).astimezone(zone)
+    wall = instant + _to_seconds(local.utcoffset())
+    fold = find_change_at(wall, zone) if local.fold else None
+    return wall if fold is None else fold.wall_high - 1
 
 
 @lru_cache(maxsize=256)

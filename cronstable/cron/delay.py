@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cronstable.cron.expression import NICKNAMES
-from cronstable.cron.fields import FieldError, list_values, parse_field
+from cronstable.cron.fields import MAX_LENGTH, FieldError, list_values, parse_field
 
 
 def delay_expression(text: str, minutes: int) -> str:
@@ -13,7 +13,7 @@ def delay_expression(text: str, minutes: int) -> str:
     ``@reboot``, derived times such as ``H``, and invalid expressions are returned unchanged.
     """
     columns = NICKNAMES.get(text.lower(), text).split()
-    if len(columns) != 5:
+    if len(columns) != 5 or sum(map(len, columns)) > MAX_LENGTH:
         return text
     try:
         starts = list_values("minute", parse_field("minute", columns[0]))

@@ -22,6 +22,8 @@ COLUMNS: tuple[ColumnName, ...] = ("second", "minute", "hour", "day of month", "
 
 FIRST_YEAR = 1970
 LAST_YEAR = 2099
+MAX_LENGTH = 10_000
+"""Maximum characters of an expression. One that lists every value of every column has about 1,200."""
 
 
 class Column(Struct, frozen=True):
@@ -78,6 +80,11 @@ _NEAREST = re.compile(r"(?P<day>[0-9]{1,2}|l)w", re.ASCII)
 _NTH = re.compile(rf"(?P<day>{_VALUE})#(?P<nth>[0-9]{{1,2}})", re.ASCII)
 _LAST_DAY = re.compile(rf"l(?P<day>{_VALUE})", re.ASCII)
 _QUARTZ_LAST = re.compile(rf"(?P<day>{_VALUE})l", re.ASCII)
+
+
+def shorten(text: str) -> str:
+    """Return the start of a long text on one line, for a message."""
+    return " ".join(text[:60].split()) + ("..." if len(text) > 60 else "")
 
 
 @lru_cache(maxsize=4096)

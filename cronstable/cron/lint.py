@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import date, tzinfo
 from typing import Protocol
+
+from msgspec import Struct
 
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.clock_changes import ClockChange, find_changes
@@ -14,6 +16,7 @@ from cronstable.cron.phrases import describe_days, join_words, needs_both_days
 
 _SAMPLE_YEAR = 2036
 """The year checked for clock changes. It is late enough for most zones to follow their permanent rule."""
+_STEP = re.compile(r"(?:\*|(?P<low>\d+)(?:-\d+)?)/(?P<step>\d+)", re.ASCII)
 
 
 class Lintable(Protocol):
@@ -33,10 +36,36 @@ class Lintable(Protocol):
     def calendar(self) -> Calendar: ...
 
 
-def lint_schedule(schedule: Lintable) -> Iterator[str]:
-    """Yield the warnings for a schedule other than ``@reboot``, most serious first."""
-    for check in (_check_six_columns, _check_days, _check_short_months, _check_minutes, _check_steps, _check_dst):
-        yield from check(schedule)
+class Remark(Struct, frozen=True):
+    """A warning about a schedule, with its remedy. A note is about something that may well be intended."""
+
+    message: str
+    hint: str | None = None
+    is_note: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.message}; {self.hint}" if self.hint else self.message
+
+
+def lint_schedule(schedule: Lintable) -> Iterator[Remark]:
+    """Yield all remarks about a cron line, most serious first."""
+    for check in (_check_six_columns, _check_days, _check_short_months, _check_minutes):
+        yield from map(Remark, check(schedule))
+    yield from _check_steps(schedule)
+    yield from map(Remark, _check_dst(schedule))
+
+
+def find_mistakes(schedule: Lintable) -> Iterator[Remark]:
+    """Yield the remarks about a cron line that are worth showing unasked."""
+    yield from map(Remark, _check_six_columns(schedule))
+    if "/" in schedule.text:
+        yield from _check_steps(schedule)
+
+
+def format_line(columns: Sequence[str]) -> str:
+    """Return the key ``schedule`` for seven columns, without those that can be left out."""
+    kept = columns if columns[0] != "0" else columns[1:] if columns[6] != "*" else columns[1:6]
+    return f'`schedule: "{" ".join(kept)}"`'
 
 
 def get_zone_name(schedule: Lintable) -> str:
@@ -82,29 +111,57 @@ def _check_minutes(schedule: Lintable) -> Iterator[str]:
         yield f"runs in every minute of the hours it names; for once an hour write 0 {hour} in the first two columns"
 
 
-def _check_steps(schedule: Lintable) -> Iterator[str]:
+def _check_steps(schedule: Lintable) -> Iterator[Remark]:
     for name, text in zip(COLUMNS, schedule.columns, strict=True):
-        for item in text.split(","):
-            found = re.fullmatch(r"\*/(\d+)", item, re.ASCII)
-            if found and name != "year":
-                yield from _check_step(name, item, int(found[1]))
+        for item in text.split(",") if "/" in text and name != "year" else ():
+            if found := _STEP.fullmatch(item):
+                yield from _check_step(schedule.columns, name, found)
 
 
-def _check_step(name: ColumnName, item: str, step: int) -> Iterator[str]:
-    bounds = COLUMN_BOUNDS[name]
+def _check_step(columns: tuple[str, ...], name: ColumnName, found: re.Match[str]) -> Iterator[Remark]:
+    item, step, bounds = found[0], int(found["step"]), COLUMN_BOUNDS[name]
     size = bounds.high - bounds.low + 1
     if step >= size:
-        yield f"{item} in the {name} column is only ever {bounds.low}: the step is not smaller than the column"
+        only = found["low"] or str(bounds.low)
+        message = f"{item} in the {name} column is only ever {only}: the step is not smaller than the column"
+        plain = [
+            text if each != name else ",".join(only if part == item else part for part in text.split(","))
+            for each, text in zip(COLUMNS, columns, strict=True)
+        ]
+        hint = f"to keep its present times, write {format_line(plain)}"
+        interval = _suggest_interval(columns, name, step, only) if step > size or name == "day of month" else None
+        yield Remark(message, f"{interval}; {hint}" if interval else hint)
+    elif found["low"] is not None:
+        return
     elif name == "day of month":
         if step > 1:
-            yield f"{item} in the day of month column starts again on the 1st: the last interval of a month is shorter"
+            message = (
+                f"{item} in the day of month column starts again on the 1st: the last interval of a month is shorter"
+            )
+            yield Remark(message, _suggest_interval(columns, name, step, "1"), is_note=True)
     elif size % step:
         last = bounds.low + (size - 1) // step * step
         distance = bounds.low + size - last
-        yield (
+        message = (
             f"{item} in the {name} column starts again at {bounds.low}: {step} does not divide {size}, "
             f"so the interval from {last} to {bounds.low} is {distance}"
         )
+        yield Remark(message, _suggest_interval(columns, name, step, "0"), is_note=True)
+
+
+def _suggest_interval(columns: tuple[str, ...], name: ColumnName, step: int, first: str) -> str | None:
+    """Return the ``every`` that a step was probably meant to be, or None if the column has no unit."""
+    index = COLUMNS.index(name)
+    if index > 3:
+        return None
+    time = [*columns[:index], first if index < 3 else "0", "0", "0"][:3]
+    start = ""
+    if all(text.isdigit() for text in time) and any(map(int, time)):
+        second, minute, hour = map(int, time)
+        start = f", from: 2026-01-01T{hour:02}:{minute:02}" + (f":{second:02}" if second else "")
+    line = f"`schedule: {{every: {step}{'smhd'[index]}{start}}}`"
+    is_whole = all(text.isdigit() for text in columns[:index]) and set(columns[index + 1 :]) <= {"*", "?"}
+    return f"for an even interval, write {line}" + ("" if is_whole else ", which drops the other columns")
 
 
 def _check_dst(schedule: Lintable) -> Iterator[str]:

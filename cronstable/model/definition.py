@@ -67,14 +67,25 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
         entry = cache.get(id(options))
         if entry is None:
             entry = cache[id(options)] = (options, _define_options(options))
-        schedule: Json = job.schedule.text
-        if job.schedule.day_match != "any":
-            schedule = {"line": job.schedule.text, "dayMatch": job.schedule.day_match}
+        line = job.schedule.without_calendars.text
+        schedule: Json = line if job.schedule.day_match == "any" else {"line": line, "dayMatch": job.schedule.day_match}
         command: Json = job.command if isinstance(job.command, str) else list(job.command)
         own: dict[str, Json] = {"command": command, "schedule": schedule}
         if job.runner is not None:
             del own["command"]  # only a summary of the runner's section
         yield job, Definition({**own, **entry[1].keys}, entry[1].hidden)
+
+
+def define_calendars(jobs: Iterable[Job]) -> dict[str, Json]:
+    """Return the calendars that ``jobs`` use, by name. Each has its ``horizon`` and its ``dates`` as text."""
+    calendars = {calendar.name: calendar for job in jobs for calendar in job.schedule.calendars}
+    return {
+        name: {
+            "horizon": None if calendar.horizon is None else str(calendar.horizon),
+            "dates": [*sorted(set(map(str, calendar.exclusions)))],
+        }
+        for name, calendar in calendars.items()
+    }
 
 
 def get_default(path: tuple[str, ...]) -> Json:
@@ -121,6 +132,8 @@ def _define_options(options: JobOptions) -> Definition:
         keys[key] = _mask((key,), explicit, masked)
         if masked:
             hidden[key] = dump_canonical(sorted(masked, key=lambda pair: pair[0])).encode()
+    if options.calendars:
+        keys["except"] = list(options.calendars)
     return Definition(MappingProxyType(keys), MappingProxyType(hidden))
 
 

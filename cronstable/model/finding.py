@@ -13,10 +13,14 @@ KeyPath: TypeAlias = tuple[str | int, ...]
 
 
 class Severity(StrEnum):
-    """The severity of a problem. An error rejects the configuration; an advisory is only reported, once."""
+    """The severity of a problem. An error rejects the configuration; an advisory is only reported, once.
+
+    A note is about something that may well be intended. Validation shows it, and the daemon does not log it.
+    """
 
     ERROR = "error"
     ADVISORY = "advisory"
+    NOTE = "note"
 
 
 @dataclass(frozen=True, slots=True)

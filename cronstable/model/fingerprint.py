@@ -77,7 +77,7 @@ def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list
 
 
 def identify_schedule(job: Job) -> str:
-    """Return a string that identifies the job's schedule and zone. A checkpoint for another schedule is ignored."""
+    """Identify the job's schedule, zone and names of calendars. A checkpoint for another schedule is ignored."""
     zone = getattr(job.schedule.zone, "key", None) or str(job.schedule.zone)
     return f"{job.schedule.text}|{job.schedule.day_match}|{zone}"
 
@@ -116,6 +116,8 @@ def _dump_options(options: JobOptions, env: list[str]) -> str:
     document["failsWhen"] = fails
     document["timezone"] = options.timezone or ("UTC" if options.utc else None)
     document["environment"] = list(env)
+    if calendars := options.calendars:
+        document["except"] = list(calendars)
     if params := options.params:
         document["params"] = {name: [each.get("default"), each.get("choices")] for name, each in params.items()}
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):

@@ -154,6 +154,11 @@ class JobOptions:
         return str(self._read("description"))
 
     @property
+    def calendars(self) -> tuple[str, ...]:
+        """The names in ``except``, sorted and without repeats."""
+        return tuple(sorted(set(self._read("except") or ())))
+
+    @property
     def has_alert(self) -> bool:
         """True if the job has an ``alert`` section."""
         return self._read("alert") is not None
@@ -281,6 +286,28 @@ RETRY_DEFAULTS: Final[Mapping[str, Json]] = MappingProxyType(
 )
 """The required keys of ``onFailure.retry``, with the values that apply to a job without that section."""
 
+_SCHEDULE_ITEM: Final[_Schema] = {
+    "type": ["string", "object"],
+    "properties": {
+        "every": _text("An interval in s, m, h (elapsed time), or in d, w (at the same local time).", "90m"),
+        "at": _text("The date and time of a single run.", "2027-03-01T10:00"),
+        "cron": _text("A cron expression.", "0 2 * * *"),
+        "from": _text("The first day or time. `every` counts from it.", "2027-02-01"),
+        "until": _text("The last day or time.", "2027-02-28"),
+        **{
+            column: _text(f"The column `{column}`.", "*")
+            for column in ("second", "minute", "hour", "dayOfMonth", "month", "year", "dayOfWeek")
+        },
+        "dayMatch": {
+            "type": "string",
+            "enum": ["any", "all"],
+            "default": "any",
+            "description": "If both day columns are restricted, `any` needs one to match and `all` needs both.",
+        },
+    },
+    "additionalProperties": False,
+}
+
 _IDENTITY: Final = (
     JobKey("name", InId.SPECIAL, _text("The name of the job, unique in the whole configuration.", "nightly-backup")),
     JobKey(
@@ -298,23 +325,19 @@ _IDENTITY: Final = (
         "schedule",
         InId.SPECIAL,
         {
-            "type": ["string", "object"],
-            "description": "A cron expression of 5 to 7 columns, a nickname such as @daily, or its columns by name.",
-            "properties": {
-                column: {"type": "string", "description": f"The column `{column}`.", "examples": ["*"]}
-                for column in ("second", "minute", "hour", "dayOfMonth", "month", "year", "dayOfWeek")
-            }
-            | {
-                "dayMatch": {
-                    "type": "string",
-                    "enum": ["any", "all"],
-                    "default": "any",
-                    "description": "If both day columns are restricted, `any` needs one to match and `all` needs both.",
-                }
-            },
-            "additionalProperties": False,
-            "examples": ["30 2 * * *", {"minute": "30", "hour": "2"}],
+            **_SCHEDULE_ITEM,
+            "type": ["string", "object", "array"],
+            "description": "A cron expression of 5 to 7 columns, a nickname such as @daily or @manual, "
+            "a mapping with `every`, `at`, `cron` or columns, or a list of these.",
+            "items": _SCHEDULE_ITEM,
+            "examples": ["30 2 * * *", {"every": "90m"}, ["30 6 * * *", "0 15 * * *"], {"minute": "30", "hour": "2"}],
         },
+    ),
+    JobKey(
+        "except",
+        InId.SPECIAL,
+        _define("array", "The calendars in whose days and times the job is not due.", [], items={"type": "string"}),
+        overridable=True,
     ),
     JobKey("http", InId.SPECIAL),
     JobKey("params", InId.SPECIAL, overridable=True),

@@ -145,7 +145,7 @@ class LatenessWatch(RunObserver):
             self._latched.pop(job.name, None)
             self._found.pop(job.name, None)
             return
-        if schedule is None or schedule != job.schedule:
+        if schedule is None or not schedule.is_written_like(job.schedule):
             since = now
         self._since[job.name] = (job.schedule, since)
         facts = self._collect_facts(job, since, now, between)
@@ -179,8 +179,6 @@ class LatenessWatch(RunObserver):
 
     @staticmethod
     def _find_unstarted(job: Job, after: float, now: float) -> EpochSeconds | None:
-        if job.schedule.reboot:
-            return None
         due = job.schedule.next_after(int(after))
         return due if due is not None and due <= now else None
 

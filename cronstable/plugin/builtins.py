@@ -21,7 +21,10 @@ BUILTIN_MODULES: tuple[str, ...] = (
 )
 """Module names in loading order. A built-in plugin wins a name conflict, except for ``OVERRIDABLE_KEYS``."""
 
+CALENDAR_KEYS = ("calendars", "jobs[].except")
+"""A third-party plugin also keeps one of these if it provides only keys below it."""
+
 OVERRIDABLE_KEYS = frozenset(
-    {"heartbeat", "jobs[].http", *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable)}
+    {"heartbeat", "calendars", "jobs[].http", *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable)}
 )
 """Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""

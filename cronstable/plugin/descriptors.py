@@ -174,6 +174,20 @@ class ObserverProvider:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CalendarSource:
+    """A source of dates for ``except``. It owns the key ``name`` in each entry of the section ``calendars``.
+
+    ``factory(value, context)`` receives the key's value and a ``CalendarContext``. It returns ``CalendarDates`` or
+    raises ``InvalidSettings``. The host calls it for each calendar whenever it loads the configuration. It may block.
+    """
+
+    name: str
+    factory: str
+    schema: JsonSchema
+    api: tuple[int, int] = API_VERSION
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CliCommand:
     """A subcommand. ``target`` names a ``click.Command`` as ``"module:command"``, which is imported on use.
 
@@ -195,4 +209,5 @@ Descriptor: TypeAlias = (
     | CliCommand
     | RunnerBackend
     | ObserverProvider
+    | CalendarSource
 )

@@ -12,11 +12,13 @@ from typing import Final
 ELECTION_BACKEND: Final = "election backend"
 STATE_STORE: Final = "state store"
 NOTIFIER: Final = "notifier"
+CALENDAR_SOURCE: Final = "calendar source"
 
 _GOSSIP: Final = "cronstable-gossip"
 _WEBHOOK: Final = "cronstable-notify-webhook"
 _APPRISE: Final = "cronstable-notify-apprise"
 _FS: Final = "cronstable-fs"
+_CALENDARS: Final = "cronstable-calendars"
 
 PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
     {
@@ -33,6 +35,7 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (STATE_STORE, "redis"): "cronstable-redis",
         (NOTIFIER, "webhook"): _WEBHOOK,
         (NOTIFIER, "apprise"): _APPRISE,
+        **{(CALENDAR_SOURCE, name): _CALENDARS for name in ("dates", "holidays", "ical")},
         ("command", "import cronjob"): "cronstable-k8s",
         ("command", "import celery-beat"): "cronstable-celery",
     }

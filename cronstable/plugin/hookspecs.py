@@ -12,6 +12,7 @@ import pluggy
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import (
+    CalendarSource,
     CliCommand,
     ConfigFragment,
     ElectionBackend,
@@ -110,6 +111,28 @@ def cronstable_run_observers() -> Iterable[ObserverProvider]:
         @hookimpl
         def cronstable_run_observers():
             yield ObserverProvider(name="audit", factory=f"{__name__}:observe")
+    """
+
+
+@hookspec
+def cronstable_calendar_sources() -> Iterable[CalendarSource]:
+    """Yield sources of the dates that jobs leave out with ``except``.
+
+    The example allows ``calendars: {sabbatical: {year: 2030}}``.
+
+    A whole plugin::
+
+        from datetime import date
+
+        from cronstable.api import CalendarDates, CalendarSource, Exclusion, hookimpl
+
+        def read(year, context):
+            return CalendarDates([Exclusion(date(year, 1, 1), date(year + 1, 1, 1), "a year off")])
+
+        @hookimpl
+        def cronstable_calendar_sources():
+            schema = {"$id": "https://example.org/cronstable/year", "type": "integer", "examples": [2030]}
+            yield CalendarSource(name="year", factory=f"{__name__}:read", schema=schema)
     """
 
 

@@ -23,8 +23,9 @@ from cronstable import __version__
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
-from cronstable.plugin.builtins import BUILTIN_MODULES, OVERRIDABLE_KEYS
+from cronstable.plugin.builtins import BUILTIN_MODULES, CALENDAR_KEYS, OVERRIDABLE_KEYS
 from cronstable.plugin.descriptors import (
+    CalendarSource,
     CliCommand,
     ConfigFragment,
     Descriptor,
@@ -59,6 +60,7 @@ _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_cli_commands": ("command", CliCommand),
         "cronstable_runners": ("runner", RunnerBackend),
         "cronstable_run_observers": ("observer", ObserverProvider),
+        "cronstable_calendar_sources": (hints.CALENDAR_SOURCE, CalendarSource),
     }
 )
 """The display name and type of the descriptors that each hook yields."""
@@ -109,6 +111,7 @@ class Plugins(Struct, frozen=True):
     _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = ()
     runners: Mapping[str, Provided[RunnerBackend]] = msgspec.field(default_factory=dict)
     observers: Mapping[str, Provided[ObserverProvider]] = msgspec.field(default_factory=dict)
+    calendar_sources: Mapping[str, Provided[CalendarSource]] = msgspec.field(default_factory=dict)
     overridden: frozenset[str] = frozenset()
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
@@ -340,7 +343,9 @@ def _withdraw_overridden(loaded: list[_LoadedPlugin]) -> frozenset[str]:
     """Remove each overridable built-in feature whose key or name a third-party plugin provides. Return those keys."""
     others = [item for entry in loaded if entry.usable and not entry.plugin.builtin for item in entry.descriptors]
     names = set(map(_identify, others))
-    taken = OVERRIDABLE_KEYS.intersection(path for item in others for path in list_key_paths(item))
+    paths = [path for item in others for path in list_key_paths(item)]
+    taken = OVERRIDABLE_KEYS.intersection(paths)
+    taken |= {key for key in CALENDAR_KEYS for path in paths if path.startswith((f"{key}.", f"{key}[]"))}
     for entry in filter(lambda entry: entry.plugin.builtin, loaded):
         kept: list[Descriptor] = []
         for item in entry.descriptors:
@@ -411,6 +416,7 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
         notifiers=_index_by_name(usable, NotifierBackend),
         runners=_index_by_name(usable, RunnerBackend),
         observers=_index_by_name(usable, ObserverProvider),
+        calendar_sources=_index_by_name(usable, CalendarSource),
         services=_index_by_name(usable, ServiceProvider),
         cli_commands=_index_by_name(usable, CliCommand),
         fragments=tuple(_index_by_name(usable, ConfigFragment).values()),

@@ -16,6 +16,7 @@ from jsonschema.exceptions import SchemaError
 from cronstable.plugin.descriptors import (
     API_VERSION,
     IMPORT_PREFIX,
+    CalendarSource,
     Capability,
     CliCommand,
     ConfigFragment,
@@ -57,6 +58,10 @@ def check(descriptor: Descriptor) -> None:
             _check_target("target", descriptor.target)
         case ObserverProvider():
             _check_observer(descriptor)
+        case CalendarSource():
+            _check_name(descriptor.name)
+            _check_target("factory", descriptor.factory)
+            _check_section(descriptor.schema or {})
         case _:
             _check_name(descriptor.name)
             _check_target("factory", descriptor.factory)

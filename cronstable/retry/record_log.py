@@ -92,7 +92,7 @@ class RetryLog:
             self.state.shared
             and self._cluster.elects
             and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
-            and not job.schedule.reboot
+            and (job.schedule.timed or not job.schedule.reboot)
         )
 
     def can_move(self, name: str) -> bool:

@@ -442,7 +442,7 @@ class RetryScan(RunObserver):
         return JobFacts(
             hash_job(job),
             enabled=job.options.enabled,
-            reboot=job.schedule.reboot,
+            reboot=job.schedule.reboot and not job.schedule.timed,
             policy=read_retry_policy(job.options.raw),
             deadline=job.options.starting_deadline,
             runs=runs,

@@ -32,7 +32,7 @@ def is_elected(cluster: ClusterManager, job: Job) -> bool:
 
 def has_checkpoint(job: Job) -> bool:
     """Return True if ``onMissed`` may catch up occurrences of ``job``."""
-    return job.options.on_missed is not OnMissed.SKIP and not job.schedule.reboot
+    return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
 
 
 class Checkpoints(RunObserver):
@@ -114,7 +114,7 @@ class Checkpoints(RunObserver):
         """Follow a reload. A job that is removed, disabled or rescheduled loses its backlog."""
         for name, (old, checkpoint) in list(self._held.items()):
             job = self._gate.jobs.get(name)
-            is_same = job is not None and (job.schedule, job.options.enabled) == (old.schedule, old.options.enabled)
+            is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
             if job is not None and is_same and has_checkpoint(job) and self._get_stream(job) == self._get_stream(old):
                 self._held[name] = (job, checkpoint)
                 continue

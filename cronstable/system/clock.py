@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import random
 import time
@@ -23,6 +22,8 @@ class SystemClock:
 
     async def sleep(self, seconds: Seconds) -> None:
         """Sleep on the event loop's clock. It stops during suspend, so callers must read the time again."""
+        import asyncio  # Imported late, because validation reads the clock and must start quickly.
+
         await asyncio.sleep(seconds if seconds > 0 else 0)  # NaN counts as 0: it would corrupt the timer heap.
 
 

@@ -70,7 +70,7 @@ class ReleasedNode(Node):
     """A daemon with the real filesystem election and store, on the working copy."""
 
     def load(self):
-        return load(CONFIG, plugins=self.fleet.plugins, environ={}, hostname=self.name)
+        return load(CONFIG, plugins=self.fleet.plugins, environ={}, hostname=self.name, now=0)
 
     def make_election(self, config, context, host):
         provided = self.fleet.plugins.election_backends[config.backend.name]

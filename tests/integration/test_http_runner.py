@@ -457,7 +457,7 @@ def load_job(tmp_path, plugins):
         path = tmp_path / "jobs.yaml"
         job = {"name": "job", "schedule": "@daily", "http": {"url": url, **keys}, **dict(job)}
         path.write_text(json.dumps({"jobs": [job]}))
-        return load(str(path), plugins=plugins, environ={name: value}, hostname="a")
+        return load(str(path), plugins=plugins, environ={name: value}, hostname="a", now=0)
 
     return load_job
 

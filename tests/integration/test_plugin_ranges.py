@@ -39,7 +39,7 @@ def write(backend, key, value):
 
 def find_errors(text, plugins, tmp_path):
     (tmp_path / "c.yaml").write_text(text)
-    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={"NUMBER": "1", "BLANK": " "}, hostname="h")
+    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={"NUMBER": "1", "BLANK": " "}, hostname="h", now=0)
     return [] if result.config else [(finding.line, finding.path) for finding in result.findings]
 
 

@@ -102,7 +102,9 @@ def test_each_backend_gives_valid_manifests_and_a_valid_configuration(backend, t
     assert container["image"] == f"cronstable:{values.get('image', {}).get('tag', __version__)}"
 
     environ = {"POD_NAME": "jobs-cronstable-1", "PORT": "8080"}
-    result = load(str(mount_volumes(objects, tmp_path)), plugins=load_plugins({}), environ=environ, hostname="host")
+    result = load(
+        str(mount_volumes(objects, tmp_path)), plugins=load_plugins({}), environ=environ, hostname="host", now=0
+    )
     # All pods share one peer list, so each finds itself in it.
     notes = [finding for finding in result.findings if "is this node itself" in finding.message]
     assert len(notes) == (backend == "gossip")

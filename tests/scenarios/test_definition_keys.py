@@ -21,8 +21,8 @@ alert.enabled alert.onMissed alert.repeatAfter
 archiveOutput captureStderr captureStdout catchupJitterSeconds celery.app celery.args
 celery.broker celery.broker.fromEnvVar celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend
 celery.resultBackend.fromEnvVar celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy
-command concurrencyPolicy concurrencyScope description enabled env_file executionTimeout failsWhen.always
-failsWhen.nonzeroReturn
+command concurrencyPolicy concurrencyScope description enabled env_file except executionTimeout
+failsWhen.always failsWhen.nonzeroReturn
 failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar
 http.headers.*.fromFile http.keepAlive http.method http.quoteIdempotencyKey
 http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout
@@ -42,8 +42,9 @@ report.sentry.fingerprint report.sentry.level report.sentry.maxStringLength repo
 report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
 report.webhook.method report.webhook.signature.header report.webhook.signature.secret.fromEnvVar
 report.webhook.signature.secret.fromFile report.webhook.timeout report.webhook.url.fromEnvVar
-report.webhook.url.fromFile saveLimit schedule schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.hour
-schedule.minute schedule.month schedule.second schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
+report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron schedule.dayMatch schedule.dayOfMonth
+schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute schedule.month schedule.second
+schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
 sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds statsd.host statsd.port statsd.prefix
 streamPrefix timezone user utc workingDirectory
 """

@@ -51,9 +51,7 @@ class ClaimableJob(Struct, frozen=True):
 
 def is_claimable(job: Job) -> bool:
     """Return True if occurrences of ``job`` go through the claim log."""
-    return (
-        job.options.enabled and not job.schedule.reboot and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
-    )
+    return job.options.enabled and job.schedule.timed and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
 
 
 def is_exclusive(job: Job) -> bool:

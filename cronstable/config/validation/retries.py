@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from cronstable.cron.calendar import Calendar
+from cronstable.cron.expression import Schedule
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import RETRY_DEFAULTS, Json
 
@@ -17,12 +18,13 @@ _SUMMED_DELAYS: Final = 1000
 _PATH: Final = ("onFailure", "retry")
 
 
-def check_retries(name: str, calendar: Calendar, keys: Mapping[str, Json]) -> list[Problem]:
+def check_retries(name: str, schedule: Schedule, keys: Mapping[str, Json]) -> list[Problem]:
     """Return an advisory if at least half of the job's retry sequences cannot end before the next occurrence."""
     hook = keys.get("onFailure")
     retry = hook.get("retry") if isinstance(hook, dict) else None
-    if not isinstance(retry, dict) or not calendar.days:
+    if not isinstance(retry, dict) or not schedule.timed:
         return []
+    times = schedule if schedule.terms else schedule.calendar
     numbers: dict[str, Any] = {**RETRY_DEFAULTS, **retry}
     if not all(isinstance(numbers[key], int | float) for key in RETRY_DEFAULTS):
         return []
@@ -30,13 +32,13 @@ def check_retries(name: str, calendar: Calendar, keys: Mapping[str, Json]) -> li
     policy = (numbers["initialDelay"], numbers["backoffMultiplier"], numbers["maximumDelay"])
     if count < 0:
         permanent = keys.get("onPermanentFailure")
-        if not isinstance(permanent, dict) or not permanent.get("report") or _find_interval(calendar) is None:
+        if not isinstance(permanent, dict) or not permanent.get("report") or _find_interval(times) is None:
             return []
         message = f"job `{name}`: unlimited retries end only at the next occurrence, so onPermanentFailure waits for it"
         hint = "set `maximumRetries` to a limit, or report with `alert`"
         return [Problem(_PATH, message, Severity.ADVISORY, hint=hint)]
     total = _sum_delays(count, *policy)
-    if total < _find_lower_bound(calendar) or (interval := _find_interval(calendar)) is None or total < interval:
+    if total < _find_lower_bound(times) or (interval := _find_interval(times)) is None or total < interval:
         return []
     message = (
         f"job `{name}`: the delays of the retries add up to {total:.10g} s, but the job is due every {interval} s, "
@@ -76,21 +78,24 @@ def _count_fitting(interval: int, count: int, initial: float, multiplier: float,
     return fits
 
 
-def _find_lower_bound(calendar: Calendar) -> int:
+def _find_lower_bound(times: Calendar | Schedule) -> int:
     """Return a time that no interval is shorter than. It spares most jobs the search for occurrences."""
-    for mask, bound in ((calendar.seconds, 1), (calendar.minutes, 60), (calendar.hours, 3600)):
+    if isinstance(times, Schedule):
+        return 1
+    for mask, bound in ((times.seconds, 1), (times.minutes, 60), (times.hours, 3600)):
         if mask.bit_count() > 1:
             return bound
     return 86_400
 
 
 @lru_cache(maxsize=8192)
-def _find_interval(calendar: Calendar) -> int | None:
+def _find_interval(times: Calendar | Schedule) -> int | None:
     """Return the median time between two occurrences, or None if there are fewer than two."""
     intervals: list[int] = []
-    at = calendar.next_wall(_SAMPLED_FROM)
+    find_next = times.next_after if isinstance(times, Schedule) else times.next_wall
+    at = find_next(_SAMPLED_FROM)
     while at is not None and len(intervals) < _SAMPLED_INTERVALS:
-        before, at = at, calendar.next_wall(at)
+        before, at = at, find_next(at)
         if at is not None:
             intervals.append(at - before)
     return sorted(intervals)[(len(intervals) - 1) // 2] if intervals else None

@@ -100,14 +100,17 @@ class DueQueue:
         if is_first:
             self.since = self.running_since = now
         for order, job in enumerate(jobs):
-            if job.schedule.reboot or not job.options.enabled:
+            if not job.schedule.timed or not job.options.enabled:
                 continue
             before = old.get(job.name)
             entry = self._entries[job.name] = _Entry(job, order, None, now, is_first, before.handled if before else ())
-            if before is None or before.job.schedule != job.schedule:
+            if before is None or not before.job.schedule.is_written_like(job.schedule):
                 entry.next_at = entry.find_next(now)
                 continue
             entry.next_at = before.next_at
+            if before.job.schedule.calendars != job.schedule.calendars:
+                # New dates apply from now on, and to an occurrence that is due and not yet taken.
+                entry.next_at = entry.find_next(now if before.next_at is None else min(now, before.next_at - 1))
             if _is_every_node(job) == _is_every_node(before.job):
                 entry.loaded_at, entry.is_original = before.loaded_at, before.is_original
                 entry.set_back_to = before.set_back_to

@@ -20,7 +20,7 @@ EXAMPLE = REPO / "example" / "etcd"
 
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
-    result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host")
+    result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
     assert format_findings(result.findings, "text") == ""
     assert result.config is not None
     return result.config

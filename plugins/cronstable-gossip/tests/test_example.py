@@ -18,7 +18,9 @@ CLUSTERS = {"cluster": 3, "grand-tour": 5, "cluster-large": 10}
 
 
 def loaded(path: Path, node: str) -> Any:
-    result = load(str(path), plugins=load_plugins(os.environ), environ={"CRONSTABLE_NODE": node}, hostname="host")
+    result = load(
+        str(path), plugins=load_plugins(os.environ), environ={"CRONSTABLE_NODE": node}, hostname="host", now=0
+    )
     assert format_findings(result.findings, "text").count("error") == 0
     assert result.config is not None, format_findings(result.findings, "text")
     return result.config

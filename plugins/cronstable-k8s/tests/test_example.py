@@ -33,7 +33,7 @@ def find_manifest(kind: str, name: str = "deployment") -> Any:
 
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
-    result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host")
+    result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
     assert format_findings(result.findings, "text") == ""
     assert result.config is not None
     return result.config

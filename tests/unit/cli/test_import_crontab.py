@@ -34,7 +34,7 @@ PRICE=5$ ${HOME}
 def loaded(text: str, directory: Path) -> LoadResult:
     file = directory / "made.yaml"
     file.write_text(text)
-    return load(str(file), plugins=load_plugins(os.environ), environ={}, hostname="host")
+    return load(str(file), plugins=load_plugins(os.environ), environ={}, hostname="host", now=0)
 
 
 def imported(capsys: pytest.CaptureFixture[str], directory: Path, text: str, *flags: str) -> tuple[int, str, str]:
@@ -76,7 +76,7 @@ def test_commands_start_where_cron_starts_them(capsys: pytest.CaptureFixture[str
     out = imported(capsys, tmp_path, "@daily bin/backup\nHOME=/srv/a$b\n@daily bin/backup\n")[1]
     file = tmp_path / "made.yaml"
     file.write_text(out)
-    result = load(str(file), plugins=load_plugins(os.environ), environ={"HOME": "/home/ann"}, hostname="host")
+    result = load(str(file), plugins=load_plugins(os.environ), environ={"HOME": "/home/ann"}, hostname="host", now=0)
     assert result.findings == ()
     assert result.config is not None
     assert [job.options.working_directory for job in result.config.jobs] == ["/home/ann", "/srv/a$b"]

@@ -15,6 +15,7 @@ from cronstable.model.finding import Finding, Problem, Severity, format_key_path
 from cronstable.plugin.descriptors import Capability, ConfigFragment, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided, load_plugins
+from tests.calendars import add_ranges
 
 
 def _parse(section: Section) -> object:
@@ -83,12 +84,12 @@ def builtins() -> Plugins:
 
 @pytest.fixture(scope="session")
 def plugins(builtins: Plugins) -> Plugins:
-    """The built-in plugins plus the lease backend ``shelf`` and the stores ``vault`` and ``filesystem``."""
+    """The built-in plugins plus the backend ``shelf``, the stores ``vault`` and ``filesystem``, and ``ranges``."""
     shelf = Provided(LEASE, PluginInfo("shelf", "acme-shelf", "1.0", "acme_shelf", builtin=False))
     disk = PluginInfo("disk", "acme-disk", "1.0", "acme_disk", builtin=False)
     vault = Provided(VAULT, PluginInfo("vault", "acme-vault", "1.0", "acme_vault", builtin=False))
     return structs.replace(
-        builtins,
+        add_ranges(builtins),
         election_backends=MappingProxyType({**builtins.election_backends, "shelf": shelf}),
         state_stores=MappingProxyType({**builtins.state_stores, "filesystem": Provided(DISK, disk), "vault": vault}),
         fragments=(*builtins.fragments, Provided(DISK_KEYS, disk)),
@@ -114,7 +115,7 @@ class Loader:
             target = self.directory / name
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(text if isinstance(text, bytes) else text.encode())
-        return load(str(self.directory / path), plugins=self.plugins, environ=environ, hostname="host-1")
+        return load(str(self.directory / path), plugins=self.plugins, environ=environ, hostname="host-1", now=0)
 
 
 @pytest.fixture

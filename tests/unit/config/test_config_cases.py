@@ -33,7 +33,7 @@ def _run(case: Mapping[str, Any], directory: Path, plugins: Plugins, monkeypatch
         (directory / name).write_text(text, "utf-8")
     monkeypatch.chdir(directory)
     target = shlex.split(case["input"]["command"])[-1]
-    return load(target, plugins=plugins, environ=case["input"].get("env", {}), hostname="host-1")
+    return load(target, plugins=plugins, environ=case["input"].get("env", {}), hostname="host-1", now=0)
 
 
 @pytest.mark.parametrize("case", list(_cases()))
@@ -119,7 +119,7 @@ def test_a_multi_command_case_gives_its_expected_results(
 def test_the_starter_is_valid_and_never_overwritten(tmp_path: Path, plugins: Plugins) -> None:
     directory = tmp_path / "conf"
     path = Path(write_starter(str(directory)))
-    result = load(str(directory), plugins=plugins, environ={}, hostname="host-1")
+    result = load(str(directory), plugins=plugins, environ={}, hostname="host-1", now=0)
     assert result.config is not None
     assert result.findings == ()
     path.write_text("jobs: []\n", "utf-8")

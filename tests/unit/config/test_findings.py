@@ -192,7 +192,7 @@ def test_a_key_of_a_plugin_is_reported_under_its_name(tmp_path: Path, builtins: 
     team = _fragment("acme-team", {"jobs[].team": {"type": "string", "pattern": "^[a-z]+$", "examples": ["x"]}})
     plugins = structs.replace(builtins, fragments=(*builtins.fragments, team))
     (tmp_path / "c.yaml").write_text("jobs:\n" + JOB.format("a") + "    team: Blue\n")
-    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h")
+    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h", now=0)
     assert [(f.line, f.owner) for f in result.findings] == [(5, "acme-team")]
 
 
@@ -200,7 +200,7 @@ def test_an_unknown_key_may_come_from_a_plugin_that_is_broken(tmp_path: Path, bu
     broken = PluginHealth(PluginInfo("team", "acme-team", "1.0", "acme_team", builtin=False), ok=False, error="it fell")
     plugins = structs.replace(builtins, health=(broken,))
     (tmp_path / "c.yaml").write_text("jobs:\n" + JOB.format("a") + "    teamwork: Blue\n")
-    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h")
+    result = load(str(tmp_path / "c.yaml"), plugins=plugins, environ={}, hostname="h", now=0)
     text = format_findings(result.findings)
     assert "unknown key `teamwork`" in text
     assert "acme-team 1.0" in text
@@ -220,7 +220,7 @@ def test_two_owners_of_a_key_are_both_named(builtins: Plugins) -> None:
     conflicts = " ".join(compose(plugins).conflicts)
     assert "`jobs[].team` is owned by acme-one and by acme-two" in conflicts
     assert "`cluster.catchUp.mode` is owned by cronstable and by acme-in" in conflicts
-    result = load("absent.yaml", plugins=plugins, environ={}, hostname="h")
+    result = load("absent.yaml", plugins=plugins, environ={}, hostname="h", now=0)
     assert result.config is None
     assert "acme-two" in format_findings(result.findings)
 

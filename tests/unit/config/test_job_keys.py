@@ -16,6 +16,7 @@ from cronstable.retry.rules.policy import NO_RETRIES, read_retry_policy
 REPORT = {"report": {"shell": {"command": "true"}}}
 OTHER_VALUES = {
     "name": "b",
+    "except": ["closed"],
     "env_file": "a.env",
     "user": os.getuid(),
     "group": os.getgid(),
@@ -57,7 +58,7 @@ def load_job(load_files):
         job.setdefault("sla", {"maxRuntimeSeconds": 1})
         if "http" in job:
             del job["command"]
-        text = json.dumps({"state": {"backend": "memory"}, "jobs": [job]})
+        text = json.dumps({"state": {"backend": "memory"}, "calendars": {"closed": {"ranges": []}}, "jobs": [job]})
         result = load_files({"cronstable.yaml": text, "a.env": "A=1\n"})
         assert result.config is not None, result.findings
         return result.config

@@ -318,7 +318,7 @@ def test_a_claim_log_lets_on_missed_work_without_a_state_store(policy: str, coun
     cluster = "cluster: {backend: filesystem, filesystem: {path: /x}}\n"
     path = tmp_path / "c.yaml"
     path.write_text(cluster + "jobs:\n" + JOB.format("a") + f"    onMissed: run-all\n    clusterPolicy: {policy}\n")
-    findings = load(str(path), plugins=load_plugins({}), environ={}, hostname="host").findings
+    findings = load(str(path), plugins=load_plugins({}), environ={}, hostname="host", now=0).findings
     assert sum("`onMissed`" in finding.message for finding in findings) == count
 
 
@@ -358,7 +358,7 @@ def test_an_empty_directory_is_valid_with_an_advisory(tmp_path: Path, plugins: P
     (tmp_path / "_skipped.yaml").write_text("jobs: {")
     (tmp_path / "notes.txt").write_text("x")
     (tmp_path / "sub.yaml").mkdir()
-    result = load(str(tmp_path), plugins=plugins, environ={}, hostname="h")
+    result = load(str(tmp_path), plugins=plugins, environ={}, hostname="h", now=0)
     assert result.config is not None
     (finding,) = result.findings
     assert finding.severity is Severity.ADVISORY

@@ -52,7 +52,7 @@ def read(with_pager: Plugins, tmp_path: Path) -> Load:
     def call(text: str) -> LoadResult:
         path = tmp_path / "cronstable.yaml"
         path.write_text(text)
-        return load(str(path), plugins=with_pager, environ={}, hostname="host-1")
+        return load(str(path), plugins=with_pager, environ={}, hostname="host-1", now=0)
 
     return call
 
@@ -139,7 +139,7 @@ def test_a_webhook_without_its_plugin_explains_what_to_install(builtins: Plugins
     without = structs.replace(builtins, health=tuple(h for h in builtins.health if h.plugin.builtin))
     path = tmp_path / "cronstable.yaml"
     path.write_text(f"{JOB}{place}        webhook:\n          url: {{value: https://sesame}}\n")
-    findings: tuple[Finding, ...] = load(str(path), plugins=without, environ={}, hostname="h").findings
+    findings: tuple[Finding, ...] = load(str(path), plugins=without, environ={}, hostname="h", now=0).findings
     text = format_findings(findings)
     assert "cronstable-notify-webhook provides it; install it with: " in text
     assert "/plugins/cronstable-notify-webhook" in text
@@ -151,11 +151,11 @@ def test_a_webhook_with_its_plugin_is_checked_by_it(tmp_path: Path) -> None:
     path = tmp_path / "cronstable.yaml"
     webhook = "webhook: {url: {value: https://sesame}, headers: {'X Y': sesame}, body: '{{', timeout: 601}"
     path.write_text(f"{JOB}    onFailure:\n      report:\n        {webhook}\n")
-    text = format_findings(load(str(path), plugins=load_plugins({}), environ={}, hostname="h").findings)
+    text = format_findings(load(str(path), plugins=load_plugins({}), environ={}, hostname="h", now=0).findings)
     assert "timeout  must be at most 600" in text
     assert "sesame" not in text
     path.write_text(path.read_text().replace(", timeout: 601", ""))
-    text = format_findings(load(str(path), plugins=load_plugins({}), environ={}, hostname="h").findings)
+    text = format_findings(load(str(path), plugins=load_plugins({}), environ={}, hostname="h", now=0).findings)
     assert "headers.X Y  is not a valid header name" in text
     assert "body  the template is not valid" in text
     assert "[cronstable-notify-webhook]" in text

@@ -51,7 +51,7 @@ def test_retries_that_outlast_the_interval_get_an_advisory(validate, text):
     "text",
     [
         job("*/10 * * * *", 5) + PERMANENT,
-        job("*/7 * * * *", 5),
+        job("0-59/7 * * * *", 5),
         job("* * * * *", 0, initial=600),
         job("* * * * *", 10**12, multiplier=0.5),
         job("* * * * *", 10**12, initial=0),

@@ -58,7 +58,7 @@ def test_any_text_gives_a_configuration_or_findings(plugins: Plugins, directory:
 
 
 def _load_is_consistent(path: Path, plugins: Plugins) -> None:
-    result = load(str(path), plugins=plugins, environ={}, hostname="h")
+    result = load(str(path), plugins=plugins, environ={}, hostname="h", now=0)
     errors = [finding for finding in result.findings if finding.severity is Severity.ERROR]
     assert (result.config is None) == bool(errors)
     assert len(json.loads(format_findings(result.findings, "json"))) == len(result.findings)
@@ -84,7 +84,7 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
         "  - {name: b, command: echo, schedule: '@daily', killTimeout: 6}\n"
     )
     checked = structs.replace(plugins, _checks=((info, every_job_has_a_limit),))
-    result = load(str(path), plugins=checked, environ={}, hostname="h")
+    result = load(str(path), plugins=checked, environ={}, hostname="h", now=0)
     assert [(f.line, format_key_path(f.path), f.owner) for f in result.findings] == [(4, "jobs[1].name", "acme-rules")]
     assert [(job["name"], job["killTimeout"]) for job in seen] == [("a", 5), ("b", 6)]
 
@@ -96,7 +96,9 @@ def test_a_crashing_plugin_check_is_a_finding(tmp_path: Path, plugins: Plugins) 
     path = tmp_path / "c.yaml"
     path.write_text("jobs: []\n")
     info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
-    result = load(str(path), plugins=structs.replace(plugins, _checks=((info, raise_error),)), environ={}, hostname="h")
+    result = load(
+        str(path), plugins=structs.replace(plugins, _checks=((info, raise_error),)), environ={}, hostname="h", now=0
+    )
     assert result.config is None
     assert "acme" in format_findings(result.findings)
 
@@ -111,6 +113,6 @@ def test_a_device_that_never_ends_is_a_finding(tmp_path: Path, plugins: Plugins,
         path.symlink_to("/dev/zero")
     else:
         path.write_text(text)
-    result = load(str(path), plugins=plugins, environ={}, hostname="h")
+    result = load(str(path), plugins=plugins, environ={}, hostname="h", now=0)
     assert result.config is None
     assert "it has more than" in format_findings(result.findings)

@@ -101,7 +101,7 @@ def test_a_mistake_is_one_error_that_explains_what_to_do(
 
 def test_a_path_without_the_plugin_explains_what_to_install(tmp_path: Path, builtins: Plugins) -> None:
     (tmp_path / "c.yaml").write_text("state:\n  path: /x\n  topology: shared\n")
-    result = load(str(tmp_path / "c.yaml"), plugins=builtins, environ={}, hostname="h")
+    result = load(str(tmp_path / "c.yaml"), plugins=builtins, environ={}, hostname="h", now=0)
     text = format_findings(result.findings)
     assert result.config is None
     assert "there is no state store `filesystem` (the default)" in text

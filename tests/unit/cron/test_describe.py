@@ -107,7 +107,9 @@ def test_ordinary_schedule_has_no_warnings(line: str) -> None:
 def test_expired_schedule_gets_a_warning_if_now_is_given() -> None:
     schedule = parse("0 0 1 1 * 2020")
     assert schedule.findings() == ()
-    assert schedule.findings(1_800_000_000) == ("never fires again: every occurrence is in the past",)
+    (finding,) = schedule.findings(1_800_000_000)
+    assert finding.startswith("never fires again: every occurrence is in the past; ")
+    assert 'for every year, write `schedule: "0 0 1 1 *"`' in finding
 
 
 FORWARD = "when the clocks go forward in Europe/Berlin (02:00 to 03:00)"

@@ -173,7 +173,7 @@ GOLDEN_HASHES = {"backup": "52 16 22 3 4", "näher": "22 15 5 8 3"}
         ("10-5 * * * *", "write 10-59,0-5 if it should wrap around, otherwise 5-10"),
         ("0 0 * * 7-3", "write 0-3"),
         ("0 0 * * 7/2", "write 0/2, or 7 alone"),
-        ("@every 5m", "for an interval write a step: */5 * * * * is every five minutes"),
+        ("@every 5m", "for an interval, write `schedule: {every: 5m}` in a YAML job"),
         ("0 0 ? ? *", "write *"),
     ],
 )

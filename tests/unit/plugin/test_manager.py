@@ -428,7 +428,7 @@ def test_a_plugin_keeps_a_key_that_became_built_in(install, tmp_path, key, text)
     assert health(plugins, "acme-keys").error is None
     path = tmp_path / "jobs.yaml"
     path.write_text(f"jobs:\n- name: a\n  command: 'true'\n  schedule: '@daily'\n{text}\n")
-    assert list(config.load(str(path), plugins=plugins, environ={}, hostname="h").findings) == []
+    assert list(config.load(str(path), plugins=plugins, environ={}, hostname="h", now=0).findings) == []
 
 
 def test_the_host_does_not_read_the_value_of_a_job_key_that_a_plugin_keeps(install, tmp_path):
@@ -438,7 +438,7 @@ def test_the_host_does_not_read_the_value_of_a_job_key_that_a_plugin_keeps(insta
     install("acme-keys", source + fragment)
     path = tmp_path / "jobs.yaml"
     path.write_text("jobs:\n- {name: a, command: 'true', schedule: '@daily', alert: {team: ops}}\n")
-    result = config.load(str(path), plugins=load_plugins({}), environ={}, hostname="h")
+    result = config.load(str(path), plugins=load_plugins({}), environ={}, hostname="h", now=0)
     assert result.findings == ()
     (job,) = result.config.jobs
     assert (job.options.has_alert, job.options.raw["alert"]) == (False, {"team": "ops"})

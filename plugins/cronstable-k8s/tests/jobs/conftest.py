@@ -242,6 +242,8 @@ def installed_plugins():
 def load_text(tmp_path, installed_plugins):
     def run(text):
         (tmp_path / "jobs.yaml").write_text(text, encoding="utf-8")
-        return load(str(tmp_path / "jobs.yaml"), plugins=installed_plugins, environ={"TAG": "7"}, hostname="host")
+        return load(
+            str(tmp_path / "jobs.yaml"), plugins=installed_plugins, environ={"TAG": "7"}, hostname="host", now=0
+        )
 
     return run

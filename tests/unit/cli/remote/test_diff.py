@@ -29,7 +29,7 @@ def jobs(tmp_path: Path) -> Any:
     def load_jobs(*written: dict[str, Any], **top: Any) -> tuple[Job, ...]:
         file = tmp_path / "cron.yaml"
         file.write_text(yaml.safe_dump({**top, "jobs": list(written)}, sort_keys=False), encoding="utf-8")
-        result = load(str(file), plugins=plugins, environ={}, hostname="node-a")
+        result = load(str(file), plugins=plugins, environ={}, hostname="node-a", now=0)
         assert result.config is not None, result.findings
         return result.config.jobs
 
@@ -170,7 +170,7 @@ jobs:
 """,
         encoding="utf-8",
     )
-    result = load(str(main), plugins=load_plugins({}), environ={}, hostname="n")
+    result = load(str(main), plugins=load_plugins({}), environ={}, hostname="n", now=0)
     assert result.config is not None, result.findings
     a, b = result.config.jobs
     places = KeyLocator()

@@ -1,0 +1,130 @@
+"""Loads the ``calendars`` sections of all files through the plugins' calendar sources."""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from msgspec import Struct, field
+
+from cronstable.config.document import Document
+from cronstable.config.interpolate import resolve_path
+from cronstable.config.limits import MAX_EXCLUSIONS
+from cronstable.config.model import Findings, prefix_paths
+from cronstable.config.validation.messages import find_close_match, quote
+from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.finding import KeyPath, Problem, Severity
+from cronstable.model.job import Json
+from cronstable.model.printable import is_printable
+from cronstable.plugin.calendar_source import CalendarDates
+from cronstable.plugin.discovery import format_error
+from cronstable.plugin.errors import InvalidSettings, PluginError
+from cronstable.plugin.hints import CALENDAR_SOURCE
+from cronstable.plugin.manager import Plugins, load_factory
+from cronstable.plugin.text_files import read_leniently
+
+SECTION: Final = "calendars"
+_MAX_NAME_LENGTH: Final = 100
+
+
+class _Context(Struct, frozen=True):
+    """A ``CalendarContext``."""
+
+    name: str
+    now: float
+    _directory: str
+    _watched: dict[str, None]
+
+    def resolve_path(self, path: str) -> str:
+        return resolve_path(self._directory, path)
+
+    def read_text(self, path: str, limit: int) -> str:
+        path = self.resolve_path(path)
+        self._watched[path] = None
+        return read_leniently(path, limit)
+
+
+class Calendars(Struct):
+    """Collects the calendars of all files. ``usable`` lacks those that have an error."""
+
+    plugins: Plugins
+    findings: Findings
+    watched: dict[str, None]
+    now: float
+    usable: dict[str, NamedCalendar] = field(default_factory=dict)
+    _places: dict[str, str] = field(default_factory=dict)
+
+    def add_file(self, document: Document, section: Mapping[str, Json], invalid: Iterable[KeyPath]) -> None:
+        """Load the calendars of a file. ``invalid`` locates the errors that were already reported."""
+        broken = {path[1] for path in invalid if len(path) > 1 and path[0] == SECTION}
+        for name, keys in section.items():
+            place = f"{document.file}:{document.locate((SECTION, name))[0]}"
+            problem = self._check_name(name)
+            self._places.setdefault(name, place)
+            if problem is None and keys == {}:
+                hint = "add one of " + ", ".join(f"`{key}`" for key in self.plugins.calendar_sources)
+                missing = (
+                    None if self.plugins.calendar_sources else self.plugins.explain_missing(CALENDAR_SOURCE, "dates")
+                )
+                problem = Problem((), "the calendar is empty", hint=missing or hint)
+            if problem is not None:
+                self._report(document, (name,), [problem], "cronstable")
+            elif name not in broken and isinstance(keys, dict):
+                self._load(document, name, keys)
+
+    def check_reference(self, name: str) -> Problem | None:
+        """Return the problem of an item of ``except``, or None if a file defines that calendar."""
+        if name in self._places:
+            return None
+        meant = find_close_match(name[:_MAX_NAME_LENGTH], list(self._places))
+        hint = f"did you mean `{meant}`?" if meant else "define it under the top-level key `calendars`"
+        allowed = () if meant or len(self._places) > 12 else tuple(self._places)
+        return Problem((), f"unknown calendar {quote(name)}", allowed=allowed, hint=hint)
+
+    def _check_name(self, name: str) -> Problem | None:
+        if name in self._places:
+            message = f"there is another calendar {quote(name)} in {self._places[name]}"
+            return Problem((), message, hint="define it once; the jobs of all files can use it")
+        if not name.strip() or len(name) > _MAX_NAME_LENGTH or not is_printable(name):
+            return Problem((), f"a calendar's name must have 1 to {_MAX_NAME_LENGTH} printable characters")
+        return None
+
+    def _load(self, document: Document, name: str, keys: Mapping[str, Json]) -> None:
+        context = _Context(name, self.now, os.path.dirname(document.file), self.watched)
+        calendars = [self._ask_source(document, key, value, context) for key, value in keys.items()]
+        found = [calendar for calendar in calendars if calendar is not None]
+        if len(found) < len(calendars):
+            return
+        if len(found) > 1:
+            horizon = min((each.horizon for each in found if each.horizon is not None), default=None)
+            found = [NamedCalendar(name, tuple(entry for each in found for entry in each.exclusions), horizon)]
+        self.usable[name] = found[0]
+
+    def _ask_source(self, document: Document, key: str, value: Json, context: _Context) -> NamedCalendar | None:
+        source = self.plugins.calendar_sources[key]
+        calendar = None
+        try:
+            dates = load_factory(source.descriptor.factory, source)(value, context)
+            if not isinstance(dates, CalendarDates):
+                raise PluginError(f"it returned a {type(dates).__name__}, not CalendarDates")
+            if len(dates.exclusions) > MAX_EXCLUSIONS:
+                message = f"excludes more than {MAX_EXCLUSIONS} dates and times"
+                raise InvalidSettings([Problem((), message, hint="remove old entries, or join them into ranges")])
+            calendar = NamedCalendar(context.name, tuple(dates.exclusions), dates.horizon)
+            problems = [replace(problem, severity=Severity.ADVISORY) for problem in dates.advisories]
+        except InvalidSettings as error:
+            problems = list(error.problems)
+            if not any(problem.severity is Severity.ERROR for problem in problems):
+                problems.append(Problem((), "cannot be used"))
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
+            hint = f"report it to the authors of {source.plugin.distribution}"
+            problems = [Problem((), f"plugin {source.plugin} failed: {format_error(error)}", hint=hint)]
+        self._report(document, (context.name, key), problems, source.plugin.distribution)
+        return calendar
+
+    def _report(self, document: Document, prefix: KeyPath, problems: Iterable[Problem], owner: str) -> None:
+        for problem in prefix_paths((SECTION, *prefix), problems):
+            line, column, _ = document.locate(problem.path)
+            self.findings.add_problem(problem, document.file, line, column, owner)

@@ -1,0 +1,107 @@
+"""Named calendars: the days and times in which a job with ``except`` is not due."""
+
+from __future__ import annotations
+
+import hashlib
+from bisect import bisect_right
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass, field
+from datetime import date, datetime, timedelta, tzinfo
+from typing import TypeAlias
+
+from cronstable.cron.clock_changes import find_reached_wall, to_instant, to_wall
+
+_Edges: TypeAlias = tuple[int, ...]
+"""Ordered ranges that do not touch, as start, end, start, end and so on. An end is not part of its range."""
+
+
+@dataclass(frozen=True, slots=True)
+class Exclusion:
+    """One entry of a calendar. As in iCalendar, ``end`` is not part of it. ``label`` names the holiday or event.
+
+    Dates mean whole days in the job's zone. Times without a zone are in the job's zone too.
+    """
+
+    start: date | datetime
+    end: date | datetime
+    label: str = ""
+
+    def __str__(self) -> str:
+        """Return the range for people to read. A range of days ends with its last day."""
+        if isinstance(self.start, datetime) or isinstance(self.end, datetime):
+            return f"{self.start.isoformat()} to {self.end.isoformat()}"
+        return f"{self.start}..{self.end - timedelta(1)}" if (self.end - self.start).days > 1 else str(self.start)
+
+
+@dataclass(frozen=True, slots=True)
+class NamedCalendar:
+    """An entry of the section ``calendars``. Two are equal if they have one name and exclude the same times.
+
+    ``horizon``: the first day whose dates are not known, or None. All times from that day on are excluded.
+    """
+
+    name: str
+    exclusions: tuple[Exclusion, ...] = field(compare=False, repr=False)
+    horizon: date | None = None
+    _digest: bytes = field(init=False, repr=False)
+    _walls: _Edges = field(init=False, compare=False, repr=False)
+    _instants: _Edges = field(init=False, compare=False, repr=False)
+    searches: dict[Hashable, int | None] = field(init=False, compare=False, repr=False, default_factory=dict)
+    """The results of long searches for an occurrence. They are kept here to be freed with the calendar."""
+
+    def __post_init__(self) -> None:
+        walls, instants = list[tuple[int, int]](), list[tuple[int, int]]()
+        for entry in self._list_entries():
+            (instants if _is_absolute(entry) else walls).append((_to_seconds(entry.start), _to_seconds(entry.end)))
+        object.__setattr__(self, "_walls", _merge(walls))
+        object.__setattr__(self, "_instants", _merge(instants))
+        object.__setattr__(self, "_digest", hashlib.sha256(repr((self._walls, self._instants)).encode()).digest())
+
+    def find_range(self, t: int, zone: tzinfo) -> tuple[int, int] | None:
+        """Return the start and the end of an excluded range around ``t``, or None if ``t`` is not excluded."""
+        if (i := bisect_right(self._instants, t)) % 2:
+            return self._instants[i - 1], self._instants[i]
+        if self._walls and (i := bisect_right(self._walls, find_reached_wall(t, zone))) % 2:
+            return to_instant(self._walls[i - 1], zone), to_instant(self._walls[i], zone)
+        return None
+
+    def find_next_start(self, t: int, zone: tzinfo) -> int | None:
+        """Return the first excluded time after ``t``, which must not be excluded itself."""
+        i, k = bisect_right(self._instants, t), bisect_right(self._walls, find_reached_wall(t, zone))
+        return min((*self._instants[i : i + 1], *(to_instant(w, zone) for w in self._walls[k : k + 1])), default=None)
+
+    def find_exclusions(self, t: int, zone: tzinfo) -> tuple[Exclusion, ...]:
+        """Return the entries that exclude ``t``."""
+        if self.find_range(t, zone) is None:
+            return ()
+        wall = find_reached_wall(t, zone)
+        return tuple(
+            entry
+            for entry in self._list_entries()
+            if _to_seconds(entry.start) <= (t if _is_absolute(entry) else wall) < _to_seconds(entry.end)
+        )
+
+    def _list_entries(self) -> Iterable[Exclusion]:
+        yield from self.exclusions
+        if self.horizon is not None:
+            yield Exclusion(self.horizon, date.max, "beyond the dates that are known")
+
+
+def _is_absolute(entry: Exclusion) -> bool:
+    return isinstance(entry.start, datetime) and entry.start.tzinfo is not None
+
+
+def _to_seconds(moment: date) -> int:
+    """Return the instant of a time with a zone, or else the wall time."""
+    offset = moment.utcoffset() if isinstance(moment, datetime) else None
+    return to_wall(moment) - (int(offset.total_seconds()) if offset else 0)
+
+
+def _merge(ranges: list[tuple[int, int]]) -> _Edges:
+    edges: list[int] = []
+    for start, end in sorted(ranges):
+        if edges and start <= edges[-1]:
+            edges[-1] = max(edges[-1], end)
+        elif start < end:
+            edges += start, end
+    return tuple(edges)
