@@ -1,0 +1,1 @@
+"""Reads iCalendar files (RFC 5545)."""

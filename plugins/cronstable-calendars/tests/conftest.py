@@ -1,0 +1,27 @@
+"""Loads calendars through the daemon's loader."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from cronstable.config import load
+from cronstable.plugin.manager import load_plugins
+
+NOW = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
+
+
+@pytest.fixture(scope="session")
+def installed_plugins():
+    return load_plugins({})
+
+
+@pytest.fixture
+def load_calendar(tmp_path, installed_plugins):
+    """Return a function that loads a calendar, given in YAML on line 2, and a job that uses it."""
+
+    def run(calendar, *, schedule="0 9 * * *", zone="Europe/Berlin", now=NOW):
+        job = f"{{name: a, command: x, schedule: '{schedule}', timezone: {zone}, except: [c]}}"
+        (tmp_path / "jobs.yaml").write_text(f"calendars:\n  c: {calendar}\njobs: [{job}]\n", encoding="utf-8")
+        return load(str(tmp_path / "jobs.yaml"), plugins=installed_plugins, environ={}, hostname="host", now=now)
+
+    return run
