@@ -10,13 +10,15 @@ from datetime import UTC
 from typing import BinaryIO
 
 import click
+from msgspec.structs import replace
 
 from cronstable.config.crontab import CronLine, CrontabReader
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.zones import find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.forms import parse_schedule
 from cronstable.model.finding import Severity
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
 
 _HEAD = """\
 # As in cron, schedules use the host's time zone unless CRON_TZ was set, and output does not fail a run.
@@ -30,6 +32,7 @@ _HOME = """\
   # cron starts commands in the home directory.
   workingDirectory: "~"
 """
+_EVERY = re.compile(r"\s*-?@every\s+(\S+)", re.IGNORECASE)
 
 
 @click.command("crontab")
@@ -53,9 +56,12 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
     except OSError as error:
         raise click.ClickException(f"{file.name} cannot be read: {error.strerror}") from None
     entries: list[CronLine] = []
-    for entry in CrontabReader(report, system=system, strict=True).parse(text):
+    for entry in _read_entries(CrontabReader(report, system=system, strict=True), text):
         try:
-            Schedule.parse(entry.when, job_name="", zone=UTC)
+            if every := _EVERY.match(entry.when):
+                parse_schedule({"every": every[1]}, job_name="", zone=UTC)
+            else:
+                Schedule.parse(entry.when, job_name="", zone=UTC)
         except ScheduleError as error:
             report(entry.number, str(error), error.hint, Severity.ERROR)
             continue
@@ -69,6 +75,17 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
     # YAML is UTF-8 in any locale.
     click.echo(format_yaml(entries).encode(), nl=False)
     return 1 if failed else 0
+
+
+def _read_entries(reader: CrontabReader, text: str) -> Iterator[CronLine]:
+    """Yield the entries, including those with ``@every DURATION``. The reader sees a nickname in their place."""
+    lines = split_lines(text)
+    intervals = {number: found for number, line in enumerate(lines, 1) if (found := _EVERY.match(line))}
+    for number, found in intervals.items():
+        lines[number - 1] = "@hourly" + lines[number - 1][found.end() :]
+    for entry in reader.parse("\n".join(lines) if intervals else text):
+        every = intervals.get(entry.number)
+        yield replace(entry, when=f"@every {every[1]}", delay=None) if every else entry
 
 
 def format_yaml(entries: list[CronLine]) -> str:
@@ -99,7 +116,8 @@ def _format_job(entry: CronLine, name: str) -> Iterator[str]:
         yield f"    command: {_quote(entry.command)}\n"
     when, delayed = " ".join(entry.when.split()), " ".join(entry.delayed.split())
     note = "" if delayed == when else f"  # {when}, moved by RANDOM_DELAY"
-    yield f"    schedule: {_quote(delayed)}{note}\n"
+    every = _EVERY.match(when)
+    yield f"    schedule: {{every: {_quote(every[1])}}}\n" if every else f"    schedule: {_quote(delayed)}{note}\n"
     if entry.zone is not None:
         yield f"    timezone: {_quote(entry.zone)}\n"
     if entry.user is not None:

@@ -16,7 +16,7 @@ from cronstable_celery.beat.command import import_beat
 from cronstable_celery.beat.entries import Beat, convert_entry
 from cronstable_celery.beat.schedules import Inexpressible, convert_schedule
 
-from cronstable.api import Schedule
+from cronstable.api import parse_schedule
 
 APP = """
 from celery import Celery, signals
@@ -26,7 +26,7 @@ print("noise")
 app = Celery("shop", broker="memory://:hunter2@", backend="file:///results", timezone="Europe/Berlin")
 app.conf.beat_schedule = {
     "friday": {"task": "t", "schedule": crontab(0, 7, "fri", 13), "args": (1, "1", "${X}"), "options": {"queue": "q"}},
-    "odd": {"task": "t", "schedule": 420},
+    "odd": {"task": "t", "schedule": 0.5},
     "broken": {"task": "t"},
     "removed": {"task": "t", "schedule": 60},
 }
@@ -49,10 +49,12 @@ def start(sender, **kwargs):
 HEADERS = {"celery_beat_task": True}
 
 
+def clocked(at):
+    return type("clocked", (), {"clocked_time": at})()
+
+
 def load(job):
-    when = job["schedule"]
-    *columns, match = when.values() if isinstance(when, dict) else (when, "any")
-    return Schedule.parse(" ".join(columns), job_name="", zone=ZoneInfo(job["timezone"]), day_match=match)
+    return parse_schedule(job["schedule"], job_name="", zone=ZoneInfo(job["timezone"]))
 
 
 def draw_column(rng, low, high):
@@ -74,7 +76,9 @@ def test_a_crontab_is_due_when_celery_says_so(zone):
             assert last == due, (when, now)
 
 
-@pytest.mark.parametrize("seconds", [1, 15, 60, 300, 1800, 3600, 8 * 3600, 86_400, 604_800])
+@pytest.mark.parametrize(
+    "seconds", [1, 7, 15, 60, 300, 1800, 3600, 63 * 60, 8 * 3600, 86_400, 90_000, 172_800, 604_800, 1_209_600]
+)
 def test_an_interval_keeps_its_length_when_the_clocks_change(seconds):
     change = int(datetime(2027, 3, 28, 1, tzinfo=UTC).timestamp())
     for when in (seconds, float(seconds), timedelta(seconds=seconds), schedule(seconds, relative=True)):
@@ -82,11 +86,42 @@ def test_an_interval_keeps_its_length_when_the_clocks_change(seconds):
         assert {later - earlier for earlier, later in pairwise(times)} == {seconds}
 
 
+START, END = datetime(2030, 7, 1, 9, 10), datetime(2030, 7, 3, 7, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("keys", "first", "last", "count"),
+    [
+        ({"schedule": 63 * 60, "start_time": START, "expires": END}, "01 09:10", "03 08:25", 46),
+        ({"schedule": 3600, "start_time": START.isoformat(), "expires": END}, "01 09:10", "03 08:10", 48),
+        ({"schedule": crontab(0, 9), "start_time": START, "expires": END}, "02 09:00", "02 09:00", 1),
+        ({"schedule": crontab(0, 9, "mon,tue", "2,3"), "start_time": START, "expires": END}, "02 09:00", "02 09:00", 1),
+        ({"schedule": crontab(0, 9), "start_time": START, "one_off": True}, "02 09:00", "02 09:00", 1),
+        ({"schedule": 60, "start_time": START, "one_off": True, "expires": datetime.max}, "01 09:10", "01 09:10", 1),
+        ({"schedule": clocked(END), "one_off": True}, "03 09:00", "03 09:00", 1),
+        ({"schedule": clocked(START), "start_time": END}, "03 09:00", "03 09:00", 1),
+    ],
+)
+def test_an_entry_of_django_celery_beat_keeps_its_start_and_end(keys, first, last, count):
+    job, _ = convert_entry("a", {"task": "t", **keys}, Beat("shop", "Europe/Berlin", {}, True))
+    times = [
+        f"{datetime.fromtimestamp(t, ZoneInfo('Europe/Berlin')):%Y-%m-%d %H:%M}" for t in load(job).fires(0, 2**32, 99)
+    ]
+    assert (times[0], times[-1], len(times)) == (f"2030-07-{first}", f"2030-07-{last}", count)
+
+
+def test_an_interval_of_63_minutes_is_written_in_minutes():
+    assert convert_schedule(timedelta(minutes=63), "Asia/Tokyo") == {"schedule": {"every": "63m"}, "timezone": "UTC"}
+
+
 @pytest.mark.parametrize(
     ("keys", "reason"),
     [
         ({"schedule": 0.5}, "every 0.5 s"),
-        ({"schedule": timedelta(days=2)}, "every 172800 s"),
+        ({"schedule": 2.5}, "every 2.5 s"),
+        ({"schedule": float("nan")}, "every nan s"),
+        ({"schedule": float("inf")}, "every inf s"),
+        ({"schedule": 10**30}, "every"),
         ({"schedule": "* * * * *"}, "type str"),
         ({"schedule": type("Holidays", (crontab,), {})()}, "type Holidays"),
         ({"schedule": crontab(nowfun=datetime.now)}, "nowfun"),
@@ -95,9 +130,11 @@ def test_an_interval_keeps_its_length_when_the_clocks_change(seconds):
         ({"kwargs": {"ids": {1: 2}}}, "kwargs.ids: has a key that is not text"),
         ({"options": {"task_id": "x"}}, "options.task_id"),
         ({"task": print}, "task: must be"),
-        ({"one_off": True}, "`one_off` has no equivalent"),
-        ({"start_time": datetime(2030, 1, 1, tzinfo=UTC)}, "`start_time` has no equivalent"),
-        ({"expires": datetime(2030, 1, 1, tzinfo=UTC)}, "the date on which the entry ends"),
+        ({"one_off": True}, "add a `start_time`"),
+        ({"start_time": "soon"}, "`start_time` must be a datetime"),
+        ({"expires": 60}, "the date on which the entry ends"),
+        ({"start_time": datetime(2030, 1, 2), "expires": datetime(2030, 1, 1)}, "before"),
+        ({"schedule": clocked(datetime(2030, 1, 2)), "expires": datetime(2030, 1, 2)}, "expires before it is due"),
         ({"enabled": "no"}, "must be True or False"),
         ({"options": {"headers": "x", "expire_seconds": 5}}, "options.headers: must be a mapping"),
     ],

@@ -165,3 +165,11 @@ def refuse(number: int, message: str, hint: str | None, severity: Severity) -> N
 def test_wrong_usage_is_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(arguments) == 2
     assert "Traceback" not in capsys.readouterr().err
+
+
+def test_every_becomes_an_interval(capsys, tmp_path):
+    text = "RANDOM_DELAY=30\n@every 1h30m root sync --all\n@every 90 root sync\n@hourly root tick\n"
+    code, out, err = imported(capsys, tmp_path, text, "--system")
+    sync, tick = yaml.safe_load(out)["jobs"]
+    assert (sync["schedule"], sync["user"], sync["command"]) == ({"every": "1h30m"}, "root", "sync --all")
+    assert (code, tick["command"], "tab:3: " in err, "90m" in err) == (1, "tick", True, True)

@@ -179,6 +179,10 @@ def test_retries_and_deadlines_apply_in_one_place(convert, given, retries, timeo
         ("0 0 5,* * 1/2", "0 0 * * 1-6/2"),
         ("CRON_TZ=Asia/Tokyo 0 1 * * *", "0 1 * * *"),
         ("@every 120m0s", "0 */2 * * *"),
+        ("@every 7m", "every 7m"),
+        ("@every 1.05h", "every 63m"),
+        ("@every 336h", "every 336h"),
+        ("@every 7s900ms", "every 7s"),
     ],
 )
 def test_schedules_keep_their_times(convert, given, expected):
@@ -186,10 +190,20 @@ def test_schedules_keep_their_times(convert, given, expected):
     assert (job.schedule.text, job.options.timezone) == (expected, "Asia/Tokyo" if "TZ" in given else None)
 
 
+@pytest.mark.parametrize(("status", "day"), [({}, 4), ({"lastScheduleTime": "2026-05-18T09:00:07Z"}, 18)])
+def test_an_interval_of_an_exported_cronjob_keeps_its_times(convert, status, day):
+    exported = {**cronjob(schedule="@every 336h"), "status": status}
+    exported["metadata"]["creationTimestamp"] = "2026-05-04T09:00:07Z"
+    (job,), notes = convert(exported)
+    assert job.schedule.text == f"every 336h from 2026-05-{day:02}T09:00:07Z"
+    assert "counts from" not in notes
+
+
 @pytest.mark.parametrize(
     ("keys", "message"),
     [
-        ({"schedule": "@every 7m"}, "spec.schedule: no cron expression repeats every 7m"),
+        ({"schedule": "@every 7d"}, "spec.schedule: @every needs a duration in h, m and s"),
+        ({"schedule": "@every 99999999999h"}, "spec.schedule: "),
         ({"schedule": "61 * * * *"}, "spec.schedule: "),
         ({"timeZone": "Mars"}, "spec.timeZone: unknown time zone"),
         ({"timezone": "UTC"}, "spec: unknown key `timezone`"),

@@ -25,7 +25,9 @@ from cronstable_celery.client.errors import Failure, explain
 from cronstable_celery.settings import IMPORT_PATH
 
 CLEANUP: Final = "celery.backend_cleanup"
-_HEAD: Final = "# Intervals are aligned to the clock in UTC. Celery beat counts them from its own start.\n"
+_HEAD: Final = (
+    "# Intervals are aligned to the clock in UTC, or to `from`. Celery beat counts them from its own start.\n"
+)
 
 
 @click.command("celery-beat")

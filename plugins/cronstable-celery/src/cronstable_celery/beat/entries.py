@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from cronstable.api import is_printable
-from cronstable_celery.beat.schedules import Inexpressible, convert_schedule
+from cronstable_celery.beat.schedules import Inexpressible, Lifetime, convert_schedule
 from cronstable_celery.settings import RETRY_OPTIONS, check_task
 
 DJANGO_KEYS: Final = frozenset({"enabled", "description", "one_off", "start_time", "expires"})
@@ -18,11 +18,6 @@ DJANGO_KEYS: Final = frozenset({"enabled", "description", "one_off", "start_time
 _DJANGO_OPTIONS: Final = frozenset({"queue", "exchange", "routing_key", "priority", "headers", "expire_seconds"})
 _BOOKKEEPING: Final = frozenset({"name", "last_run_at", "total_run_count"})
 _KEYS: Final = frozenset({"task", "schedule", "args", "kwargs", "options", "relative"}) | _BOOKKEEPING | DJANGO_KEYS
-_LIMITS: Final = {
-    "one_off": "write the job by hand, with a year in its schedule",
-    "start_time": "remove it once that time has come",
-    "expires": "here it is the date on which the entry ends; a task's expiry belongs in `options`",
-}
 
 
 class Beat(Struct, frozen=True):
@@ -44,12 +39,10 @@ def convert_entry(name: object, entry: object, beat: Beat) -> tuple[dict[str, An
     notes = [f"`{key}` is dropped, because django-celery-beat reads it only in `options`" for key in sorted(misplaced)]
     if unknown := entry.keys() - _KEYS - misplaced:
         raise Inexpressible(f"the key `{min(map(str, unknown))}` has no equivalent")
-    for key, remedy in _LIMITS.items():
-        if entry.get(key):
-            raise Inexpressible(f"the key `{key}` has no equivalent; {remedy}")
     if (enabled := entry.get("enabled", True)) not in (True, False):
         raise Inexpressible("`enabled` must be True or False")
-    timing = convert_schedule(entry["schedule"], beat.zone)
+    lifetime = Lifetime(entry.get("start_time"), entry.get("expires"), bool(entry.get("one_off")))
+    timing = convert_schedule(entry["schedule"], beat.zone, lifetime)
     args, kwargs, options = entry.get("args") or (), entry.get("kwargs") or {}, entry.get("options") or {}
     if not (isinstance(args, list | tuple) and isinstance(kwargs, Mapping) and isinstance(options, Mapping)):
         raise Inexpressible("`args` must be a list or tuple, and `kwargs` and `options` must be dicts")

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from datetime import UTC
 from itertools import pairwise
 from typing import Final, Literal
 from zoneinfo import ZoneInfo
 
-from cronstable.api import Schedule
+from cronstable.api import Schedule, parse_schedule
 from cronstable_k8s.importer.schedules import split_zone, translate_schedule
 from cronstable_k8s.job_schema import MIN_TTL
 from cronstable_k8s.jobs.manifests import Count, Name, Object, Shape, check_shape, drop_nulls, extract_job, refuse
 from cronstable_k8s.jobs.settings import parse
 
-_NEVER: Final = "0 0 31 2 *"
 _BACKOFF_LIMIT: Final = 6
 _BACKOFF: Final = {"initialDelay": 10, "backoffMultiplier": 2, "maximumDelay": 360}
 _SAMPLED_FROM: Final = 1_767_225_599
@@ -64,14 +64,14 @@ def convert_cronjob(cronjob: Object, note: Callable[[str], None]) -> Object:
     spec, name = cronjob["spec"], cronjob["metadata"]["name"]
     if not name.isprintable() or " " in name:
         refuse(("metadata", "name"), "is not a valid name")
-    job = {"name": name, **_convert_schedule(spec, note)}
-    schedule = Schedule.parse(job["schedule"], job_name=name, zone=UTC)
+    job = {"name": name, **_convert_schedule(spec, _find_last_start(cronjob), note)}
+    schedule = parse_schedule(job["schedule"], job_name=name, zone=UTC)
     # A job whose schedule never fires needs no switch, and can still be started by hand.
     if spec.get("suspend") and not schedule.never_fires:
         job["enabled"] = False
         note(
             "suspend becomes `enabled: false`, which also refuses starts by hand; "
-            f'to allow only those, remove `enabled` and set `schedule: "{_NEVER}"`'
+            'to allow only those, remove `enabled` and set `schedule: "@manual"`'
         )
     if spec.get("concurrencyPolicy", "Allow") != "Allow":
         job["concurrencyPolicy"] = spec["concurrencyPolicy"]
@@ -87,14 +87,24 @@ def convert_cronjob(cronjob: Object, note: Callable[[str], None]) -> Object:
     return job
 
 
-def _convert_schedule(spec: Object, note: Callable[[str], None]) -> Object:
+def _find_last_start(cronjob: Object) -> str | None:
+    """Return the time from which Kubernetes counts `@every`, if the CronJob was exported from a cluster."""
+    status = cronjob.get("status")
+    last = status.get("lastScheduleTime") if isinstance(status, dict) else None
+    text = str(last or cronjob["metadata"].get("creationTimestamp"))
+    return text if re.fullmatch(r"20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ", text) else None
+
+
+def _convert_schedule(spec: Object, since: str | None, note: Callable[[str], None]) -> Object:
     zone, text = split_zone(spec["schedule"])
     try:
-        keys = {"schedule": translate_schedule(text)}
+        keys: Object = {"schedule": translate_schedule(text, since)}
     except ValueError as error:
         refuse(("spec", "schedule"), str(error))
-    if text.startswith("@every"):
+    if text.startswith("@every") and isinstance(keys["schedule"], str):
         note(f"`{text}` now counts from midnight, not from the CronJob's creation")
+    elif text.startswith("@every") and since is None:
+        note(f"`{text}` now counts from the Unix epoch, not from the CronJob's creation; `from` sets another start")
     if zone := zone or spec.get("timeZone"):
         try:
             keys["timezone"] = ZoneInfo(zone).key
