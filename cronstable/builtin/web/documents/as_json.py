@@ -62,8 +62,8 @@ def _compute_countdown(snapshot: HostSnapshot, name: str, wall: float) -> float 
 
 
 def _has_no_future_run(snapshot: HostSnapshot, job: Job) -> bool:
-    """Return True if the job's schedule has no future occurrence. An ``@reboot`` job returns False."""
-    if job.schedule.reboot:
+    """Return True if the job's schedule has no future occurrence. ``@reboot`` and ``@manual`` return False."""
+    if job.schedule.reboot or job.schedule.manual:
         return False
     if job.name in snapshot.next_fires:
         return snapshot.next_fires[job.name] is None
@@ -273,7 +273,9 @@ def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]
             entry |= {"status": "running", "pid": [run.pid for run in live if run.pid]}
         elif not job.options.enabled:
             entry["status"] = "disabled"
-        elif job.schedule.reboot:
+        elif job.schedule.manual:
+            entry |= {"status": "scheduled", "scheduled_in": "@manual"}
+        elif job.schedule.reboot and snapshot.next_fires.get(job.name) is None:
             entry |= {"status": "scheduled", "scheduled_in": "@reboot"}
         else:
             entry |= {"status": "scheduled", "scheduled_in": _compute_countdown(snapshot, job.name, wall)}
@@ -574,7 +576,7 @@ def _format_job_status(entry: dict[str, Json]) -> str:
         return "no future runs (check the schedule)"
     if isinstance(wait, int | float):
         return f"scheduled (in {_format_duration(wait)})"
-    return "scheduled (@reboot)" if wait == "@reboot" else "scheduled"
+    return f"scheduled ({wait})" if isinstance(wait, str) else "scheduled"
 
 
 def _format_duration(seconds: float) -> str:

@@ -21,7 +21,7 @@ def render_calendar(
     title: str, jobs: Iterable[Job], history: Mapping[str, Sequence[RunRecord]], span: tuple[int, int], limit: int
 ) -> bytes:
     """Return the calendar of ``span``, whose start is exclusive, with at most ``limit`` events per job."""
-    scheduled = [job for job in jobs if job.options.enabled and not job.schedule.reboot]
+    scheduled = [job for job in jobs if job.options.enabled and job.schedule.timed]
     times, notice = _select_times(scheduled, span, limit)
     events = (
         event

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta, tzinfo
+from datetime import datetime, time, timedelta, tzinfo
+from itertools import islice
 from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import Job, Json, Schedule, describe
+from cronstable.api import Exclusion, Job, Json, Schedule, describe
 from cronstable.builtin.web.documents.as_json import format_time
 
 DAY: Final = 86_400
@@ -17,6 +18,8 @@ MINUTES_PER_DAY: Final = 1_440
 MAX_OCCURRENCES: Final = 50_000
 """Number of occurrences after which the count of starts per minute stops and is marked incomplete."""
 MAX_NAMES_PER_MINUTE: Final = 10
+MAX_EXCLUDED: Final = 10
+"""Maximum excluded times in a preview, and calendar entries that are named for one time."""
 _COLUMNS: Final = ("second", "minute", "hour", "dayOfMonth", "month", "dayOfWeek", "year")
 
 
@@ -43,6 +46,8 @@ def get_zone_name(schedule: Schedule) -> str:
 
 def preview(schedule: Schedule, after: int, count: int) -> dict[str, Json]:
     """Return the body of GET /schedule/preview: a description, lint findings and the next occurrences."""
+    times = list(_list_next(schedule, after, count))
+    excluded = _list_excluded(schedule, after, times[-1] if len(times) == count else None)
     return {
         "expression": schedule.text,
         "resolved": schedule.resolved,
@@ -52,7 +57,40 @@ def preview(schedule: Schedule, after: int, count: int) -> dict[str, Json]:
         "findings": [{"message": text} for text in schedule.findings(after)],
         "never_fires": schedule.never_fires,
         "uses_seconds": schedule.uses_seconds,
-        "next": [_describe_occurrence(schedule, t) for t in _list_next(schedule, after, count)],
+        "next": [_describe_occurrence(schedule, t) for t in times],
+        **(
+            {"excluded": [_describe_excluded(schedule, t) for t in islice(excluded, MAX_EXCLUDED)]}
+            if schedule.calendars
+            else {}
+        ),
+    }
+
+
+def _list_excluded(schedule: Schedule, after: int, before: int | None) -> Iterator[int]:
+    """Yield the first time that each day or event of a calendar removes from the schedule."""
+    plain = schedule.without_calendars
+    t = plain.next_after(after)
+    while t is not None and (before is None or t < before):
+        if found := schedule.find_exclusions(t):
+            yield t
+            t = max(t, min(_find_end(exclusion, schedule.zone) for _, exclusion in found) - 1)
+        elif before is None and schedule.next_after(t - 1) is None:
+            return
+        t = plain.next_after(t)
+
+
+def _find_end(exclusion: Exclusion, zone: tzinfo) -> int:
+    end = exclusion.end if isinstance(exclusion.end, datetime) else datetime.combine(exclusion.end, time())
+    return int((end if end.tzinfo else end.replace(tzinfo=zone)).timestamp())
+
+
+def _describe_excluded(schedule: Schedule, t: int | None) -> Json:
+    """Return a time with the calendar entries that exclude it, or None if there are none."""
+    if t is None or not (found := schedule.find_exclusions(t)[:MAX_EXCLUDED]):
+        return None
+    return {
+        "at": format_time(t),
+        "by": [{"calendar": name, "label": one.label, "span": str(one)} for name, one in found],
     }
 
 
@@ -72,7 +110,7 @@ def compute_pressure(jobs: Iterable[Job], now: int) -> Pressure:
     schedules: dict[_ScheduleKey, Schedule] = {}
     for job in jobs:
         schedule = job.schedule
-        if job.options.enabled and not schedule.reboot:
+        if job.options.enabled and schedule.timed:
             key = _identify_schedule(schedule)
             names.setdefault(key, []).append(job.name)
             schedules.setdefault(key, schedule)
@@ -108,7 +146,7 @@ def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> dict[str, 
 
 def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> dict[str, Json]:
     """Return the body of GET /schedule/starts: the jobs that are due from ``start`` to before ``end``."""
-    scheduled = (job for job in jobs if job.options.enabled and not job.schedule.reboot)
+    scheduled = (job for job in jobs if job.options.enabled and job.schedule.timed)
     firsts = ((job.schedule.next_after(start - 1), job.name) for job in scheduled)
     due = sorted((at, name) for at, name in firsts if at is not None and at < end)
     return {"total": len(due), "jobs": [{"name": name, "at": format_time(at)} for at, name in due[:limit]]}
@@ -160,7 +198,7 @@ def _identify_work(job: Job) -> str | tuple[str, ...]:
 def explain_time(job: Job, t: int) -> dict[str, Json]:
     """Return the body of GET /schedule/why: which schedule fields match ``t``, and the nearest occurrences."""
     schedule = job.schedule
-    before = schedule.prev_before(t)
+    before, plain = schedule.prev_before(t), schedule.without_calendars
     return {
         "job": job.name,
         "schedule": schedule.text,
@@ -173,6 +211,8 @@ def explain_time(job: Job, t: int) -> dict[str, Json]:
         "columns": dict(_match_columns(schedule, t)),
         "previous": None if before is None else _describe_occurrence(schedule, before),
         "next": next((_describe_occurrence(schedule, n) for n in _list_next(schedule, t, 1)), None),
+        "excluded": _describe_excluded(schedule, plain.next_after(t - 1)),
+        "previous_excluded": _describe_excluded(schedule, plain.prev_before(t)),
     }
 
 
@@ -207,7 +247,7 @@ def _list_due_minutes(schedule: Schedule, start: int) -> Iterator[int]:
 
 
 def _list_next(schedule: Schedule, after: int, count: int) -> Iterator[int]:
-    t = None if schedule.reboot else schedule.next_after(after)
+    t = schedule.next_after(after)
     while t is not None and count > 0:
         yield t
         count -= 1

@@ -7,7 +7,7 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, Job, Json, definitions, seal, sealing_key
+from cronstable.api import HostSnapshot, Job, Json, define_calendars, definitions, seal, sealing_key
 from cronstable.builtin.web.documents import as_json
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import respond_encoded
@@ -55,11 +55,13 @@ class DefinitionEndpoints:
 
 def _encode_definitions(head: dict[str, Json], jobs: Iterable[Job], key: bytes | None) -> bytes:
     """Encode the definitions one by one, because a single large ``dumps`` call would block all other threads."""
-    entries = []
+    entries, jobs = [], tuple(jobs)
     for job, definition in definitions(jobs):
         hidden: dict[str, Json] = {
             name: None if key is None else seal(key, job.name, name, value) for name, value in definition.hidden.items()
         }
         entry: dict[str, Json] = {"name": job.name, "source": job.source, "keys": {**definition.keys}, "hidden": hidden}
         entries.append(as_json.dumps(entry))
+    if calendars := define_calendars(jobs):
+        head = {**head, "calendars": calendars}
     return as_json.dumps(head)[:-1] + b',"jobs":[' + b",".join(entries) + b"]}"

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 from aiohttp import web
 from msgspec.structs import replace
 
-from cronstable.api import Job, Json, Schedule, ScheduleError
+from cronstable.api import Job, Json, Schedule, ScheduleError, parse_schedule_text
 from cronstable.builtin.web.documents import ical, planning
 from cronstable.builtin.web.documents.as_json import describe_decision
 from cronstable.builtin.web.server.context import ApiContext
@@ -33,7 +33,7 @@ _JOB = Query("job", "A job name", {"type": "string"})
 _ZONE = Query("timezone", "A time zone name (default: UTC)", {"type": "string"})
 _COUNT = Query("count", "Number of results (default: 10)", _allow_up_to(_MAX_COUNT))
 _PREVIEW = (
-    Query("expression", "A schedule expression", {"type": "string"}),
+    Query("expression", "A cron expression, or another schedule such as `every 90m`", {"type": "string"}),
     _JOB,
     _ZONE,
     Query(
@@ -150,7 +150,7 @@ class ScheduleEndpoints:
         if len(text) > MAX_TEXT_LENGTH:
             fail(400, f"the expression is longer than {MAX_TEXT_LENGTH} characters")
         try:
-            return Schedule.parse(
+            return parse_schedule_text(
                 text, job_name=name or "", zone=_parse_zone(request), day_match="all" if match == "all" else "any"
             )
         except ScheduleError as error:

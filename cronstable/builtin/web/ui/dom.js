@@ -28,6 +28,12 @@ function flatten(children) {
   return children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
 }
 
+/** Return the children for a message of the daemon. Its `quoted` parts become code. Elements stay as they are. */
+export function renderMessage(...parts) {
+  const mark = (text) => text.split(/`([^`\n]+)`/).map((piece, index) => (index % 2 ? h("code", {}, piece) : piece));
+  return flatten(parts).map((part) => (typeof part === "string" ? mark(part) : part));
+}
+
 /** Replace the children of `element`. */
 export function setChildren(element, ...children) {
   element.replaceChildren(...flatten(children));

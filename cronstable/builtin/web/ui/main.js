@@ -4,7 +4,7 @@ import { formatAddress, parseAddress, setOptions } from "./address.js";
 import { Api, jobPath } from "./api.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
 import { askCancel, askOverlap, askPause, askRun, askToken, showKeys } from "./dialogs.js";
-import { h, renderButton, renderIcon, setChildren, setText } from "./dom.js";
+import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
 import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
@@ -258,7 +258,7 @@ function renderReloadError(reload) {
     h("b", {}, "The configuration could not be reloaded"),
     [" (", renderTime(reload.at, formatAge(reload.at)), "). "],
     ["The job set of ", renderTime(reload.last_success), " stays active."],
-    h("pre", {}, reload.error),
+    h("pre", {}, renderMessage(reload.error)),
   ];
 }
 
@@ -305,7 +305,8 @@ function drawBanners() {
   for (const banner of [...list.children]) if (!wanted.has(banner.dataset.key)) banner.remove();
   for (const [key, { tone = "bad", icon = "warn", body }] of wanted) {
     // On a phone, a long text is cut until it has the focus.
-    const content = h("div", { class: "content", tabindex: ["contact", "reload"].includes(key) ? null : "0" }, body);
+    const tabindex = ["contact", "reload"].includes(key) ? null : "0";
+    const content = h("div", { class: "content", tabindex }, renderMessage(body));
     const props = { class: `banner ${tone}`, role: "alert", data: { key } };
     const banner = [...list.children].find((element) => element.dataset.key === key);
     if (!banner) list.append(h("div", props, renderIcon(icon), content));

@@ -406,6 +406,7 @@ export function describeNextRun(job) {
     return [`retry ${job.retry.attempt} in ${formatSpan((at - now()) / 1000)}`, at];
   }
   if (job.never_fires) return ["never again", null];
+  if (job.schedule.toLowerCase().startsWith("@manual")) return ["by hand only", null];
   if (job.due === null) return [job.rebootPending ? "waits for an owner" : "at startup only", null];
   const left = (job.due - now()) / 1000;
   if (left <= 0) return ["due now", job.due];

@@ -7,6 +7,7 @@ import {
   renderDim,
   renderHint,
   renderLink,
+  renderMessage,
   renderScrollRegion,
   renderTable,
 } from "./dom.js";
@@ -175,12 +176,23 @@ export function renderSchedule(job, preview) {
   return [
     h("p", { class: "big" }, job.schedule_words),
     h("p", {}, h("code", {}, job.schedule), resolved, renderDim(` in ${job.timezone ?? "local time of the node"}`)),
-    job.schedule_findings.map((finding) => h("p", { class: "note" }, finding.message)),
+    job.schedule_findings.map((finding) => h("p", { class: "note" }, renderMessage(finding.message))),
     h("h3", {}, "Next"),
     h("p", {}, describeNextRun(job)[0]),
     preview.error ? renderHint(preview.error.message) : null,
     rows.length ? renderTable([...zones, ""], rows) : null,
+    preview.excluded?.length ? renderExcluded(preview.excluded, job.timezone ?? getLocalZone()) : null,
   ];
+}
+
+/** Render the times that calendars remove. A day or event that removes several is listed with the first. */
+function renderExcluded(excluded, zone) {
+  const renderEntry = ({ calendar, label, span }) =>
+    h("div", {}, h("b", {}, calendar), label ? `: ${label}` : null, " ", renderDim(`(${span})`));
+  const rows = excluded.map(({ at, by }) =>
+    h("tr", {}, h("td", {}, formatTime(at, zone)), h("td", {}, by.map(renderEntry))),
+  );
+  return [h("h3", {}, "Excluded"), renderTable(["From", "Calendar"], rows, { class: "plain excluded" })];
 }
 
 function renderOccurrence({ at, mark }, zones) {

@@ -3,11 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, date
 from typing import Any
 
 import pytest
 
-from cronstable.api import Decision, DecisionRecord, Outcome, Reason, RunKey, RunRecord, Verdict
+from cronstable.api import (
+    Decision,
+    DecisionRecord,
+    Exclusion,
+    NamedCalendar,
+    Outcome,
+    Reason,
+    RunKey,
+    RunRecord,
+    Verdict,
+    parse_schedule,
+)
 from cronstable.builtin.web.documents import ical, planning
 
 pytestmark = pytest.mark.anyio
@@ -206,3 +218,49 @@ def test_text_of_a_calendar_is_one_line_without_control_characters() -> None:
     assert ical.fold_line("x" * 75) == b"x" * 75 + b"\r\n"
     assert ical.fold_line("x" * 76) == b"x" * 75 + b"\r\n x\r\n"
     assert ical.fold_line("x" * 74 + "ä") == b"x" * 74 + b"\r\n \xc3\xa4\r\n"
+
+
+async def test_the_endpoints_know_every_form_of_schedule(serve, host, make_job):
+    forms = {
+        "both": ["@reboot", "30 8 * * *"],
+        "every": {"every": "7h", "from": "2027-01-15T09:00"},
+        "once": {"at": "2027-01-15T10:00:00Z"},
+        "hand": "@manual",
+    }
+    for name, value in forms.items():
+        host.add(replace(make_job(name, "@daily"), schedule=parse_schedule(value, job_name=name, zone=UTC)))
+    async with serve() as call:
+        starts = await call("GET", "/schedule/starts?until=2027-01-16T00:00:00Z")
+        pressure = await call("GET", "/schedule/pressure")
+        exported = await call("GET", "/calendar.ics?days=1")
+        manual = await call("GET", "/jobs/hand")
+        status = await call("GET", "/status")
+        typed = await call("GET", "/schedule/preview?expression=every+7h")
+    assert [(job["name"], job["at"][11:16]) for job in starts.json["jobs"]] == [
+        ("both", "08:30"),
+        ("every", "09:00"),
+        ("once", "10:00"),
+    ]
+    assert sum(pressure.json["minutes"]) == exported.body.count(b"BEGIN:VEVENT") == 6
+    assert (manual.json["schedule"], manual.json["never_fires"]) == ("@manual", False)
+    assert b"hand: scheduled (@manual)" in status.body
+    assert typed.json["words"] == "every 7 hours"
+
+
+async def test_preview_and_why_name_the_calendar_and_its_entry(serve, host, make_job):
+    entries = (Exclusion(date(2027, 1, 16), date(2027, 1, 18), "Move"), Exclusion(date(2027, 1, 18), date(2027, 1, 19)))
+    job = make_job("a", "0 9,15 * * *")
+    host.add(replace(job, schedule=job.schedule.with_calendars([NamedCalendar("closed", entries)])))
+    async with serve() as call:
+        preview = await call("GET", "/schedule/preview?job=a&count=3")
+        excluded = await call("GET", "/schedule/why?job=a&at=2027-01-17T15:00:00Z")
+        due = await call("GET", "/schedule/why?job=a&at=2027-01-19T15:00:00Z")
+    move = [{"calendar": "closed", "label": "Move", "span": "2027-01-16..2027-01-17"}]
+    assert [one["at"][8:13] for one in preview.json["next"]] == ["15T09", "15T15", "19T09"]
+    assert [one["at"][8:13] for one in preview.json["excluded"]] == ["16T09", "18T09"]
+    assert (excluded.json["fires"], excluded.json["excluded"]) == (
+        False,
+        {"at": "2027-01-17T15:00:00+00:00", "by": move},
+    )
+    assert excluded.json["previous_excluded"] == {"at": "2027-01-17T09:00:00+00:00", "by": move}
+    assert (due.json["fires"], due.json["excluded"]) == (True, None)
