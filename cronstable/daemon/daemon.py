@@ -258,6 +258,9 @@ class Daemon:
             self._log.info("reloaded: job set %s, %d jobs", config.job_set_id, len(config.jobs))
         else:
             self._log.info("reloaded: the job set is unchanged")
+        old, new = ({each for job in side.jobs for each in job.schedule.calendars} for side in (before, config))
+        for name in sorted({each.name for each in new - old} & {each.name for each in old}):
+            self._log.info("reloaded: the dates of the calendar %s have changed", name)
         self._emit_reloaded()
 
     def _emit_reloaded(self) -> None:

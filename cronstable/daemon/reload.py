@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 
 import anyio
@@ -18,6 +19,8 @@ LOAD_DEADLINE: Seconds = 120.0
 STAT_DEADLINE: Seconds = 20.0
 CHECK_LEAD_TIME: Seconds = 2.0
 """How long before each full minute the files are checked, so that an edit applies to that minute's jobs."""
+CALENDAR_REFRESH: Seconds = 7 * 86_400.0
+"""How often a configuration with calendars is loaded unasked, to extend them and to warn of dates that run out."""
 
 
 class Reloader:
@@ -39,6 +42,7 @@ class Reloader:
         self._seen: FileSnapshot | None = None
         self._watched = first.watched
         self._forced = False
+        self._refresh_at = self._plan_refresh(first)
         self._sleep = anyio.CancelScope()
         at = clock.now().wall
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
@@ -85,8 +89,11 @@ class Reloader:
         """Return the new configuration if it changed and is valid, or else None."""
         watched = self._watched
         seen = await self._read_signature(watched)
-        if not self._forced and (seen is None or seen == self._seen):
+        is_old = self._clock.now().boot >= self._refresh_at
+        if not self._forced and (seen is None or (seen == self._seen and not is_old)):
             return None
+        if is_old:
+            self._refresh_at = self._clock.now().boot + CALENDAR_REFRESH
         self._seen = seen
         try:
             result = await self._threads.run(self._load, timeout=LOAD_DEADLINE, lane="config")
@@ -109,10 +116,15 @@ class Reloader:
         if self._watched != watched:
             self._forced = await self._read_signature(watched) != seen or self._sleep.cancel_called
             self._seen = await self._read_signature(self._watched)
+        self._refresh_at = self._plan_refresh(result)
         wall = self._clock.now().wall
         self._previous_success = self.health.last_success
         self.health = ReloadHealth(ok=True, at=wall, last_success=wall)
         return result
+
+    def _plan_refresh(self, result: LoadResult) -> Seconds:
+        has_calendars = result.config is not None and any(job.schedule.calendars for job in result.config.jobs)
+        return self._clock.now().boot + CALENDAR_REFRESH if has_calendars else math.inf
 
     def _record_failure(self, error: str) -> None:
         self.health = ReloadHealth(

@@ -117,10 +117,19 @@ class Checkpoints(RunObserver):
             is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
             if job is not None and is_same and has_checkpoint(job) and self._get_stream(job) == self._get_stream(old):
                 self._held[name] = (job, checkpoint)
+                self._keep_excluded(job, old, checkpoint)
                 continue
             self.release(name)
             self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, int(self._clock.now().wall))))
             self.record_dropped(old, checkpoint.owed)
+
+    def _keep_excluded(self, job: Job, old: Job, checkpoint: Checkpoint) -> None:
+        """Advance the checkpoint over past times that a calendar no longer excludes, so that they are not caught up."""
+        if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
+            now = int(self._clock.now().wall)
+            through = min(now, (old.schedule.next_after(checkpoint.through) or now + 1) - 1)
+            if has_occurrence(job.schedule, Gap(checkpoint.through, through)):
+                self._set(job, replace(checkpoint, through=through))
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
         """Give a fate to the backlog of a job that is not in force any more."""

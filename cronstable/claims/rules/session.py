@@ -128,7 +128,10 @@ class Session:
         self.rerun = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
         self.left, self.swept_at = SweepResult(), float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
-        self.horizon.load(claimable, self.correct(now).wall)
+        if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
+            # Log that the past is decided, so that the next leader does not catch up what the old dates excluded.
+            wall = min(self.correct(now).wall, clocks.estimate_store_time(self.state, now) or now.wall)
+            self.gaps.settled_until = max(self.gaps.settled_until, int(wall))
         self.gaps.expect_any_time()
         soonest = self.horizon.list_soonest(ROSTER_LIMIT) if len(self.jobs) > ROSTER_LIMIT else ()
         self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}, soonest), now)

@@ -76,6 +76,7 @@ class DueOccurrences:
         self._due: dict[str, list[EpochSeconds]] = {}
         self._heap: list[tuple[EpochSeconds, int, str]] = []
         self._kept: set[tuple[str, EpochSeconds]] = set()
+        self._excluded: set[tuple[str, EpochSeconds]] = set()  # by the dates that a calendar had at their time
         self._wall: float | None = None
 
     @property
@@ -92,11 +93,18 @@ class DueOccurrences:
         """Return the names of the ``count`` jobs that are due next."""
         return tuple(name for _, _, name in heapq.nsmallest(count, self._heap))
 
-    def load(self, jobs: Iterable[ClaimableJob], wall: float) -> None:
-        """Replace the job set. Occurrences of removed jobs are forgotten."""
-        self._jobs = {job.name: job for job in jobs}
+    def load(self, jobs: Iterable[ClaimableJob], wall: float) -> bool:
+        """Replace the job set. Occurrences of removed jobs are forgotten. Return True if a calendar has changed."""
+        old, self._jobs = self._jobs, {job.name: job for job in jobs}
+        since, has_new_dates = int(wall - self.window), False
+        self._excluded = {each for each in self._excluded if each[1] > since}
+        for name, job in self._jobs.items():
+            if name in old and (before := old[name].schedule).calendars not in ((), job.schedule.calendars):
+                times, has_new_dates = job.schedule.fires(since, int(wall), int(wall) - since), True
+                self._excluded.update((name, at) for at in times if before.next_after(at - 1) != at)
         self._kept = {(job, at) for job, at in self._kept if job in self._jobs}
         self._seed(wall)
+        return has_new_dates
 
     def forget_waiting(self) -> None:
         """Let occurrences picked up by a sweep expire again, because this node cannot claim them."""
@@ -121,7 +129,8 @@ class DueOccurrences:
         """Add the job's occurrences in (after, until], and schedule its next one."""
         at = job.schedule.next_after(after)
         while at is not None and at <= until:
-            self._due.setdefault(job.name, []).append(at)
+            if (job.name, at) not in self._excluded:
+                self._due.setdefault(job.name, []).append(at)
             at = job.schedule.next_after(at)
         if at is not None:
             heapq.heappush(self._heap, (at, job.order, job.name))
