@@ -24,6 +24,7 @@ from cronstable.cli.schedule_tools import (
     format_rfc3339,
     iterate_times,
     localize_times,
+    parse_argument,
     parse_start,
     parse_zone,
     print_fires,
@@ -40,11 +41,11 @@ PAGE_SIZE: Final = 1000
 
 
 class Preview(Struct, frozen=True):
-    """The heading and occurrences to print. ``reboot`` marks an @reboot schedule, which has no occurrences."""
+    """The heading and occurrences to print. ``resolved`` is the schedule on one line."""
 
     title: str
     fires: list[Fire]
-    reboot: bool
+    resolved: str
 
 
 class Query(Struct, frozen=True):
@@ -80,11 +81,12 @@ def next_command(
 ) -> None:
     """List the next times that an expression or a job is due.
 
-    An argument that is not a cron expression is a job name. The job is looked up in the configuration given with -c,
+    An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c,
     or else on a running node.
 
     \b
     cronstable next '30 2 * * *' --tz Europe/Berlin
+    cronstable next '{every: 90m}'
     cronstable next nightly-backup -c cronstable.yaml
     cronstable next nightly-backup --url http://node-a:8080
 
@@ -96,7 +98,7 @@ def next_command(
     text = " ".join(what)
     query = Query(count, None if start is None else parse_start(start), None if zone is None else parse_zone(zone))
     try:
-        schedule = Schedule.parse(text, job_name="", zone=query.display_zone or UTC)
+        schedule = parse_argument(text, "", query.display_zone or UTC)
     except ScheduleError as error:
         if config is not None:
             preview = _preview_from_config(context, config, text, query, format_error(error))
@@ -112,7 +114,7 @@ def next_command(
         click.echo(json.dumps([format_rfc3339(fire.t) for fire in preview.fires]))
         return
     click.echo(preview.title)
-    print_fires(preview.fires, reboot=preview.reboot)
+    print_fires(preview.fires, preview.resolved)
 
 
 def _preview_schedule(context: click.Context, schedule: Schedule, name: str, query: Query) -> Preview:
@@ -120,7 +122,7 @@ def _preview_schedule(context: click.Context, schedule: Schedule, name: str, que
     fires = localize_times(
         schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
     )
-    return Preview(f"{name}: {describe(schedule)} ({get_zone_name(schedule)})", fires, schedule.reboot)
+    return Preview(f"{name}: {describe(schedule)} ({get_zone_name(schedule)})", fires, schedule.resolved)
 
 
 def _preview_from_config(context: click.Context, path: str, name: str, query: Query, parse_error: str) -> Preview:
@@ -151,7 +153,7 @@ def _preview_from_node(node: Node, name: str, query: Query, parse_error: str) ->
         after = _parse_fire(fires[-1], None).t
     display_zone = query.display_zone or _find_zone(document.get("timezone"))
     title = f"{name}: {document.get('expression')}: {document.get('words')} ({document.get('timezone')})"
-    return Preview(title, [_parse_fire(row, display_zone) for row in rows], document.get("resolved") == "@reboot")
+    return Preview(title, [_parse_fire(row, display_zone) for row in rows], str(document.get("resolved")))
 
 
 def _parse_fire(row: Json, display_zone: tzinfo | None) -> Fire:

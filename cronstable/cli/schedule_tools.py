@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os.path
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import islice
@@ -11,11 +12,16 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
-from cronstable.cli.terminal import show_json
+from cronstable.cli.terminal import sanitize, show_json
+from cronstable.cron.calendar import DayMatch
 from cronstable.cron.describe import describe
+from cronstable.cron.exclusions import Exclusion
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
+from cronstable.cron.forms import parse_schedule, parse_schedule_text
 from cronstable.cron.lint import get_zone_name
 from cronstable.model.clock import Clock
+from cronstable.model.finding import Severity
+from cronstable.model.job import Json
 
 _EXPLAINED_OCCURRENCES = 5
 _MARKS = {
@@ -35,7 +41,8 @@ class Fire(Struct, frozen=True):
 
 
 @click.command("explain")
-@click.argument("expression", nargs=-1, required=True)
+@click.argument("expression", metavar="EXPRESSION|JOB", nargs=-1, required=True)
+@click.option("-c", "--config", metavar="PATH", help="Explain the schedule of JOB in this configuration.")
 @click.option("--tz", "zone", metavar="ZONE", default="UTC", show_default=True, help="The zone of the schedule.")
 @click.option("--job", "job_name", metavar="NAME", default="", help="The job name that determines the values of H.")
 @click.option(
@@ -44,19 +51,40 @@ class Fire(Struct, frozen=True):
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.pass_context
 def explain_command(
-    context: click.Context, expression: tuple[str, ...], zone: str, job_name: str, day_match: str, as_json: bool
+    context: click.Context,
+    expression: tuple[str, ...],
+    config: str | None,
+    zone: str,
+    job_name: str,
+    day_match: str,
+    as_json: bool,
 ) -> None:
     """Describe EXPRESSION in plain words, point out likely mistakes and list its next occurrences.
+
+    EXPRESSION is anything that the key `schedule` accepts. With -c, the job's own zone and calendars apply.
+
+    \b
+    cronstable explain '30 2 * * *' --tz Europe/Berlin
+    cronstable explain '{every: 2w, from: 2027-01-08T09:00}'
+    cronstable explain payroll -c cronstable.yaml
 
     Exit code: 0 on success, 1 if the expression or time zone is invalid.
     """
     check_quoting(expression, "explain")
-    schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
+    if config is None:
+        schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
+    else:
+        schedule = _find_schedule(config, job_name := " ".join(expression))
     warn_of_unnamed_hash(schedule, job_name)
     now = int(read_clock(context))
     fires = list(islice(iterate_times(schedule, now), _EXPLAINED_OCCURRENCES))
     findings = schedule.findings(now)
+    excluded = list(islice(_list_excluded(schedule, now), _EXPLAINED_OCCURRENCES))
     if as_json:
+        skipped: list[Json] = [
+            {"at": format_rfc3339(t), "calendar": name, "label": entry.label, "span": str(entry)}
+            for t, name, entry in excluded
+        ]
         show_json(
             {
                 "expression": schedule.text,
@@ -68,6 +96,7 @@ def explain_command(
                 "never_fires": schedule.never_fires,
                 "uses_seconds": schedule.uses_seconds,
                 "next": [format_rfc3339(t) for t in fires],
+                **({"excluded": skipped} if schedule.calendars else {}),
             }
         )
         return
@@ -76,8 +105,31 @@ def explain_command(
         click.echo(f"  the same as {schedule.resolved}" + (f" for the job {job_name!r}" if job_name else ""))
     for finding in findings:
         click.echo(f"  note: {finding}")
-    if not schedule.reboot:
-        print_fires(localize_times(schedule, schedule.zone, fires), reboot=False)
+    if schedule.timed:
+        print_fires(localize_times(schedule, schedule.zone, fires), schedule.resolved)
+    for t, name, entry in excluded:
+        label = f"{entry.label} ({entry})" if entry.label else entry
+        click.echo(sanitize(f"  not at {format_rfc3339(t)}, calendar {name}: {label}"))
+
+
+def _find_schedule(path: str, name: str) -> Schedule:
+    from cronstable.cli.remote.node_options import require_config
+
+    schedule = next((job.schedule for job in require_config(path).jobs if job.name == name), None)
+    if schedule is None:
+        raise click.ClickException(f"{path} has no job {name!r} (hint: to explain an expression, leave out -c)")
+    return schedule
+
+
+def _list_excluded(schedule: Schedule, now: int) -> Iterator[tuple[int, str, Exclusion]]:
+    """Yield the first occurrence that each excluded range removes from the next thousand, with its entries."""
+    times = iterate_times(schedule.without_calendars, now) if schedule.calendars else iter(())
+    seen: set[object] = set()
+    for t in islice(times, 1000):
+        found = tuple(calendar.find_range(t, schedule.zone) for calendar in schedule.calendars)
+        if found not in seen:
+            seen.add(found)
+            yield from ((t, *each) for each in schedule.find_exclusions(t))
 
 
 def check_quoting(words: Sequence[str], command: str) -> None:
@@ -102,9 +154,23 @@ def warn_of_unnamed_hash(schedule: Schedule, job_name: str) -> None:
 
 def parse(text: str, zone: tzinfo, job_name: str, day_match: str) -> Schedule:
     try:
-        return Schedule.parse(text, job_name=job_name, zone=zone, day_match="all" if day_match == "all" else "any")
+        return parse_argument(text, job_name, zone, "all" if day_match == "all" else "any")
     except ScheduleError as error:
         raise click.ClickException(format_error(error)) from None
+
+
+def parse_argument(text: str, job_name: str, zone: tzinfo, day_match: DayMatch = "any") -> Schedule:
+    """Parse a schedule that is written on one line or as YAML. Raise ScheduleError if it is invalid."""
+    text = text.strip().removeprefix("schedule: ")
+    if not re.match(r"""[\[{"']|[A-Za-z]+: """, text):
+        return parse_schedule_text(text, job_name=job_name, zone=zone, day_match=day_match)
+    from cronstable.config.document import parse as parse_yaml
+
+    document = parse_yaml("", f"schedule: {text}" if text[0] in "[{\"'" else f"schedule: {{{text}}}")
+    for finding in document.findings:
+        if finding.severity is Severity.ERROR:
+            raise ScheduleError(f"schedule {text!r}: {finding.message}", expression=text, hint=finding.hint)
+    return parse_schedule(document.root and document.root["schedule"], job_name=job_name, zone=zone)
 
 
 def format_error(error: ScheduleError) -> str:
@@ -152,9 +218,11 @@ def localize_times(schedule: Schedule, zone: tzinfo, times: Iterable[int]) -> li
     return [Fire(t, None if zone is UTC else datetime.fromtimestamp(t, zone), schedule.mark_at(t)) for t in times]
 
 
-def print_fires(fires: Sequence[Fire], *, reboot: bool) -> None:
-    """Print each occurrence in UTC and in local time, with a note if a clock change affects it."""
-    if reboot:
+def print_fires(fires: Sequence[Fire], resolved: str) -> None:
+    """Print each occurrence of the schedule ``resolved`` in UTC and local time, with the effect of a clock change."""
+    if resolved == "@manual":
+        click.echo("  never due; `cronstable run` starts it")
+    elif "@reboot" in resolved and not fires:
         click.echo("  only when the daemon starts")
     elif not fires:
         click.echo("  no occurrence")

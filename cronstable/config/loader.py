@@ -207,6 +207,8 @@ class _Loader(Struct):
             return Problem(problem.path, "a runner cannot be set in `defaults`", hint=hint)
         if not problem.message.startswith(UNKNOWN_KEY):
             return problem
+        if problem.path[2:3] == ("schedule",) and problem.path[-1] in ("except", "timezone"):
+            return replace(problem, allowed=(), hint="it is a key of the job, so write it beside `schedule`")
         if len(problem.path) == 3 and problem.path[0] == CALENDARS and self._has_calendars:
             name = str(problem.path[2]) if self.plugins.calendar_sources else "dates"
             if missing := self.plugins.explain_missing(CALENDAR_SOURCE, name):

@@ -43,7 +43,7 @@ class NamedCalendar:
     name: str
     exclusions: tuple[Exclusion, ...] = field(compare=False, repr=False)
     horizon: date | None = None
-    _digest: bytes = field(init=False, repr=False)
+    digest: bytes = field(init=False, repr=False)
     _walls: _Edges = field(init=False, compare=False, repr=False)
     _instants: _Edges = field(init=False, compare=False, repr=False)
     searches: dict[Hashable, int | None] = field(init=False, compare=False, repr=False, default_factory=dict)
@@ -55,7 +55,7 @@ class NamedCalendar:
             (instants if _is_absolute(entry) else walls).append((_to_seconds(entry.start), _to_seconds(entry.end)))
         object.__setattr__(self, "_walls", _merge(walls))
         object.__setattr__(self, "_instants", _merge(instants))
-        object.__setattr__(self, "_digest", hashlib.sha256(repr((self._walls, self._instants)).encode()).digest())
+        object.__setattr__(self, "digest", hashlib.sha256(repr((self._walls, self._instants)).encode()).digest())
 
     def find_range(self, t: int, zone: tzinfo) -> tuple[int, int] | None:
         """Return the start and the end of an excluded range around ``t``, or None if ``t`` is not excluded."""

@@ -143,7 +143,7 @@ class Schedule:
         while at is not None and (excluded := self._find_excluded_range(at)) is not None:
             steps += 1
             if steps == _LONG_SEARCH:
-                key = (self, excluded, forward)
+                key = (self.resolved, self.day_match, self.zone, excluded, forward, *(c.digest for c in self.calendars))
                 if (known := searches.get(key, at)) != at:
                     return known
             at = self._find_next(excluded[1] - 1) if forward else self._find_previous(excluded[0])

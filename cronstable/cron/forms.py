@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import tzinfo
@@ -11,7 +12,7 @@ from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import EARLIEST, LATEST, to_instant
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError, Term
-from cronstable.cron.fields import FieldError
+from cronstable.cron.fields import FieldError, shorten
 from cronstable.cron.interval import Interval
 from cronstable.cron.moments import DAY, Moment, parse_duration, parse_moment
 from cronstable.cron.phrases import WEEKDAYS
@@ -27,6 +28,7 @@ _OTHER_KEYS: Final = {
     **dict.fromkeys(COLUMN_KEYS, (*COLUMN_KEYS, "from", "until", "dayMatch")),
 }
 """The keys that select a form of mapping, each with the keys that may accompany it."""
+_KEYS: Final = frozenset({*_OTHER_KEYS, *_OTHER_KEYS["cron"]})
 
 
 def parse_schedule(value: object, *, job_name: str, zone: tzinfo) -> Schedule:
@@ -47,6 +49,8 @@ def parse_schedule(value: object, *, job_name: str, zone: tzinfo) -> Schedule:
 
 def parse_schedule_text(text: str, *, job_name: str, zone: tzinfo, day_match: DayMatch = "any") -> Schedule:
     """Parse a schedule in the one-line form of ``Schedule.text``, without ``except``. Raise ScheduleError."""
+    if not re.search(r"^\s*(every|at) |;| (from|until) ", text):
+        return Schedule.parse(text, job_name=job_name, zone=zone, day_match=day_match)
     items: list[dict[str, str]] = []
     for item in text.split(";"):
         words = item.split()
@@ -97,6 +101,10 @@ def _parse_item(i: int, value: object, job_name: str, zone: tzinfo) -> Schedule:
 def _parse_mapping(keys: Mapping[str, object], job_name: str, zone: tzinfo) -> Schedule:
     form = next((key for key in _OTHER_KEYS if key in keys), None)
     for key in keys:
+        if key not in _KEYS:
+            raise FieldError(
+                "", f"unknown key `{shorten(key)}`", "use `every`, `at` or `cron`, with `from` and `until`"
+            )
         if form is None and key != "dayMatch":
             raise FieldError(key, f"`{key}` does not say when the job is due", "add `every` or `cron`")
         if form is not None and key != form and key not in _OTHER_KEYS[form]:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import date, datetime, time, timedelta, tzinfo
+from datetime import tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -18,7 +17,7 @@ from cronstable.cli.remote.backfill_rules import Evidence, Row, find_beginning, 
 from cronstable.cli.remote.client import ApiError, Node, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
-from cronstable.cli.remote.time_of_day import get_job_zone, parse_moment
+from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, is_terminal, sanitize
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -135,15 +134,8 @@ def _list_times(node: Node, job: str, entry: Row, bounds: tuple[str, str], now: 
 
 def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
     """Return the first second that an argument covers, and the first after it."""
-    if not re.fullmatch(r"\d{4}-\d\d-\d\d", text):
-        spans = parse_moment(text).get_spans(now, zone)
-        return spans[0][0], spans[-1][1]
-    try:
-        day = date.fromisoformat(text)
-        start, end = (int(datetime.combine(day + timedelta(days), time(), zone).timestamp()) for days in (0, 1))
-    except (ValueError, OverflowError):
-        raise click.UsageError(f"{text!r} is not a date (hint: 2026-01-31)") from None
-    return start, end
+    spans = parse_day_or_moment(text).get_spans(now, zone)
+    return spans[0][0], spans[-1][1]
 
 
 def _read_history(node: Node, job: str, entry: Row, *, force: bool) -> tuple[Sequence[Row], int | None]:

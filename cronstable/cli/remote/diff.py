@@ -12,12 +12,13 @@ from msgspec import Struct
 from cronstable.cli.remote.client import Node, to_rows
 from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
-from cronstable.model.definition import definitions, get_default, seal, sealing_key
+from cronstable.model.definition import define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
 
 DIFFERENT: Final = 3
 """The exit code for a difference."""
+MAX_DATES_SHOWN: Final = 10
 
 
 _Path = tuple[str, ...]
@@ -32,11 +33,18 @@ class Change(Struct, frozen=True):
     hidden: bool = False
 
 
+class CalendarChange(Struct, frozen=True):
+    """The dates that a calendar gains and loses."""
+
+    added: list[str]
+    removed: list[str]
+
+
 class Difference(Struct, frozen=True):
     """The added, removed and changed jobs.
 
     ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
-    differ.
+    differ. ``calendars`` holds those that both sides use, with other dates.
     """
 
     added: tuple[Job, ...]
@@ -44,9 +52,10 @@ class Difference(Struct, frozen=True):
     changed: tuple[tuple[Job, tuple[Change, ...]], ...]
     not_compared: Mapping[str, tuple[str, ...]]
     other: bool
+    calendars: Mapping[str, CalendarChange]
 
     def __bool__(self) -> bool:
-        return bool(self.added or self.removed or self.changed or self.other)
+        return bool(self.added or self.removed or self.changed or self.other or self.calendars)
 
 
 @click.command("diff", epilog=EPILOG)
@@ -58,7 +67,8 @@ def diff_command(path: str, node: Node, as_json: bool) -> int:
 
     + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
     and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
-    the scope `control`. Otherwise the output counts the jobs that could not be fully compared.
+    the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
+    is shown with the dates that it gains and loses.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -101,7 +111,21 @@ def compare(running: Mapping[str, Json], wanted: tuple[Job, ...], job_set_id: st
     added = tuple(job for job in wanted if job.name not in before)
     removed = tuple(name for name in before if name not in names)
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
-    return Difference(added, removed, tuple(changed), not_compared, other)
+    calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(wanted)))
+    return Difference(added, removed, tuple(changed), not_compared, other, calendars)
+
+
+def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:
+    """Yield the calendars with other dates. Those from the earlier horizon on are known to only one side."""
+    for name in sorted(old.keys() & new.keys()):
+        sides = _to_mapping(old[name]), _to_mapping(new[name])
+        end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")
+        before, after = (
+            {str(each) for each in dates if str(each) < end} if isinstance(dates := side.get("dates"), list) else set()
+            for side in sides
+        )
+        if before != after:
+            yield name, CalendarChange(sorted(after - before), sorted(before - after))
 
 
 def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[Change]:
@@ -140,12 +164,16 @@ def _to_json(difference: Difference) -> dict[str, Json]:
             file, line = locator.locate(job, change.path)
             rows[".".join(change.path)] = {"old": change.old, "new": change.new, "file": file, "line": line}
         changed[job.name] = rows
+    calendars: dict[str, Json] = {
+        name: {"added": [*each.added], "removed": [*each.removed]} for name, each in difference.calendars.items()
+    }
     return {
         "added": [job.name for job in difference.added],
         "removed": list(difference.removed),
         "changed": changed,
         "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
         "other": difference.other,
+        **({"calendars": calendars} if calendars else {}),
     }
 
 
@@ -171,6 +199,13 @@ def _show(difference: Difference) -> None:
                 else f"{_format_value(change.old)} -> {_format_value(change.new)}"
             )
             click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
+    for name, calendar in difference.calendars.items():
+        print_line(f"~ calendar {sanitize(name)}", "yellow")
+        for sign, dates in (("-", calendar.removed), ("+", calendar.added)):
+            for text in dates[:MAX_DATES_SHOWN]:
+                click.echo(f"    {sign} {sanitize(text)}")
+            if len(dates) > MAX_DATES_SHOWN:
+                click.echo(f"    {sign} and {len(dates) - MAX_DATES_SHOWN} more; --json shows all")
     if difference.other and difference.not_compared:
         click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
     elif difference.other:

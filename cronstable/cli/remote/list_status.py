@@ -293,9 +293,9 @@ def _fetch_jobs(node: Node, ran_on: str | None, patterns: Sequence[str]) -> list
 def _format_job(entry: Row) -> list[Cell]:
     zone, words = entry.get("timezone"), str(entry.get("schedule_words") or "")
     # Scripts read the piped text, which leaves out UTC and local time.
-    if zone not in (None, "UTC") or (is_terminal() and entry.get("schedule") != "@reboot"):
+    if zone not in (None, "UTC") or (is_terminal() and entry.get("schedule") not in ("@reboot", "@manual")):
         words += f", {zone or 'local time of the node'}"
-    return [Cell(sanitize(entry.get("name")), "bold"), Cell(str(entry.get("schedule"))), Cell(words)]
+    return [Cell(sanitize(entry.get("name")), "bold"), Cell(sanitize(entry.get("schedule"))), Cell(sanitize(words))]
 
 
 def _format_next(entry: Row) -> Cell:
@@ -305,7 +305,8 @@ def _format_next(entry: Row) -> Cell:
     if entry.get("never_fires"):
         return Cell("never", WARNING)
     if not isinstance(left, int | float):
-        return Cell("at startup", DIM)
+        items = str(entry.get("schedule")).lower()
+        return Cell("by hand" if items == "@manual" else "at startup" if "@reboot" in items else "never", DIM)
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from datetime import UTC, datetime, time, timedelta, tzinfo
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
 import click
@@ -16,7 +17,7 @@ from cronstable.model.job import Json
 
 
 class Moment(Struct, frozen=True):
-    """The argument T, which is either an instant or a time of day that covers ``length`` seconds."""
+    """The argument T: an instant, a whole ``day``, or a time of day that covers ``length`` seconds."""
 
     text: str
     instant: datetime | None = None
@@ -24,6 +25,7 @@ class Moment(Struct, frozen=True):
     minute: int = 0
     second: int = 0
     length: int = 1
+    day: date | None = None
 
     def get_spans(self, now: float, zone: tzinfo | None) -> list[tuple[int, int]]:
         """Return the (start, end) ranges that T covers, in Unix time.
@@ -33,6 +35,11 @@ class Moment(Struct, frozen=True):
         if self.instant is not None:
             at = int((self.instant - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(seconds=1))
             return [(at, at + 1)]
+        if self.day is not None:
+            start, end = (
+                int(datetime.combine(self.day + timedelta(days), time(), zone).timestamp()) for days in (0, 1)
+            )
+            return [(start, end)]
         wall = self._resolve_today(now, zone)
         starts = sorted({int(wall.replace(fold=fold).timestamp()) for fold in (0, 1)})
         return [(start, start + self.length) for start in starts]
@@ -40,7 +47,7 @@ class Moment(Struct, frozen=True):
     def is_in_dst_gap(self, now: float, zone: tzinfo | None) -> bool:
         """Return True if T does not exist in ``zone`` because clocks are set forward."""
         if self.instant is None:
-            return is_in_dst_gap(self._resolve_today(now, zone))
+            return self.day is None and is_in_dst_gap(self._resolve_today(now, zone))
         wall = self.instant.replace(tzinfo=zone)
         return zone is not None and is_in_dst_gap(wall) and wall.utcoffset() == self.instant.utcoffset()
 
@@ -64,6 +71,16 @@ def parse_moment(text: str) -> Moment:
     if moment.tzinfo is None:
         raise click.UsageError(f"{text!r} has no offset (hint: {text}Z is UTC)")
     return Moment(text, moment)
+
+
+def parse_day_or_moment(text: str) -> Moment:
+    """Parse a date, or what ``parse_moment`` accepts."""
+    if not re.fullmatch(r"\d{4}-\d\d-\d\d", text):
+        return parse_moment(text)
+    with suppress(ValueError):
+        if date.min < (day := date.fromisoformat(text)) < date.max - timedelta(2):
+            return Moment(text, day=day)
+    raise click.UsageError(f"{text!r} is not a date (hint: 2026-01-31)")
 
 
 def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:

@@ -12,9 +12,14 @@ from msgspec import Struct
 
 from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
-from cronstable.cli.remote.time_of_day import Moment, get_job_zone, parse_moment
+from cronstable.cli.remote.time_of_day import Moment, get_job_zone, parse_day_or_moment
 from cronstable.cli.remote.why_history import HISTORY, add_history, find_latest, is_detail
-from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
+from cronstable.cli.remote.why_not_due import (
+    fetch_latest_exclusion,
+    fetch_not_due_reason,
+    format_exclusion,
+    format_not_due,
+)
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
@@ -66,13 +71,14 @@ class Decisions(Struct, frozen=True):
 def why_command(context: click.Context, job: str, when: str | None, node: Node, as_json: bool) -> None:
     """Explain why JOB ran at T, was skipped or is waiting.
 
-    T is a scheduled time, such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone. It defaults to the
-    latest one. The cluster's verdict comes first, from the decisions that the nodes remember or from the history. If
-    JOB was not due at T, the output explains its schedule.
+    T is a scheduled time, such as 2026-11-30T02:30:00Z, 02:30 for today in the job's time zone, or a whole day such as
+    2026-11-30. It defaults to the latest one. The cluster's verdict comes first, from the decisions that the nodes
+    remember or from the history. If JOB was not due at T, the output explains its schedule. If a calendar excludes T,
+    it names the calendar and the entry, also for a T in the future.
 
     Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
     """
-    moment = None if when is None else parse_moment(when)
+    moment = None if when is None else parse_day_or_moment(when)
     now = read_clock(context)
     entry = node.get(build_job_path(job, "?removed=true"))
     answer = _fetch_decisions(node, job)
@@ -81,11 +87,16 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
         {**run, "outcome": "still running", "duration": None, "fail_reason": None}
         for run in to_rows(entry.get("running_on", []))
     ]
+    has_calendars = " except " in str(entry.get("schedule"))
+    excluded: dict[str, Json] = {}
     if moment is None:
         decided = [row for group in _group_by_time(answer.rows)[:1] for row in group]
         history = _fetch_history(node, job, decided)
         runs = _add_active(active, history)
         matches = find_latest(decided, runs, per_node=per_node)
+        if has_calendars:
+            latest = max((last for row in matches for _, last in _get_covered_range(row)), default=0)
+            excluded = fetch_latest_exclusion(node, job, latest, int(now))
     else:
         zone = get_job_zone(entry)
         in_gap = moment.is_in_dst_gap(now, zone)
@@ -96,14 +107,17 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
         matches = add_history(decided, runs, spans, per_node=per_node)
         # A gap also covers the times between its occurrences.
         is_due = any(row.get("source") != HISTORY or not row["evidence"] for row in matches)
-        schedule = None if is_due else _check_not_due(node, job, moment, now, zone)
+        schedule = None if is_due else _check_not_due(node, job, moment, now, zone, has_calendars=has_calendars)
         if schedule is not None:
-            asked = moment.text if in_gap else format_rfc3339(moment.get_spans(now, zone)[0][0])
+            start = moment.get_spans(now, zone)[0][0]
+            asked = moment.text if in_gap or moment.day else format_rfc3339(start)
             if as_json:
                 gaps = _describe_decisions(matches, history, answer)
                 show_json({"job": job, "decisions": gaps, "schedule": dict(schedule), **answer.fleet})
                 return
-            _print_lines(format_not_due(job, asked, schedule, in_gap=in_gap))
+            _print_lines(
+                format_not_due(job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day), is_future=start > now)
+            )
             for row in matches:
                 _print_lines(
                     ["  the occurrences around that time:", *_format_decision(row, [], answer, is_settled=False)]
@@ -113,14 +127,15 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
     notes = [f"now on this node: {sanitize(row.get('message'))}" for row in conditions]
     if entry.get("runs_source") == "none":
         notes.append("the nodes share no history, so this answer lacks the results of other nodes")
-    if not matches:
+    if not matches and not excluded:
         raise NodeError("\n".join([_explain_no_match(node, job, moment, answer, entry, now), *notes]))
     if as_json:
         added = [row for row in matches if row.get("source") == HISTORY]
         entries = _describe_decisions(decided, history, answer) + _describe_decisions(added, runs, answer)
         problems: dict[str, Json] = {"conditions": [*conditions]} if conditions else {}
-        show_json({"job": job, "decisions": entries, **answer.fleet, **problems})
+        show_json({"job": job, "decisions": entries, **answer.fleet, **problems, **excluded})
         return
+    _print_lines(f"{job}, {line}" for line in format_exclusion(excluded.get("excluded")))
     groups = _group_by_time(matches)
     for group in groups[:MAX_TIMES_SHOWN]:
         _print_lines(_format_group(job, group, runs, answer, per_node=per_node))
@@ -180,14 +195,17 @@ def _fetch_history(node: Node, job: str, matches: Sequence[Row], at: float = mat
     )
 
 
-def _check_not_due(node: Node, job: str, moment: Moment, now: float, zone: tzinfo | None) -> Mapping[str, Json] | None:
+def _check_not_due(
+    node: Node, job: str, moment: Moment, now: float, zone: tzinfo | None, *, has_calendars: bool
+) -> Mapping[str, Json] | None:
     """Fetch the reason why the job was not due at ``moment``.
 
-    Return None if it was due or the time is in the future.
+    Return None if it was due, or if the time is in the future and no calendar excludes it.
     """
     spans = moment.get_spans(now, zone)
     if spans[0][0] > now:
-        return None
+        reason = fetch_not_due_reason(node, job, *spans[0]) if has_calendars else None
+        return reason if reason is not None and reason.get("excluded") else None
     if moment.instant is None and moment.is_in_dst_gap(now, zone):
         # A skipped time maps to an hour earlier and later. Occurrences at those times are irrelevant.
         return fetch_not_due_reason(node, job, spans[0][0], spans[0][0])
@@ -262,6 +280,8 @@ def _explain_no_match(
     due = f"; it is due next at {format_rfc3339(round(now + wait))}" if isinstance(wait, int | float) else ""
     if entry.get("enabled") is False:
         due = "; the job is disabled"
+    elif entry.get("schedule") == "@manual":
+        due = "; it runs only when started by hand"
     if moment is None:
         return f"{node.label} has not decided about {job!r} yet{due}"
     start, _ = moment.get_spans(now, get_job_zone(entry))[0]

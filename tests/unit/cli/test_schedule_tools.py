@@ -10,9 +10,11 @@ import pytest
 from click import Command
 from click.testing import CliRunner, Result
 
+from cronstable.cli import loading
 from cronstable.cli.next_runs import next_command
 from cronstable.cli.schedule_tools import explain_command
 from cronstable.model.clock import Instant
+from tests.calendars import add_ranges
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -44,6 +46,45 @@ def test_next_prints_json_times_in_utc() -> None:
 def test_next_reads_from_in_any_offset_and_is_strictly_after_it() -> None:
     result = run(next_command, "0 * * * *", "-n", "1", "--from", "2026-01-01T03:00:00.5+02:00", "--json")
     assert json.loads(result.stdout) == ["2026-01-01T02:00:00Z"]
+
+
+@pytest.mark.parametrize(
+    "text", ["{every: 90m}", "every: 90m", "every 90m", "schedule: {every: 90m}", "[{every: 3h}, {every: 90m}]"]
+)
+def test_next_takes_any_form_of_schedule(text: str) -> None:
+    result = run(next_command, text, "-n", "2", "--json")
+    assert json.loads(result.stdout) == ["2026-01-01T01:30:00Z", "2026-01-01T03:00:00Z"]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("{every: 90}", "has no unit"),
+        ("{evry: 1h}", "unknown key `evry`"),
+        ("{every", "schedule '{every'"),
+        ("[[]]", "text"),
+    ],
+)
+def test_explain_refuses_a_bad_form(text: str, reason: str) -> None:
+    result = run(explain_command, text)
+    assert (result.exit_code, reason in result.stderr) == (1, True)
+
+
+def test_explain_shows_what_the_calendars_of_a_job_exclude(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    plugins = add_ranges(loading.load_plugins({}))
+    monkeypatch.setattr(loading, "load_plugins", lambda _: plugins)
+    path = tmp_path / "c.yaml"
+    path.write_text(
+        "calendars: {closed: {ranges: [2026-01-02 2026-01-04 Inventory]}}\n"
+        "jobs: [{name: a, command: x, schedule: {every: 1d}, except: [closed]}]"
+    )
+    lines = run(explain_command, "a", "-c", str(path)).stdout.splitlines()
+    assert lines[:3] == [
+        "every 1d except closed",
+        "  every day at 00:00, except in the calendar closed (UTC)",
+        "  2026-01-04T00:00:00Z",
+    ]
+    assert lines[7:] == ["  not at 2026-01-02T00:00:00Z, calendar closed: Inventory (2026-01-02..2026-01-03)"]
 
 
 def test_next_starts_at_the_injected_clock() -> None:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
+from datetime import date
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from cronstable.cli.remote.diff import Difference, compare
+from cronstable.api import Exclusion, NamedCalendar, define_calendars
+from cronstable.cli.remote.diff import CalendarChange, Difference, compare
 from cronstable.cli.remote.source_locations import KeyLocator
 from cronstable.config import load
 from cronstable.model.definition import definitions, seal, sealing_key
@@ -58,6 +61,19 @@ def changes(found: Difference) -> dict[str, dict[str, tuple[Any, Any]]]:
 def test_equal_jobs_are_no_difference(jobs: Any) -> None:
     same = jobs(BASE)
     assert not compare(running(same), same, "old", None)
+
+
+def test_calendars_are_compared_up_to_the_earlier_horizon(jobs: Any) -> None:
+    def use(days: list[int], horizon: int) -> tuple[Job, ...]:
+        entries = tuple(Exclusion(date(2027, 1, day), date(2027, 1, day + 1)) for day in days)
+        calendar = NamedCalendar("closed", entries, date(2027, 1, horizon))
+        return tuple(replace(job, schedule=job.schedule.with_calendars([calendar])) for job in jobs(BASE))
+
+    old = use([4, 5], 10)
+    node = {**running(old), "calendars": define_calendars(old)}
+    assert not compare(node, use([5, 4, 10], 20), "old", None)
+    found = compare(node, use([5, 6], 20), "old", None)
+    assert (bool(found), found.calendars) == (True, {"closed": CalendarChange(["2027-01-06"], ["2027-01-04"])})
 
 
 def test_added_and_removed_jobs_are_listed_in_order(jobs: Any) -> None:

@@ -720,3 +720,33 @@ def test_a_node_that_sees_only_its_own_runs_says_so(served):
     served.job["runs_source"] = "none"
     served.decisions = [decision(DUE, "skip", "not-leader", leader="node-b")]
     assert "the nodes share no history" in why("backup", "--url", served.url).output
+
+
+def exclude(served: FakeNode, at: str) -> None:
+    by = [{"calendar": "bank", "label": "New Year\x1b", "span": at[:10]}]
+    served.job |= {"schedule": "0 9 * * * except bank"}
+    served.schedule = {"fires": False, "columns": {"hour": False}, "next": None, "previous": None}
+    served.schedule |= {key: {"at": at, "by": by} for key in ("excluded", "previous_excluded")}
+
+
+@pytest.mark.parametrize(
+    ("when", "at"),
+    [
+        (["2026-01-01"], "2026-01-01T09:00:00Z"),
+        (["09:00"], "2026-01-01T09:00:00Z"),
+        (["2027-01-01T09:00:00Z"], "2027-01-01T09:00:00Z"),
+        ([], "2026-01-01T09:00:00Z"),
+    ],
+)
+def test_an_excluded_time_names_the_calendar_and_the_holiday(served: FakeNode, when: list[str], at: str) -> None:
+    exclude(served, at)
+    result = why("a", *when, "--url", served.url)
+    assert (result.exit_code, "\x1b" in result.stdout) == (0, False)
+    assert f"{at} is excluded by the calendar bank: New Year" in result.stdout
+    assert ("will not be due" in result.stdout) == at.startswith("2027")
+
+
+def test_an_exclusion_before_the_last_decision_is_not_the_latest(served: FakeNode) -> None:
+    exclude(served, "2026-01-01T09:00:00Z")
+    served.decisions = [decision("2026-01-01T10:00:00+00:00", "skip", "paused")]
+    assert "excluded" not in why("a", "--url", served.url).stdout
