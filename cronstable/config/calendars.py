@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -15,6 +15,8 @@ from cronstable.config.limits import MAX_EXCLUSIONS
 from cronstable.config.model import Findings, prefix_paths
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.cron.expression import Schedule
+from cronstable.cron.moments import DAY
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
 from cronstable.model.printable import is_printable
@@ -27,6 +29,7 @@ from cronstable.plugin.text_files import read_leniently
 
 SECTION: Final = "calendars"
 _MAX_NAME_LENGTH: Final = 100
+_DAYS_TRIED: Final = 10
 
 
 class _Context(Struct, frozen=True):
@@ -128,3 +131,32 @@ class Calendars(Struct):
         for problem in prefix_paths((SECTION, *prefix), problems):
             line, column, _ = document.locate(problem.path)
             self.findings.add_problem(problem, document.file, line, column, owner)
+
+
+class FreeDays(Struct):
+    """Spares most of the jobs that share calendars the search for an occurrence that is not excluded."""
+
+    now: int
+    _known: dict[Hashable, bool] = field(default_factory=dict)
+
+    def has_one(self, schedule: Schedule) -> bool:
+        """Return True if a plain cron line is due within a year on a day without exclusions. False proves nothing."""
+        if schedule.terms or not schedule.calendars:
+            return False
+        line = schedule.calendar
+        key = (line.days, line.months, line.years, schedule.zone)
+        if (known := self._known.get(key)) is None:
+            known = self._known[key] = self._search(schedule)
+        return known
+
+    def _search(self, schedule: Schedule) -> bool:
+        after = self.now + DAY
+        for _ in range(_DAYS_TRIED):
+            if (at := schedule.next_after(after)) is None or at > self.now + 366 * DAY:
+                break
+            after = at + DAY - 1
+            # The local day lies within a day of each of its times.
+            ends = (each.find_free_end(at - DAY, schedule.zone) for each in schedule.calendars)
+            if all(end is None or end > at + DAY for end in ends):
+                return True
+        return False

@@ -8,7 +8,7 @@ from typing import Any, Final, overload
 
 from msgspec import Struct, field
 
-from cronstable.config.calendars import Calendars
+from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Document, Map
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
@@ -36,7 +36,7 @@ class JobSet(Struct):
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
-    _with_calendars: list[tuple[str, JobOptions, tuple[Layer, ...]]] = field(default_factory=list)
+    _calendar_uses: dict[tuple[str, ...], list[tuple[str, JobOptions, tuple[Layer, ...]]]] = field(default_factory=dict)
 
     @property
     def jobs(self) -> Iterable[Job]:
@@ -62,25 +62,27 @@ class JobSet(Struct):
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
             for problem in problems:
                 self._report(layers, problem if prepared.options.enabled else excuse_disabled(problem))
-            if prepared.options.calendars:
-                self._with_calendars.append((str(job.get("name")), prepared.options, layers))
+            if names := prepared.options.calendars:
+                self._calendar_uses.setdefault(names, []).append((str(job.get("name")), prepared.options, layers))
 
     def apply_calendars(self, calendars: Calendars) -> None:
         """Give the jobs the calendars that they name. Call this last, because any file can define a calendar."""
-        schedules: dict[tuple[Schedule, tuple[str, ...]], tuple[Schedule, list[Problem]]] = {}
-        for name, options, layers in self._with_calendars:
-            job, names = self._jobs.get(name), options.calendars
-            for missing in names:
-                if missing not in calendars.usable and (problem := calendars.check_reference(missing)) is not None:
+        for names, uses in self._calendar_uses.items():
+            usable = tuple(calendars.usable[name] for name in names if name in calendars.usable)
+            unknown = {name: problem for name in names if (problem := calendars.check_reference(name)) is not None}
+            free_days = FreeDays(self.now)
+            for name, options, layers in uses:
+                for missing, problem in unknown.items():
                     self._report_item(layers, missing, problem if options.enabled else excuse_disabled(problem))
-            if job is None or job.options is not options:
-                continue
-            if (found := schedules.get((job.schedule, names))) is None:
-                schedule = job.schedule.with_calendars(filter(None, map(calendars.usable.get, names)))
-                found = schedules[job.schedule, names] = schedule, _to_problems(schedule.review_calendars(self.now))
-            self._jobs[name] = replace(job, schedule=found[0])
-            for problem in found[1] if options.enabled else ():
-                self._report(layers, problem)
+                if (job := self._jobs.get(name)) is None or job.options is not options:
+                    continue
+                schedule = job.schedule.with_calendars(usable)
+                self._jobs[name] = Job(
+                    name, job.command, schedule, options, job.source, job.runner, job.runner_settings
+                )
+                if options.enabled and not free_days.has_one(schedule):
+                    for problem in _to_problems(schedule.review_calendars(self.now)):
+                        self._report(layers, problem)
 
     def _report_item(self, layers: Sequence[Layer], name: str, problem: Problem) -> None:
         """Report a problem at the item ``name`` of ``except``, in the layer that lists it."""

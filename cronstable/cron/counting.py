@@ -25,7 +25,7 @@ def count_occurrences(schedule: Schedule, after: int, until: int) -> int:
         return _count(schedule, after, until)
     count, plain = 0, schedule.without_calendars
     while (at := schedule.next_after(after)) is not None and at <= until:
-        starts = (calendar.find_next_start(at, schedule.zone) for calendar in schedule.calendars)
+        starts = (calendar.find_free_end(at, schedule.zone) for calendar in schedule.calendars)
         after = min([until, *(start - 1 for start in starts if start is not None)])
         count += _count(plain, at - 1, after)
     return count

@@ -65,8 +65,10 @@ class NamedCalendar:
             return to_instant(self._walls[i - 1], zone), to_instant(self._walls[i], zone)
         return None
 
-    def find_next_start(self, t: int, zone: tzinfo) -> int | None:
-        """Return the first excluded time after ``t``, which must not be excluded itself."""
+    def find_free_end(self, t: int, zone: tzinfo) -> int | None:
+        """Return the first excluded time from ``t`` on, or None."""
+        if self.find_range(t, zone) is not None:
+            return t
         i, k = bisect_right(self._instants, t), bisect_right(self._walls, find_reached_wall(t, zone))
         return min((*self._instants[i : i + 1], *(to_instant(w, zone) for w in self._walls[k : k + 1])), default=None)
 

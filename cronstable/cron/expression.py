@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from enum import StrEnum
 
@@ -161,12 +161,15 @@ class Schedule:
 
     def with_calendars(self, calendars: Iterable[NamedCalendar]) -> Schedule:
         """Return this schedule with ``calendars`` in place of its own. A schedule without times takes none."""
-        used = tuple(sorted(set(calendars), key=lambda calendar: calendar.name)) if self.timed else ()
+        used = tuple(calendars) if self.timed else ()
         if not used and not self.calendars:
             return self
         old, new = _name_calendars(self.calendars), _name_calendars(used)
-        text, resolved = (each.removesuffix(old) + new for each in (self.text, self.resolved))
-        return replace(self, text=text, resolved=resolved, calendars=used)
+        text = self.text.removesuffix(old) + new
+        resolved = text if self.resolved == self.text else self.resolved.removesuffix(old) + new
+        return Schedule(
+            text, self.zone, self.reboot, self.day_match, resolved, self.fixed, self.calendar, self.terms, used
+        )
 
     @property
     def without_calendars(self) -> Schedule:
@@ -318,7 +321,7 @@ def _is_moved(times: Schedule | Interval, wall: int) -> bool:
 
 
 def _name_calendars(calendars: tuple[NamedCalendar, ...]) -> str:
-    return f" except {', '.join(calendar.name for calendar in calendars)}" if calendars else ""
+    return f" except {', '.join([calendar.name for calendar in calendars])}" if calendars else ""
 
 
 def _expand_nickname(text: str) -> str:

@@ -1,5 +1,7 @@
 """Loading the forms of ``schedule``, ``except`` and ``calendars``: errors, warnings, merging and the job-set ID."""
 
+from datetime import date, timedelta
+
 import pytest
 from msgspec import structs
 
@@ -163,6 +165,13 @@ def test_a_schedule_that_is_all_excluded_gets_a_warning(check, end, expected):
     ((severity, line, _, found),) = summarise(check(text))
     assert (severity, line) == (Severity.ADVISORY, 4)
     assert expected in found
+
+
+def test_a_job_inside_a_daily_window_gets_a_warning_beside_one_outside_it(check):
+    nights = [f"{day}T01:00 {day}T03:00" for day in (date(2027, 1, 1) + timedelta(n) for n in range(800))]
+    jobs = job("0 12 * * *", "except: [c]") + job("0 2 * * *", "except: [c]", "b").removeprefix("jobs:\n")
+    ((_, _, path, found),) = summarise(check(jobs + f"calendars: {{c: {{ranges: {nights}}}}}"))
+    assert (path, "before 2029-03-11 is excluded" in found) == ("jobs[1].schedule", True)
 
 
 def test_any_file_may_define_a_calendar_but_only_once(check):
