@@ -170,6 +170,7 @@ from cronstable.plugin.contract.runner import SupportsWarmUp as SupportsWarmUp
 from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
 from cronstable.plugin.contract.state_store import Damage as Damage
 from cronstable.plugin.contract.state_store import Document as Document
+from cronstable.plugin.contract.state_store import HasBatches as HasBatches
 from cronstable.plugin.contract.state_store import HasLockCounts as HasLockCounts
 from cronstable.plugin.contract.state_store import HasWarning as HasWarning
 from cronstable.plugin.contract.state_store import Inspectable as Inspectable

@@ -130,11 +130,14 @@ class ClaimsDriver:
                 await self._claims.woken.wait(self._compute_delay(writer))
 
     async def _run_round(self, writer: LogWriter) -> bool:
-        self._in_round = True
+        self._in_round, again = True, False
         try:
-            return await writer.run_round()
+            again = await writer.run_round()
+            return again
         finally:
             self._in_round = False
+            if not (again and writer.session.left.starts):
+                self._launch.end_burst()
 
     def _announce_gaps(self) -> None:
         before, self._gaps = self._gaps, (self._claims.gaps, self._claims.backlog)

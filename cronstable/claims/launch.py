@@ -7,7 +7,7 @@ from typing import Protocol
 
 from cronstable.claims.handover import LocalRuns
 from cronstable.claims.local import NOT_NOW, LocalClaims
-from cronstable.claims.rules.pending import LAUNCH_TIMEOUT, explain_launch
+from cronstable.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch
 from cronstable.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable.claims.rules.types import Claim
 from cronstable.claims.wakeup import Wakeup
@@ -56,6 +56,8 @@ class ClaimLauncher:
     async def launch_all(self, session: Session, claims: tuple[Claim, ...]) -> None:
         """Launch the claims in order, in batches. Each run checks the lease deadline again before its spawn."""
         pending = self._pending
+        if len(claims) > LAUNCH_BATCH_SIZE:
+            self._active.ends.hold(self)
         for batch in pending.split_into_batches(claims):
             for claim in batch:
                 self._launch(session, claim)
@@ -69,6 +71,10 @@ class ClaimLauncher:
                 return
         if pending.has_unlaunched(session):
             await self._clock.sleep(STORE_RETRY_DELAY)
+
+    def end_burst(self) -> None:
+        """Record the ends of runs again at once. ``launch_all`` defers them when it has many claims."""
+        self._active.ends.release(self)
 
     def _launch(self, session: Session, claim: Claim) -> None:
         name, pending = claim.start.job, self._pending

@@ -92,6 +92,7 @@ def list_phases(layers: Layers) -> Phases:
     gaps = scheduling.gaps
     return Phases(
         service_loops=[
+            base.active.ends.run,
             storage.lists.run,
             recovery.old_streams.run,
             storage.history.run,

@@ -167,7 +167,7 @@ class Daemon:
             self._cluster.hurry()
             return
         # Record runs that have already ended first, so that their failures are still reported and retried.
-        self._active.ends.release()
+        self._active.ends.flush_all()
         self._log.info("stopping: no new runs, %d to finish", self._active.count)
         self._stop_asked_at = self._clock.now().boot
         self._current.stopping = True

@@ -48,6 +48,7 @@ from cronstable.retry.retries import Retries
 from cronstable.retry.scan import RetryScan
 from cronstable.runs.active import ActiveRuns
 from cronstable.runs.command import RunTools
+from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.events import RunEvents
 from cronstable.runs.journal import Journal
 from cronstable.runs.lost_runs import LostRuns
@@ -103,7 +104,7 @@ class Base:
             current=current, make=deps.make_election, host=self.host, bus=self.bus, clock=clock, log=log
         )
         self.observers = Observers(log)
-        self.active = ActiveRuns(self.observers)
+        self.active = ActiveRuns(self.observers, DeferredEnds(clock))
         self.journal = Journal(current=current, observers=self.observers, clock=clock, log=log)
         self.metrics = MetricsCollector(current=current, recent=self.journal.recent, clock=clock)
         self.claims = LocalClaims(current=current, cluster=self.cluster, woken=EventWakeup(), clock=clock)

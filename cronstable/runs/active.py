@@ -55,11 +55,11 @@ class ActiveRun(Struct, eq=False):
 class ActiveRuns:
     """Answers queries about the active runs, and asks them to end. Only the launcher adds and removes runs."""
 
-    def __init__(self, observers: Observers) -> None:
+    def __init__(self, observers: Observers, ends: DeferredEnds) -> None:
         self._observers = observers
         self._runs: dict[str, list[ActiveRun]] = {}
         self._live_view: Mapping[str, tuple[LiveRun, ...]] | None = None
-        self.ends = DeferredEnds()
+        self.ends = ends
         """Finished runs that are not recorded yet. Flush a job's ends before deciding anything about that job."""
 
     # -- changes ------------------------------------------------------------------------------------------------------
@@ -136,8 +136,8 @@ class ActiveRuns:
         return not self._runs
 
     def is_active(self, job: str) -> bool:
-        """Return True if a run of ``job`` is running, queued or about to be spawned."""
-        return job in self._runs
+        """Return True if a run of ``job`` is running, queued or about to be spawned. A deferred end counts as ended."""
+        return len(self.list_runs(job)) > self.ends.count(job)
 
     def is_waiting(self, job: str, run_id: str) -> bool:
         """Return True if this run must wait for another run of its job."""

@@ -2,38 +2,74 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
+from typing import Final
+
+import anyio
+
+from cronstable.model.clock import Clock, Seconds
+
+MAX_DELAY: Final[Seconds] = 0.5
+"""The longest time for which the end of a run is deferred."""
+TICK: Final[Seconds] = 0.05
 
 
 class DeferredEnds:
-    """Runs callbacks at once, or queues them per job while on hold."""
+    """Runs callbacks at once, or queues them per job while on hold. Several holders may overlap."""
 
-    def __init__(self) -> None:
-        self._on_hold = False
-        self._waiting: dict[str, list[Callable[[], None]]] = {}
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._holders: set[object] = set()
+        self._waiting: OrderedDict[str, tuple[float, list[Callable[[], None]]]] = OrderedDict()  # with the boot time
+        self._queued: anyio.Event | None = None
 
     def submit(self, job: str, work: Callable[[], None]) -> None:
-        """Call ``work`` now, or after the current hold."""
-        if self._on_hold:
-            self._waiting.setdefault(job, []).append(work)
-        else:
+        """Call ``work`` now. While on hold, call it when the hold ends, but within ``MAX_DELAY``."""
+        if not self._holders:
             work()
+            return
+        self._waiting.setdefault(job, (self._clock.now().boot, []))[1].append(work)
+        if self._queued is not None:
+            self._queued.set()
 
-    def hold(self) -> None:
-        """Queue callbacks from now on. The caller must call ``release`` soon, also after an error."""
-        self._on_hold = True
+    def count(self, job: str) -> int:
+        """Return the number of queued callbacks of a job."""
+        return len(self._waiting[job][1]) if job in self._waiting else 0
 
-    def release(self) -> None:
-        """End the hold and run all queued callbacks."""
-        self._on_hold = False
+    def hold(self, holder: object) -> None:
+        """Queue callbacks from now on. The holder must call ``release``, also after an error."""
+        self._holders.add(holder)
+
+    def release(self, holder: object) -> None:
+        """End a hold. The last holder's release runs all queued callbacks."""
+        self._holders.discard(holder)
+        if not self._holders:
+            self.flush_all()
+
+    def flush_all(self) -> None:
+        """Run all queued callbacks."""
         while self._waiting:
             self.flush(next(iter(self._waiting)))
 
     def flush(self, job: str) -> None:
         """Run the queued callbacks of one job."""
-        while waiting := self._waiting.get(job):
+        while job in self._waiting:
             # Take one at a time, so that the rest stay queued if one raises.
+            waiting = self._waiting[job][1]
             work = waiting.pop(0)
             if not waiting:
                 del self._waiting[job]
             work()
+
+    async def run(self) -> None:
+        """Run the callbacks that have waited long enough, until cancelled."""
+        while True:
+            self._queued = anyio.Event()
+            await self._queued.wait()
+            while self._waiting:
+                job, (since, _) = next(iter(self._waiting.items()))
+                if self._clock.now().boot + TICK > since + MAX_DELAY:
+                    self.flush(job)
+                else:
+                    await self._clock.sleep(TICK)

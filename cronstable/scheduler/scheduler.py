@@ -28,8 +28,6 @@ from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 
 LAUNCH_BATCH_SIZE = 16
 """The number of attempts after which the scheduler yields to the event loop."""
-MAX_END_DELAY: Seconds = 0.5
-"""The longest time for which a burst of starts defers the recording of finished runs."""
 MAX_SLEEP: Seconds = 60.0
 CLOCK_STEP_THRESHOLD: Seconds = 1.0
 """A wall clock that moves this far against the boot clock is logged as stepped."""
@@ -107,7 +105,7 @@ class Scheduler:
 
     async def _start_all(self, due: Sequence[Due]) -> list[Due]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
-        began, deferred = self._clock.now().boot, []
+        deferred = []
         try:
             for i, occurrence in enumerate(due, start=1):
                 decision = self._start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
@@ -115,10 +113,10 @@ class Scheduler:
                     deferred.append(occurrence)
                 # Yield after the last start too, so that those runs spawn before the hold ends.
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
-                    self._prioritize_starts(self._clock.now().boot - began)
+                    self._ends.hold(self)
                     await anyio.lowlevel.checkpoint()
         finally:
-            self._ends.release()
+            self._ends.release(self)
         return deferred
 
     def _start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
@@ -127,13 +125,6 @@ class Scheduler:
             # Another node or the claim log decides. A start here is marked when it happens.
             self._due.unmark(job.name, at)
         return decision
-
-    def _prioritize_starts(self, since: Seconds) -> None:
-        """Defer the recording of finished runs, unless the burst has already lasted too long."""
-        if since < MAX_END_DELAY:
-            self._ends.hold()
-        else:
-            self._ends.release()
 
     async def _start_after_refresh(self, deferred: Sequence[Due]) -> None:
         """Refresh the election, then try each occurrence once more with its job's current definition."""

@@ -10,7 +10,6 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias, TypeVar
 
@@ -25,6 +24,7 @@ from cronstable.plugin.contract.host import Host, StateStatus
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     Document,
+    HasBatches,
     HasLockCounts,
     HasWarning,
     RecordsUnreadable,
@@ -34,6 +34,7 @@ from cronstable.plugin.contract.state_store import (
     Topology,
 )
 from cronstable.plugin.contract.system import Rng
+from cronstable.state.queue_writer import WORKERS, NoAnswer, QueueWriter
 from cronstable.state.rate_limit import Operations, Throttle
 from cronstable.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
 from cronstable.state.write_queue import Write, WriteQueue
@@ -44,14 +45,9 @@ FLUSH_TIMEOUT: Final[Seconds] = 5.0
 """How long queued writes may take when the daemon stops or a reload replaces the store."""
 CLOSE_TIMEOUT: Final[Seconds] = 3.0
 WRITE_OPERATIONS: Final = ("append", "put")
-WORKERS: Final = 8
-WRITE_TRIES: Final = 3
-"""How often a write is tried before it is dropped, so that it cannot block its stream forever."""
 FIRST_RETRY_DELAY: Final[Seconds] = 1.0
 MAX_RETRY_DELAY: Final[Seconds] = 15.0
 WARNING_INTERVAL: Final[Seconds] = 30.0
-TRIM_SLACK: Final = 8
-"""A stream is trimmed after it has grown by an eighth of its retention, but by at least this many records."""
 
 MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
 T = TypeVar("T")
@@ -82,15 +78,8 @@ class Unavailable(Struct, frozen=True):
     """The store did not answer. A write may have taken effect anyway, or may do so later."""
 
 
-class _NoAnswer(Exception):
-    """A store call failed. If only some records were unreadable, ``readable`` holds the others."""
-
-    def __init__(self, readable: Sequence[StoredRecord] = ()) -> None:
-        self.readable = readable
-
-
 class StateClient:
-    """Queues, throttles and times out calls to the state store, if one is configured. No method raises."""
+    """Queues, throttles and times out calls to the state store, if one is configured. Only ``call`` raises."""
 
     def __init__(self, *, make: MakeStore, host: Host, clock: Clock, rng: Rng, log: logging.Logger) -> None:
         self._make = make
@@ -102,7 +91,6 @@ class StateClient:
         self._throttle = Throttle(clock)
         self._operations = Operations()
         self._dropped: Counter[str] = Counter()
-        self._appends_since_trim: dict[str, int] = {}
         self._changed = anyio.Event()
         self._opened = anyio.Event()
         self._failed = anyio.Event()
@@ -110,6 +98,7 @@ class StateClient:
         self._reopen_now = anyio.Event()
         self._store: StateStore | None = None
         self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
+        self._has_batches = False
         self._healthy = False
         self._write_error: str | None = None
         self._store_warning: str | None = None
@@ -194,11 +183,24 @@ class StateClient:
         if len(raw) > MAX_RECORD_BYTES:
             self._drop(kind, f"{stream}: a record of {len(raw)} bytes is too long")
             return None
-        write = Write(kind, stream, raw, keep)
-        if not self._queue.add(write, urgent=urgent):
+        write = Write(kind, stream, raw, keep, is_urgent=urgent)
+        if not self._queue.add(write):
             self._drop(kind, f"{len(self._queue)} writes are already queued")
             return None
         return write
+
+    @property
+    def takes_batches(self) -> bool:
+        """True if writes may share a call now. ``maxOpsPerSecond`` rules that out, because it counts each write."""
+        return self._store is not None and self._has_batches and self._healthy and not self._throttle.rate
+
+    async def wait_writable(self, *, is_probe: bool) -> None:
+        """Wait for an open store. Until a new or reopened one has answered, only the probe may write."""
+        while self._store is None or not (is_probe or self._healthy):
+            await self._opened.wait()
+
+    def _give_up(self, write: Write) -> None:
+        self._drop(write.kind, f"{write.stream}: {self.error}")
 
     def _drop(self, kind: WriteKind, why: str) -> None:
         self._dropped[kind.value] += 1
@@ -226,8 +228,8 @@ class StateClient:
         fails the whole read, unless ``gaps`` is set and other records are readable.
         """
         try:
-            found = await self._call("read", lambda store: store.read(stream, limit=limit))
-        except _NoAnswer as error:
+            found = await self.call("read", lambda store: store.read(stream, limit=limit))
+        except NoAnswer as error:
             if not gaps or not error.readable:
                 return None
             found = error.readable
@@ -236,8 +238,8 @@ class StateClient:
     async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
         """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
         try:
-            found = await self._call("read", lambda store: store.read(stream, limit=limit, after=after))
-        except _NoAnswer as error:
+            found = await self.call("read", lambda store: store.read(stream, limit=limit, after=after))
+        except NoAnswer as error:
             if not (found := error.readable):
                 return None
         return [(record.name, decode(record.data)) for record in found]
@@ -246,16 +248,16 @@ class StateClient:
         data = decode(record.data)
         if data is None:
             self._log.warning("state: record %s of %s cannot be read and is put aside", record.name, stream)
-            with suppress(_NoAnswer):
-                await self._call("put_aside", lambda store: store.put_aside(stream, record.name))
+            with suppress(NoAnswer):
+                await self.call("put_aside", lambda store: store.put_aside(stream, record.name))
         return data
 
     async def newest(self, stream: str, *, gaps: bool = False) -> Newest | None:
         """Return the newest valid record, or None if the store did not answer. See ``read`` for ``gaps``."""
         while True:
             try:
-                found = await self._call("read", lambda store: store.read(stream, limit=1))
-            except _NoAnswer as error:
+                found = await self.call("read", lambda store: store.read(stream, limit=1))
+            except NoAnswer as error:
                 if not gaps or not error.readable:
                     return None
                 found = error.readable
@@ -270,8 +272,8 @@ class StateClient:
     async def streams(self, prefix: str = "") -> Sequence[str] | None:
         """Return the sorted stream names, or None if the store did not answer."""
         try:
-            return await self._call("list", lambda store: store.streams(prefix))
-        except _NoAnswer:
+            return await self.call("list", lambda store: store.streams(prefix))
+        except NoAnswer:
             return None
 
     async def names(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
@@ -279,23 +281,23 @@ class StateClient:
         if kind == "streams":
             return await self.streams(prefix)
         try:
-            return await self._call("list", lambda store: store.documents(prefix))
-        except _NoAnswer:
+            return await self.call("list", lambda store: store.documents(prefix))
+        except NoAnswer:
             return None
 
     async def trim(self, stream: str, keep: int) -> bool:
         """Drop all but the newest ``keep`` records of a stream. Return True if the store answered."""
         try:
-            await self._call("trim", lambda store: store.trim(stream, keep))
-        except _NoAnswer:
+            await self.call("trim", lambda store: store.trim(stream, keep))
+        except NoAnswer:
             return False
         return True
 
     async def get(self, document: str) -> Stored | Absent | Unavailable:
         """Read a document. A damaged one counts as unavailable, so that it is not overwritten."""
         try:
-            found = await self._call("get", lambda store: store.get(document))
-        except _NoAnswer:
+            found = await self.call("get", lambda store: store.get(document))
+        except NoAnswer:
             return Unavailable()
         return Absent() if found is None else self._decode_document(document, found)
 
@@ -310,19 +312,19 @@ class StateClient:
         """Write a document if its version is ``expect``. Pass None to create it."""
         try:
             raw = encode(data)
-            written = await self._call("put", lambda store: store.put(document, raw, expect))
+            written = await self.call("put", lambda store: store.put(document, raw, expect))
         except ValueError as error:
             self._warn_once(f"document {document}", f"document {document} cannot be written: {error}")
             return Unavailable()
-        except _NoAnswer:
+        except NoAnswer:
             return Unavailable()
         return Conflict() if written is None else Stored(data, written.version)
 
     async def delete(self, document: str, expect: str) -> Absent | Conflict | Unavailable:
         """Remove a document if its version is ``expect``."""
         try:
-            removed = await self._call("delete", lambda store: store.delete(document, expect))
-        except _NoAnswer:
+            removed = await self.call("delete", lambda store: store.delete(document, expect))
+        except NoAnswer:
             return Unavailable()
         return Absent() if removed else Conflict()
 
@@ -330,11 +332,11 @@ class StateClient:
         """Return the named lease, or None while the store is not open. Lease calls are never throttled."""
         return self._store.lease(name) if self._store is not None else None
 
-    async def _call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
-        """Make one store call with throttling and a timeout. Raise ``_NoAnswer`` if it fails."""
+    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
+        """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails."""
         store = self._store
         if store is None:
-            raise _NoAnswer
+            raise NoAnswer
         failed = True
         started_at = self._clock.now().boot
         self._operations.begin()
@@ -348,7 +350,7 @@ class StateClient:
             return answer
         except RecordsUnreadable as error:
             self._warn_once(f"records {error}", str(error))
-            raise _NoAnswer(error.readable) from None
+            raise NoAnswer(error.readable) from None
         except StoreUnavailable as error:
             if op in WRITE_OPERATIONS and store is self._store:
                 self._write_error = str(error)
@@ -363,7 +365,7 @@ class StateClient:
             self._mark_failed(store, type(error).__name__)
         finally:
             self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
-        raise _NoAnswer
+        raise NoAnswer
 
     def _mark_healthy(self, store: StateStore, *, wrote: bool) -> None:
         """Enable concurrent writes after a store's first answer. After a failed write, only a write counts."""
@@ -444,8 +446,8 @@ class StateClient:
         pause = FIRST_RETRY_DELAY
         try:
             async with anyio.create_task_group() as tasks:
-                for number in range(WORKERS):
-                    tasks.start_soon(self._work, number == 0)
+                writer = QueueWriter(queue=self._queue, connection=self, on_dropped=self._give_up, clock=self._clock)
+                tasks.start_soon(writer.run)
                 fresh = True
                 while True:
                     store = store or self._create_store(policy)
@@ -502,13 +504,13 @@ class StateClient:
         if fresh:
             self.generation += 1
             self._write_error = None
-            self._appends_since_trim.clear()
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
             self._warned.clear()
         self._healthy = False
         self.info, self.error = info, None
         self._failed = anyio.Event()
         self._store = store
+        self._has_batches = isinstance(store, HasBatches)
         self._locking = store if isinstance(store, HasLockCounts) else None
         self._wake_waiters()
         return True
@@ -532,41 +534,3 @@ class StateClient:
                 await store.aclose()
         except Exception:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: unexpected store error in aclose")
-
-    async def _work(self, first: bool) -> None:
-        while True:
-            while self._store is None or not (first or self._healthy):
-                await self._opened.wait()
-            write = await self._queue.take()
-            store = self._store
-            try:
-                await self._call("append", partial(_append, write))
-            except _NoAnswer:
-                if store is not None:
-                    write.tries += 1
-                if write.tries < WRITE_TRIES:
-                    self._queue.put_back(write)
-                else:
-                    self._queue.settle(write, landed=False)
-                    self._drop(write.kind, f"{write.stream}: {self.error}")
-                continue
-            except anyio.get_cancelled_exc_class():
-                self._queue.put_back(write)
-                raise
-            self._queue.settle(write, landed=True)
-            await self._trim_if_grown(write)
-
-    async def _trim_if_grown(self, write: Write) -> None:
-        """Trim a stream at this process's first write to it, and again whenever it has grown enough."""
-        if write.keep is None:
-            return
-        appends = self._appends_since_trim.get(write.stream)
-        if appends is not None and appends + 1 < max(TRIM_SLACK, write.keep // 8):
-            self._appends_since_trim[write.stream] = appends + 1
-            return
-        self._appends_since_trim[write.stream] = 0
-        await self.trim(write.stream, write.keep)
-
-
-async def _append(write: Write, store: StateStore) -> None:
-    await store.append(write.stream, write.data)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Final
 
@@ -18,7 +18,7 @@ MAX_BYTES_FOR_OUTPUT: Final = 64 << 20
 
 
 class Write(Struct, eq=False):
-    """A queued record. ``keep`` is its stream's retention in records.
+    """A queued record. ``keep`` is its stream's retention in records. A caller waits for an urgent one.
 
     When it is written or dropped, ``over`` is set and ``on_over`` is called with ``landed``.
     """
@@ -27,6 +27,7 @@ class Write(Struct, eq=False):
     stream: str
     data: bytes
     keep: int | None = None
+    is_urgent: bool = False
     tries: int = 0
     landed: bool = False
     over: anyio.Event = field(default_factory=anyio.Event)
@@ -34,13 +35,20 @@ class Write(Struct, eq=False):
 
 
 class WriteQueue:
-    """Hands out at most one write per stream at a time, which keeps each stream in order."""
+    """Hands out at most one write per stream at a time, which keeps each stream in order.
+
+    A write that is taken must be passed to ``settle`` or ``put_back``. Urgent and failed writes are served first, and
+    never in a batch.
+    """
 
     def __init__(self, limit: int = LIMIT) -> None:
         self._limit = limit
         self._streams: dict[str, deque[Write]] = {}
-        self._ready: deque[str] = deque()
-        self._arrived = anyio.Event()
+        # Ordered sets of the streams whose first write is not taken.
+        self._single: OrderedDict[str, None] = OrderedDict()
+        self._ordinary: OrderedDict[str, None] = OrderedDict()
+        self._has_single = anyio.Event()
+        self._has_ordinary = anyio.Event()
         self._emptied = anyio.Event()
         self._size = 0
         self._bytes = 0
@@ -48,30 +56,52 @@ class WriteQueue:
     def __len__(self) -> int:
         return self._size
 
-    def add(self, write: Write, *, urgent: bool = False) -> bool:
-        """Queue a write, or return False if the queue is full. An ``urgent`` write's stream is served next."""
+    def add(self, write: Write) -> bool:
+        """Queue a write, or return False if the queue is full."""
         if self._size >= self._limit or (write.kind is WriteKind.LOG and self._bytes >= MAX_BYTES_FOR_OUTPUT):
             return False
         self._size += 1
         self._bytes += len(write.data)
-        waiting = self._streams.get(write.stream)
-        if waiting is None:
-            self._streams[write.stream] = deque([write])
-            self._offer(write.stream, first=urgent)
-            return True
+        waiting = self._streams.setdefault(write.stream, deque())
         waiting.append(write)
-        if urgent and write.stream in self._ready:
-            self._ready.remove(write.stream)
-            self._ready.appendleft(write.stream)
+        if len(waiting) == 1 or (write.is_urgent and (write.stream in self._ordinary or write.stream in self._single)):
+            self._offer(write.stream, first=write.is_urgent)
         return True
 
-    async def take(self) -> Write:
-        """Wait for the next write. The caller must pass it to ``settle`` or ``put_back``."""
-        while not self._ready:
-            if self._arrived.is_set():
-                self._arrived = anyio.Event()
-            await self._arrived.wait()
-        return self._streams[self._ready.popleft()][0]
+    def take(self) -> Write | None:
+        """Return the next write that needs a call of its own, or None."""
+        return self._streams[self._single.popitem(last=False)[0]][0] if self._single else None
+
+    def take_batch(self, streams: int, size: int) -> list[Write]:
+        """Return the next ordinary writes that fit into ``size`` bytes, but at least one."""
+        batch: list[Write] = []
+        while self._ordinary and len(batch) < streams:
+            write = self._streams[next(iter(self._ordinary))][0]
+            size -= len(write.data)
+            if batch and size < 0:
+                break
+            del self._ordinary[write.stream]
+            batch.append(write)
+        return batch
+
+    def offer_singly(self) -> None:
+        """Let each ordinary write have a call of its own."""
+        self._single.update(self._ordinary)
+        self._ordinary.clear()
+        self._has_single.set()
+
+    async def wait_for_single(self) -> None:
+        """Wait until ``take`` has a write."""
+        while not self._single:
+            if self._has_single.is_set():
+                self._has_single = anyio.Event()
+            await self._has_single.wait()
+
+    async def wait_for_batch(self) -> None:
+        """Wait until ``take_batch`` has a write."""
+        while not self._ordinary:
+            self._has_ordinary = anyio.Event()
+            await self._has_ordinary.wait()
 
     def put_back(self, write: Write) -> None:
         """Return a failed write to the front of its stream."""
@@ -86,7 +116,7 @@ class WriteQueue:
         waiting = self._streams[write.stream]
         waiting.popleft()
         if waiting:
-            self._offer(write.stream, first=False)
+            self._offer(write.stream, first=waiting[0].is_urgent)
         else:
             del self._streams[write.stream]
         if not self._size:
@@ -103,7 +133,10 @@ class WriteQueue:
 
     def _offer(self, stream: str, *, first: bool) -> None:
         if first:
-            self._ready.appendleft(stream)
+            self._ordinary.pop(stream, None)
+            self._single[stream] = None
+            self._single.move_to_end(stream, last=False)
+            self._has_single.set()
         else:
-            self._ready.append(stream)
-        self._arrived.set()
+            self._ordinary[stream] = None
+            self._has_ordinary.set()

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore
+
+BATCH_STREAMS: Final = 128
+BATCH_BYTES: Final = 512 * 1024
 
 
 class Topology(StrEnum):
@@ -125,6 +128,27 @@ class StateStore(Protocol):
 
     def lease(self, name: str) -> LeaseStore:
         """Return the named lease, without I/O. Its fence must keep increasing for the lifetime of the store."""
+        ...
+
+
+@runtime_checkable
+class HasBatches(Protocol):
+    """A ``StateStore`` that can write to many streams in one call, which the host uses when many runs end together.
+
+    A call has at most 128 streams and 512 KiB of data. It need not be atomic. It may leave out any stream that needs
+    more time or care, and the host then calls ``append`` or ``trim`` for that stream.
+    """
+
+    async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        """Add one record to each stream, as ``append`` does. Return the new names by stream.
+
+        A stream that is left out of the result must be unchanged. After ``StoreUnavailable``, any of the records may
+        have been stored.
+        """
+        ...
+
+    async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
+        """Trim each stream to its number of records, as ``trim`` does. Return the streams that are done."""
         ...
 
 

@@ -24,7 +24,7 @@ from cronstable.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Replace,
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 from cronstable.scheduler.scheduler import MAX_SLEEP
 from cronstable.testing.sim.checker import Checker
-from cronstable.testing.sim.engine import Signal, Sleep, Steps, pause
+from cronstable.testing.sim.engine import FiberClock, Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
 from cronstable.testing.sim.lease import SimLease
 from cronstable.testing.sim.node import Process
@@ -68,7 +68,7 @@ class SimScheduler:
         self._due_queue.load(self._world.jobs.values(), process.now().wall)
         self._last_reading: Instant | None = None
         self.jobs = world.jobs
-        self.ends = DeferredEnds()  # never on hold
+        self.ends = DeferredEnds(FiberClock(process.node))  # nothing is submitted
         self.decisions = DecisionRing()
 
     @property

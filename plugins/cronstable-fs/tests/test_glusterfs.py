@@ -33,6 +33,7 @@ from cronstable.api import Held, Holder, PluginError, Seen, StateStore, StoreUna
 from cronstable.system.clock import SystemClock, SystemIds
 from cronstable.system.files import SystemFiles
 from cronstable.system.threads import ThreadLanes
+from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.clock import always, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.state_contract import StateStoreContract
@@ -517,7 +518,7 @@ class HungThreads:
         raise TimeoutError
 
 
-class TestStateOfThreeHosts(StateStoreContract):
+class TestStateOfThreeHosts(StateStoreContract, BatchContract):
     """The whole contract of a state store, each handle on another host."""
 
     @pytest.fixture

@@ -19,6 +19,7 @@ from cronstable.api import Holder, Instant, LeaseRecord, LeaseStore, StateStore
 from cronstable.system.clock import SystemClock, SystemIds
 from cronstable.system.files import SystemFiles
 from cronstable.system.threads import ThreadLanes
+from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.state_contract import StateStoreContract
@@ -133,7 +134,7 @@ class TestFilesystemState(StateStoreContract):
         return Harness(tmp_path)
 
 
-class TestSharedFilesystemState(StateStoreContract):
+class TestSharedFilesystemState(StateStoreContract, BatchContract):
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path, Topology.SHARED)

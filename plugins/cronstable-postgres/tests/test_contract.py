@@ -12,6 +12,7 @@ from cronstable_postgres.settings import parse
 from cronstable_postgres.state import PostgresStateStore
 
 from cronstable.leadership import LeaseTiming
+from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.cas import CasServerHarness
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.clock import VirtualClock
@@ -122,7 +123,7 @@ class StateHarness:
         return [data for (data,) in self._server.query(statement, self._settings.namespace)]
 
 
-class TestState(StateStoreContract):
+class TestState(StateStoreContract, BatchContract):
     @pytest.fixture(params=["direct", "pgbouncer"])
     def port(self, request, server):
         return server.port if request.param == "direct" else request.getfixturevalue("pgbouncer")

@@ -15,6 +15,7 @@ from cronstable_redis.state import RedisStateStore
 from redis.crc import key_slot
 
 from cronstable.api import StoreUnavailable, Won
+from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.cas import CasServerHarness
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
@@ -48,7 +49,7 @@ async def make_state(namespace):
         yield make
 
 
-class TestState(StateStoreContract):
+class TestState(StateStoreContract, BatchContract):
     @pytest.fixture
     async def harness(self, server, make_state, namespace):
         """Run as a user with only the documented rights, which exclude KEYS, SCAN and EXPIRE."""

@@ -486,12 +486,12 @@ async def test_the_next_write_of_a_stream_waits_for_the_one_before() -> None:
     first, second, other = (Write(RUNS, stream, b"") for stream in ("a", "a", "b"))
     for write in (first, second, other):
         assert queue.add(write)
-    assert await queue.take() is first
-    assert await queue.take() is other
+    assert queue.take_batch(10, 10) == [first, other]
     queue.put_back(first)
-    assert await queue.take() is first
+    assert queue.take_batch(10, 10) == []
+    assert queue.take() is first
     queue.settle(first, landed=True)
-    assert await queue.take() is second
+    assert queue.take_batch(10, 10) == [second]
     assert first.landed
     assert len(queue) == 2
 

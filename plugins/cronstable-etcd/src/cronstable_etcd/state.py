@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -36,7 +37,7 @@ from cronstable_etcd.layout import (
 from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.quota import QuotaCheck
 from cronstable_etcd.settings import StateSettings
-from cronstable_etcd.wire import Comparison, KeyValue
+from cronstable_etcd.wire import Comparison, KeyValue, Operation
 
 SECTION: Final = "state.etcd"
 
@@ -54,6 +55,9 @@ VERSION: Final = b'{"schemaVersion": "v1"}'
 
 MAX_TRIES: Final = 50
 """Maximum number of transactions per append. One fails only when another process appended first."""
+
+STREAMS_PER_TRANSACTION: Final = 48
+"""Each stream takes two operations, and etcd allows 128 by default."""
 
 FIRST_PAGE_SIZE: Final = 8
 PAGE_BYTES: Final = 1 << 20
@@ -94,7 +98,7 @@ class _StreamEnd(Struct, frozen=True):
 
 
 class EtcdStateStore:
-    """``StateStore``, ``Inspectable`` and ``HasWarning`` on etcd. ``location`` lists the members for display.
+    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasWarning`` on etcd. ``location`` lists the members.
 
     One transaction writes a record and its stream's counter, so numbers are unique and appear in order. Every value
     starts with a nonce, so a resent request recognises its own write.
@@ -166,6 +170,47 @@ class EtcdStateStore:
                 raise StoreUnavailable(f"{describe_key(counter)} is damaged: the stream has records after {end.last}")
         raise StoreUnavailable(f"{describe_key(counter)} changes too often to append a record")
 
+    async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        """See ``HasBatches.append_many``. It leaves out a group of streams if another process keeps appending."""
+        names: dict[str, str] = {}
+        for group in _split(records):
+            try:
+                names |= await self._append_together({stream: records[stream] for stream in group})
+            except StoreUnavailable as error:
+                if error.ambiguous:
+                    raise
+                # A single append may work, for example with a low --max-txn-ops. Otherwise it reports the error.
+                break
+        return names
+
+    async def _append_together(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        """Append to all streams in one transaction, or to none."""
+        nonce, layout = self._make_nonce(), self._layout
+        counters = {stream: layout.locate_counter(stream) for stream in records}
+        read_ends = (*map(wire.get, counters.values()), wire.get(layout.dropped))
+        ends = [self._ends[stream] for stream in records if stream in self._ends]
+        if len(ends) < len(records):
+            ends = _decode_ends((await self._client.transact((), read_ends)).entries)
+        for _ in range(2):
+            names = {stream: format_record_name(end.last + 1) for stream, end in zip(records, ends, strict=True)}
+            keys = [layout.locate_record(stream, name) for stream, name in names.items()]
+            comparisons: list[Comparison] = []
+            writes: list[Operation] = []
+            for (stream, data), end, key in zip(records.items(), ends, keys, strict=True):
+                comparisons += (wire.compare_mod(counters[stream], end.mod), wire.compare_absent(key))
+                writes += (wire.put(counters[stream], b"%d" % (end.last + 1)), wire.put(key, nonce + data))
+            comparisons += (wire.compare_mod(layout.dropped, at) for at in {e.dropped for e in ends if not e.mod})
+            answer = await self._client.transact(comparisons, writes, (wire.get(keys[0]), *read_ends))
+            if answer.succeeded:
+                for stream, end in zip(records, ends, strict=True):
+                    self._remember(stream, _StreamEnd(answer.revision, end.last + 1))
+                return names
+            if (existing := answer.entries[0]) is not None and existing.value.startswith(nonce):
+                # An earlier try succeeded, but its answer was lost.
+                return names
+            ends = _decode_ends(answer.entries[1:])
+        return {}
+
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         """See ``StateStore.read``. With a limit, only the newest records are fetched."""
         start, stop = self._layout.locate_records(stream)
@@ -219,6 +264,18 @@ class EtcdStateStore:
             await self._client.transact((), (wire.delete_all(first, keys[-1] + b"\0"),))
             if surplus <= len(keys):
                 return
+
+    async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
+        """See ``HasBatches.trim_many``. It finds the streams that have nothing to drop."""
+        done: list[str] = []
+        for group in _split(stream for stream in keep if keep[stream] > 0):
+            try:
+                answer = await self._client.transact((), [wire.count(*self._layout.locate_records(s)) for s in group])
+            except StoreUnavailable:
+                # As in `append_many`.
+                break
+            done += (stream for stream, count in zip(group, answer.counts, strict=True) if count <= keep[stream])
+        return done
 
     async def _drop(self, stream: str) -> None:
         """Remove a stream and its records, and make sure that its numbers are not reused."""
@@ -325,6 +382,17 @@ class EtcdStateStore:
         if len(self._ends) >= MAX_CACHED_STREAMS:
             self._ends.clear()
         self._ends[stream] = end
+
+
+def _split(streams: Iterable[str]) -> Iterator[list[str]]:
+    rest = iter(streams)
+    while group := list(islice(rest, STREAMS_PER_TRANSACTION)):
+        yield group
+
+
+def _decode_ends(entries: Sequence[KeyValue | None]) -> list[_StreamEnd]:
+    """Decode the counters of several streams, which the key ``dropped`` follows."""
+    return [_decode_end(counter, entries[-1]) for counter in entries[:-1]]
 
 
 def _decode_end(counter: KeyValue | None, dropped: KeyValue | None) -> _StreamEnd:

@@ -13,6 +13,7 @@ from cronstable_etcd.gateway import Credentials
 from cronstable_etcd.state import EtcdStateStore, _strip_nonce
 
 from cronstable.api import SecretSource, StateStore
+from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.state_contract import StateHarness, StateStoreContract
 
 NUMBERS: Iterator[int] = itertools.count()
@@ -113,5 +114,5 @@ async def harness(request: pytest.FixtureRequest, model: Any, node: Any, real: A
     return RealState(cluster, real, Credentials("cron", SecretSource(value="s3cret")))
 
 
-class TestEtcdState(StateStoreContract):
+class TestEtcdState(StateStoreContract, BatchContract):
     """The state store contract."""

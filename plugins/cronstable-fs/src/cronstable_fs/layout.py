@@ -10,6 +10,7 @@ from urllib.parse import unquote_to_bytes
 from msgspec import Struct
 
 _SAFE_BYTES: Final = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789_-")
+_ESCAPES: Final = tuple(chr(byte) if byte in _SAFE_BYTES else f"%{byte:02X}" for byte in range(256))
 _MAX_LENGTH: Final = 180
 """Longest encoded name in bytes. Most file systems allow 255, and suffixes must fit too."""
 _TRUNCATED_LENGTH: Final = 100
@@ -22,10 +23,15 @@ def encode_name(name: str) -> str:
     Only truncated names contain a dot, so the two forms cannot collide.
     """
     raw = name.encode("utf-8", "surrogatepass")
-    text = "".join(chr(b) if b in _SAFE_BYTES else f"%{b:02X}" for b in raw)
+    text = raw.decode("latin-1").translate(_ESCAPES)
     if len(text) <= _MAX_LENGTH:
         return text
     return f"{text[:_TRUNCATED_LENGTH]}.{hashlib.sha256(raw).hexdigest()}"
+
+
+def is_truncated(encoded: str) -> bool:
+    """Return True if a result of ``encode_name`` does not hold the whole name."""
+    return "." in encoded
 
 
 def decode_name(encoded: str) -> str | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os.path
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
@@ -20,6 +20,7 @@ from cronstable.api import (
     Seconds,
     StoredRecord,
     StoreInfo,
+    StoreUnavailable,
     Topology,
 )
 from cronstable_fs import disk, settings
@@ -56,7 +57,7 @@ def make(config: object, host: Host) -> FilesystemStateStore:
 
 
 class FilesystemStateStore:
-    """``StateStore``, ``Inspectable`` and ``HasLockCounts`` in a directory. No file stays open between calls."""
+    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasLockCounts`` in a directory. No file stays open."""
 
     def __init__(
         self, host: Host, config: StateSettings, *, op_timeout: Seconds = OP_TIMEOUT, platform: str = sys.platform
@@ -110,8 +111,28 @@ class FilesystemStateStore:
                 self._no_links = True
             except ReusedNumberError as error:
                 suspect_number = error.number
+        return await self._append_locked(stream, data, mark, suspect_number)
+
+    async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        """See ``HasBatches.append_many``."""
+        if self._no_links:
+            return {}
+        mark = self._host.ids.token()
+        try:
+            names, suspects = await self._access.run_attempt(
+                f"append to {len(records)} streams",
+                self._layout.root,
+                lambda attempt: self._streams.append_many(attempt, records, mark),
+            )
+            for stream, number in suspects.items():
+                names[stream] = await self._append_locked(stream, records[stream], mark, number)
+        except StoreUnavailable as error:
+            raise StoreUnavailable(str(error), ambiguous=True) from None
+        return names
+
+    async def _append_locked(self, stream: str, data: bytes, mark: str, suspect_number: int | None) -> str:
         return await self._access.run_locked(
-            operation,
+            f"append to {stream!r}",
             self._streams.locate_lock(stream),
             lambda section: self._streams.append_locked(section, stream, data, mark, suspect_number),
         )
@@ -141,6 +162,11 @@ class FilesystemStateStore:
         if await self._run_with_recovery(operation, lambda attempt: self._streams.has_more(stream, keep)):
             place = self._streams.locate_lock(stream)
             await self._access.run_locked(operation, place, lambda section: self._streams.trim(section, stream, keep))
+
+    async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
+        """See ``HasBatches.trim_many``. It finds the streams that have nothing to drop."""
+        operation = f"trim {len(keep)} streams"
+        return await self._run_with_recovery(operation, lambda attempt: self._streams.list_trimmed(attempt, keep))
 
     async def put_aside(self, stream: str, name: str) -> None:
         """See ``StateStore.put_aside``."""

@@ -11,7 +11,8 @@ import contextlib
 import errno
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import takewhile
 from typing import Final
 
 from msgspec import Struct
@@ -19,7 +20,7 @@ from msgspec import Struct
 from cronstable.api import FileSystem, StoredRecord
 from cronstable_fs import disk
 from cronstable_fs.checksum import MAX_FILE, Damaged, Payload, add_checksum, verify_checksum
-from cronstable_fs.layout import LockedPaths, decode_name, encode_name
+from cronstable_fs.layout import LockedPaths, decode_name, encode_name, is_truncated
 from cronstable_fs.locked_file import Attempt, Section
 from cronstable_fs.state_layout import DIGITS, LOCK, LOW, MAYBE_EMPTY, NAME, RECORD, StateLayout, is_name
 
@@ -32,6 +33,8 @@ MAX_UNREADABLE: Final = 16
 """Number of unreadable records after which a read gives up. A failing disk is slow on each of them."""
 MAX_LINK_TRIES: Final = 1000
 """Maximum number of tries to find a free record number."""
+BATCH_SECONDS: Final = 1.0
+"""Time after which a batch leaves out its remaining streams, so that a slow mount does not make it time out."""
 
 
 class NoLinksError(Exception):
@@ -44,6 +47,15 @@ class ReusedNumberError(Exception):
     def __init__(self, number: int) -> None:
         super().__init__(f"number {number} may have been given out before")
         self.number = number
+
+
+class _Linked(Struct, frozen=True):
+    """A record that is visible, but not durable yet."""
+
+    stream: str
+    directory: str
+    number: int
+    is_new_stream: bool
 
 
 class ReadResult(Struct, frozen=True):
@@ -75,18 +87,56 @@ class StreamFiles:
 
         Raises ``NoLinksError`` before writing, and ``ReusedNumberError`` after writing.
         """
-        temporary, file = self._layout.locate_temporary(mark), add_checksum(Payload(data, mark))
-        with disk.create_temporary(self._fs, temporary, file):
-            number = self._link_next(attempt, stream, temporary, file)
-        self._last[stream] = number
-        return f"{number:0{DIGITS}d}"
+        return self._confirm(self._link(attempt, stream, data, mark))
 
-    def _link_next(self, attempt: Attempt, stream: str, temporary: str, file: bytes) -> int:
+    def append_many(
+        self, attempt: Attempt, records: Mapping[str, bytes], mark: str
+    ) -> tuple[dict[str, str], dict[str, int]]:
+        """Append to the streams until one fails or ``BATCH_SECONDS`` have passed.
+
+        Return the new names, and the numbers as in ``ReusedNumberError``, both by stream. The directories are synced
+        after all links, because a journal then commits them together.
+        """
+        linked: list[_Linked] = []
+        for stream in _take_in_time(records, attempt):
+            attempt.written = False
+            try:
+                linked.append(self._link(attempt, stream, records[stream], mark))
+            except (NoLinksError, OSError):
+                if attempt.written:  # by this stream's link
+                    raise
+                # A single append recovers from this error, or reports it.
+                break
+        names, suspects = {}, {}
+        for each in linked:
+            try:
+                names[each.stream] = self._confirm(each)
+            except ReusedNumberError as error:
+                suspects[each.stream] = error.number
+        return names, suspects
+
+    def _link(self, attempt: Attempt, stream: str, data: bytes, mark: str) -> _Linked:
+        temporary, file = self._layout.locate_temporary(self._unique()), add_checksum(Payload(data, mark))
+        with disk.create_temporary(self._fs, temporary, file):
+            return self._link_next(attempt, stream, temporary, file)
+
+    def _confirm(self, linked: _Linked) -> str:
+        """Make a linked record durable, and return its name."""
+        disk.sync_directory(self._fs, linked.directory, self._platform)
+        low = self._read_low(linked.directory)
+        if low >= linked.number:
+            raise ReusedNumberError(linked.number)
+        if linked.is_new_stream or linked.number == low + 1:
+            disk.unlink_quietly(self._fs, f"{linked.directory}{MAYBE_EMPTY}")
+        self._last[linked.stream] = linked.number
+        return f"{linked.number:0{DIGITS}d}"
+
+    def _link_next(self, attempt: Attempt, stream: str, temporary: str, file: bytes) -> _Linked:
         directory = self._layout.locate_stream(stream)
         known = self._last.get(stream)
         number = (known if known is not None else self._find_highest(directory)) + 1
         created = False
-        if decode_name(encode_name(stream)) is None and self.read_name(encode_name(stream)) is None:
+        if is_truncated(entry := os.path.basename(directory)) and self.read_name(entry) is None:
             # This also covers a process that died between creating the directory and its name file.
             self._create_stream(stream, directory)
         for _ in range(MAX_LINK_TRIES):
@@ -111,13 +161,7 @@ class StreamFiles:
                     attempt.written = False
                     raise NoLinksError from error
                 raise
-            disk.sync_directory(self._fs, directory, self._platform)
-            low = self._read_low(directory)
-            if low >= number:
-                raise ReusedNumberError(number)
-            if created or number == low + 1:
-                disk.unlink_quietly(self._fs, f"{directory}{MAYBE_EMPTY}")
-            return number
+            return _Linked(stream, directory, number, created)
         raise OSError(errno.EAGAIN, f"no number was free after {MAX_LINK_TRIES} tries", directory)
 
     def append_locked(
@@ -259,6 +303,10 @@ class StreamFiles:
         self._refresh(directory)
         return len(self.list_records(directory)) > max(0, keep)
 
+    def list_trimmed(self, attempt: Attempt, keep: Mapping[str, int]) -> list[str]:
+        """Return the streams that have nothing to drop, as far as they are checked within ``BATCH_SECONDS``."""
+        return [stream for stream in _take_in_time(keep, attempt) if not self.has_more(stream, keep[stream])]
+
     def trim(self, section: Section, stream: str, keep: int) -> None:
         """Drop the oldest records beyond ``keep``."""
         directory = self._layout.locate_stream(stream)
@@ -345,3 +393,8 @@ class StreamFiles:
             # Raise if the whole store is missing: an unmounted share must not look like an empty stream.
             self._fs.mtime(self._layout.records)
             return []
+
+
+def _take_in_time(streams: Iterable[str], attempt: Attempt) -> Iterator[str]:
+    end = attempt.clock.now().boot + BATCH_SECONDS
+    return takewhile(lambda _: attempt.clock.now().boot < end, streams)

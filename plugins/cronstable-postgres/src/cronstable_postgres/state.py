@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from typing import Final
 
 from cronstable.api import Damage, Document, Host, LeaseStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
@@ -21,20 +21,27 @@ LOCK_CLASS: Final = int.from_bytes(b"cron")
 
 # Each INSERT names its primary key. It therefore fails on a table that a restore is still filling.
 # The number is drawn under a lock that lasts until the commit, so a stream's records become visible in order.
+# The locks are sorted, so that two batches cannot deadlock.
 _APPEND: Final = """
-WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock(%(lock)s::bigint))
-INSERT INTO {records} SELECT %(namespace)s, %(stream)s, nextval(%(sequence)s), %(data)s FROM locked
-ON CONFLICT (namespace, stream, number) DO NOTHING RETURNING number
+WITH locked AS MATERIALIZED (SELECT count(pg_advisory_xact_lock(lock)) FROM unnest(%(locks)s::bigint[]) lock)
+INSERT INTO {records} SELECT %(namespace)s, stream, nextval(%(sequence)s), data
+FROM locked, unnest(%(streams)b::bytea[], %(data)b::bytea[]) AS new (stream, data)
+ON CONFLICT (namespace, stream, number) DO NOTHING RETURNING stream, number
 """
 _READ: Final = """
 SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number > %(after)s
 ORDER BY number DESC LIMIT %(limit)s
 """
+# The subqueries use the index. With a plain join, the planner may read the whole table.
 _TRIM: Final = """
-DELETE FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number <= (
-    SELECT number FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s
-    ORDER BY number DESC OFFSET %(keep)s LIMIT 1
-)
+DELETE FROM {records} WHERE namespace = %(namespace)s AND ctid = ANY(ARRAY(
+    SELECT old.ctid FROM unnest(%(streams)b::bytea[], %(keep)s::bigint[]) AS wanted (name, keep), LATERAL (
+        SELECT number AS last FROM {records} WHERE namespace = %(namespace)s AND stream = name
+        ORDER BY number DESC OFFSET keep LIMIT 1
+    ) cut, LATERAL (
+        SELECT ctid FROM {records} WHERE namespace = %(namespace)s AND stream = name AND number <= last OFFSET 0
+    ) old
+))
 """
 _QUARANTINE: Final = """
 WITH moved AS (
@@ -78,7 +85,7 @@ _RAISE_SEQUENCE: Final = "SELECT setval(%(sequence)s, greatest(%(number)s, last_
 
 
 class PostgresStateStore:
-    """``StateStore`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
+    """``StateStore``, ``HasBatches`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
 
     def __init__(self, settings: Settings, host: Host) -> None:
         self._settings = settings
@@ -94,14 +101,22 @@ class PostgresStateStore:
         await self._database.aclose()
 
     async def append(self, stream: str, data: bytes) -> str:
-        _check_size(stream, data)
-        lock = LOCK_CLASS << 32 | zlib.crc32(_encode(f"{self._settings.namespace}/{stream}"))
+        for name in (await self.append_many({stream: data})).values():
+            return name
+        raise StoreUnavailable(f"the sequence {self._sequence} is behind; run `cronstable state check --repair`")
+
+    async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        for stream, data in records.items():
+            _check_size(stream, data)
+        namespace = self._settings.namespace
         rows = await self._database.write(
-            _APPEND, lock=lock, stream=_encode(stream), sequence=self._sequence, data=data
+            _APPEND,
+            locks=sorted(LOCK_CLASS << 32 | zlib.crc32(_encode(f"{namespace}/{stream}")) for stream in records),
+            streams=list(map(_encode, records)),
+            data=list(records.values()),
+            sequence=self._sequence,
         )
-        if not rows:
-            raise StoreUnavailable(f"the sequence {self._sequence} is behind; run `cronstable state check --repair`")
-        return _format_number(rows[0][0])
+        return {_decode(stream): _format_number(number) for stream, number in rows}
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         rows = await self._database.read(
@@ -110,7 +125,12 @@ class PostgresStateStore:
         return [StoredRecord(name, data) for number, data in reversed(rows) if (name := _format_number(number)) > after]
 
     async def trim(self, stream: str, keep: int) -> None:
-        await self._database.write(_TRIM, stream=_encode(stream), keep=max(keep, 0))
+        await self.trim_many({stream: keep})
+
+    async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
+        counts = [max(count, 0) for count in keep.values()]
+        await self._database.write(_TRIM, streams=list(map(_encode, keep)), keep=counts)
+        return keep.keys()
 
     async def put_aside(self, stream: str, name: str) -> None:
         number = _parse_number(name)
@@ -148,11 +168,15 @@ class PostgresStateStore:
     async def _list_names(self, statement: str, prefix: str) -> Sequence[str]:
         # UTF-8 never contains the byte 0xff.
         rows = await self._database.read(statement, start=_encode(prefix), stop=_encode(prefix) + b"\xff")
-        return sorted(name.decode("utf-8", "surrogateescape") for (name,) in rows)
+        return sorted(_decode(name) for (name,) in rows)
 
 
 def _encode(name: str) -> bytes:
     return name.encode("utf-8", "surrogateescape")
+
+
+def _decode(name: bytes) -> str:
+    return name.decode("utf-8", "surrogateescape")
 
 
 def _format_number(number: int) -> str:

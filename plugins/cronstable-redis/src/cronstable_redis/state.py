@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -39,7 +39,7 @@ WARNING_PERCENT: Final = 80
 
 
 class RedisStateStore:
-    """``StateStore``, ``Inspectable`` and ``HasWarning`` on Redis. The constructor does no I/O."""
+    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasWarning`` on Redis. The constructor does no I/O."""
 
     def __init__(self, settings: Settings, host: Host) -> None:
         self._settings = settings
@@ -66,15 +66,19 @@ class RedisStateStore:
         await self._client.aclose()
 
     async def append(self, stream: str, data: bytes) -> str:
-        _check_size(stream, data)
-        number: bytes = await self._run_on_stream(scripts.APPEND, stream, data, write=True)
-        return number.decode()
+        return (await self.append_many({stream: data}))[stream]
+
+    async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
+        for stream, data in records.items():
+            _check_size(stream, data)
+        number: bytes = await self._write_streams(scripts.APPEND, records)
+        return dict.fromkeys(records, number.decode())
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         records: list[StoredRecord] = []
         newest, oldest = "+", _parse_number(after) + 1
         while (count := int(min(RECORDS_PER_READ, (math.inf if limit is None else limit) - len(records)))) > 0:
-            page = await self._run_on_stream(scripts.READ, stream, newest, oldest, count, write=False)
+            page = await self._read_page(stream, newest, oldest, count)
             records += [StoredRecord(entry.partition(b"-")[0].decode(), fields[1]) for entry, fields in page]
             if len(page) < count:
                 break
@@ -82,7 +86,11 @@ class RedisStateStore:
         return [record for record in reversed(records) if record.name > after]
 
     async def trim(self, stream: str, keep: int) -> None:
-        await self._run_on_stream(scripts.TRIM, stream, max(keep, 0), write=True)
+        await self.trim_many({stream: keep})
+
+    async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
+        await self._write_streams(scripts.TRIM, {stream: max(count, 0) for stream, count in keep.items()})
+        return keep.keys()
 
     async def put_aside(self, stream: str, name: str) -> None:
         keys = (self._locate_stream(stream), f"{self._hash}:quarantine")
@@ -128,7 +136,7 @@ class RedisStateStore:
     async def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
         """Report the latest loss of a key. A repair only acknowledges it."""
         for stream in await self.streams():
-            await self._run_on_stream(scripts.READ, stream, 0, 0, 1, write=False)
+            await self._read_page(stream, "0", 0, 1)
         lost, _, _ = await self._read_status()
         if lost:
             if repair:
@@ -154,9 +162,13 @@ class RedisStateStore:
     def _locate_stream(self, stream: str) -> bytes:
         return _encode(f"{self._hash}:stream:{stream}")
 
-    async def _run_on_stream(self, script: str, stream: str, *arguments: str | bytes | int, write: bool) -> Any:
+    async def _read_page(self, stream: str, newest: str, oldest: int, count: int) -> Any:
         keys = (self._locate_stream(stream),)
-        return await self._run(script, b"S" + _encode(stream), *arguments, keys=keys, write=write)
+        return await self._run(scripts.READ, b"S" + _encode(stream), newest, oldest, count, keys=keys, write=False)
+
+    async def _write_streams(self, script: str, values: Mapping[str, bytes | int]) -> Any:
+        arguments = (part for stream, value in values.items() for part in (b"S" + _encode(stream), value))
+        return await self._run(script, *arguments, keys=tuple(map(self._locate_stream, values)), write=True)
 
     async def _run(
         self, script: str, *arguments: str | bytes | int, keys: tuple[str | bytes, ...] = (), write: bool

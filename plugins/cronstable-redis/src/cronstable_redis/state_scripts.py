@@ -5,7 +5,7 @@ Each script gets these keys, which share one slot and never expire:
 1. A hash. ``version``, ``created``, ``number`` and ``lost`` describe the store. The first character of any other field
    tells its kind: ``S`` marks a stream, ``D`` holds a document after its version, and ``L`` holds a key of a lease.
 2. A sorted set with the ``S`` and ``D`` fields, for listing them by prefix. The member ``''`` keeps it in existence.
-3. The stream of the call, if it has one. Its field is ``ARGV[1]``.
+3. The stream of the call, if it has one. Its field is ``ARGV[1]``. ``APPEND`` and ``TRIM`` take several streams.
 4. The list of quarantined records, for ``QUARANTINE``.
 
 Each name is in two keys, so a script notices when Redis has dropped one of them. It notes that in ``lost``.
@@ -112,17 +112,26 @@ FORGET_LOSS: Final = f"{_ON_STORE}redis.call('HDEL', hash, 'lost')"
 
 LIST: Final = f"{_ON_STORE}return redis.call('ZRANGEBYLEX', names, ARGV[1], ARGV[2], 'LIMIT', 0, ARGV[3])"
 
-APPEND: Final = f"""{_CHECK_STORE}{_CHECK_STREAM}{_DRAW_NUMBER}
+_FOR_EACH_STREAM: Final = f"""
+for index = 3, #KEYS do
+local stream, field, value = KEYS[index], ARGV[2 * index - 5], ARGV[2 * index - 4]
+{_CHECK_STREAM}"""
+
+APPEND: Final = f"""{_CHECK_STORE}{_DRAW_NUMBER}
 local number, refusal = draw({RECORD_PERCENT})
 if refusal then return refusal end
-redis.call('XADD', stream, number .. '-0', 'data', ARGV[2])
+{_FOR_EACH_STREAM}
+redis.call('XADD', stream, number .. '-0', 'data', value)
 if not exists then list(field) end
+end
 return number
 """
+"""Takes the field and the data for each stream. All records get the number that it returns."""
 
 READ: Final = f"{_ON_STREAM}return redis.call('XREVRANGE', stream, ARGV[2], ARGV[3], 'COUNT', ARGV[4])"
 
-TRIM: Final = f"{_ON_STREAM}redis.call('XTRIM', stream, 'MAXLEN', ARGV[2])\n{_DROP_IF_EMPTY}"
+TRIM: Final = f"{_ON_STORE}{_FOR_EACH_STREAM}redis.call('XTRIM', stream, 'MAXLEN', value)\n{_DROP_IF_EMPTY}\nend"
+"""Takes the field and the number of records to keep for each stream."""
 
 QUARANTINE: Final = f"""{_ON_STREAM}
 local record = redis.call('XREVRANGE', stream, ARGV[2], ARGV[2])[1]
