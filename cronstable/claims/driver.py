@@ -136,7 +136,8 @@ class ClaimsDriver:
             return again
         finally:
             self._in_round = False
-            if not (again and writer.session.left.starts):
+            left = writer.session.left
+            if not (again and (left.starts or left.later)):
                 self._launch.end_burst()
 
     def _announce_gaps(self) -> None:

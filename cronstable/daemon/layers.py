@@ -128,6 +128,7 @@ class Storage:
             table=deps.table,
             archive=self.archive,
             is_claimed=base.claims.is_claimed,
+            ends=base.active.ends,
             clock=clock,
         )
         self.once = OncePerCluster(state, me.token)

@@ -60,6 +60,7 @@ class _RunningElection(Struct, eq=False):
     election: Election
     scope: anyio.CancelScope
     ended: anyio.Event
+    with_claims: HasClaimLog | None  # the election again; checking the protocol for each occurrence would be slow
     is_leader: bool = False
     quorate: bool = False
     leaseless: bool = False
@@ -146,9 +147,8 @@ class ClusterManager:
     @property
     def claims(self) -> Claims | None:
         """The running election's claim log, if it has one."""
-        if self._running is not None and isinstance(self._running.election, HasClaimLog):
-            return self._running.election.claims
-        return None
+        election = None if self._running is None else self._running.with_claims
+        return None if election is None else election.claims
 
     @property
     def catch_up(self) -> Mapping[str, Json]:
@@ -276,7 +276,8 @@ class ClusterManager:
         assert self._tasks is not None, "call bind() first"
         if isinstance(election, StartFailed):
             raise election
-        running = self._starting = _RunningElection(config, election, anyio.CancelScope(), anyio.Event())
+        with_claims = election if isinstance(election, HasClaimLog) else None
+        running = self._starting = _RunningElection(config, election, anyio.CancelScope(), anyio.Event(), with_claims)
         if self.is_drained:
             self.set_drained(isinstance(election, SupportsDrain))
         with anyio.move_on_after(START_DEADLINE):

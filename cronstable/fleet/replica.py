@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -69,15 +69,16 @@ class Replica:
         """Add rows to the table, and count the new ones of another node."""
         now, found = self._clock.now(), self._current.jobs.get(job)
         is_per_node = found is not None and found.options.cluster_policy is ClusterPolicy.EVERY_NODE
-        # Two leaders may record the same gap.
-        before = self.table.get_rows(job, node) if is_per_node or node == self.node else self.table.list_rows(job)
-        self.table.add(job, node, rows, now.wall, share=share, failures=failures)
         if node == self.node:
+            self.table.add(job, node, rows, now.wall, share=share, failures=failures)
             return
-        known = {identify_row(row): row.occurrences for row in sorted(before, key=lambda row: row.occurrences)}
+        # Two leaders may record the same gap.
+        before = self.table.get_rows(job, node) if is_per_node else self.table.list_rows(job)
+        self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+        old = set(map(id, before))
         days = self._days.setdefault(job, {})
-        for row in self.table.get_rows(job, node):
-            if (count := row.occurrences - known.get(identify_row(row), 0)) > 0:
+        for row in (row for row in self.table.get_rows(job, node) if id(row) not in old):
+            if (count := _count_new(row, before)) > 0:
                 counted = row if count == row.occurrences else replace(row, skipped_count=count)
                 days[node] = (days.get(node) or Day(self._started_at)).counting(counted, now)
 
@@ -175,3 +176,10 @@ class Replica:
                 self.set_silent(node)
             if now > deadline + RETIRED_AFTER:
                 del self.members[node], self._deadlines[node], self._updates[node]
+
+
+def _count_new(row: RunRecord, known: Iterable[RunRecord]) -> int:
+    """Return how many of the row's occurrences the ``known`` rows lack."""
+    key, run_id = identify_row(row), row.key.run_id
+    same = [old.occurrences for old in known if old.key.run_id == run_id and identify_row(old) == key]
+    return row.occurrences - max(same, default=0)

@@ -82,7 +82,13 @@ class RunSharing(RunObserver):
         )
         self._replica = replica
         self._store = StoreFeed(
-            state=state, replica=replica, clock=clock, current=current, listening=listening, share_call=share_call
+            state=state,
+            replica=replica,
+            clock=clock,
+            current=current,
+            listening=listening,
+            ends=active.ends,
+            share_call=share_call,
         )
         self._peers = PeerFeed(exchange=exchange, replica=replica, clock=clock, share_call=share_call)
         self._requests = StoreRequests(

@@ -18,6 +18,7 @@ from cronstable.fleet.rules.messages import Cursor, Update
 from cronstable.fleet.shared_call import SharedCall, Work
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
+from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, decode_runs, make_stream_name
 
@@ -50,6 +51,7 @@ class StoreFeed:
         clock: Clock,
         current: Current,
         listening: Listening,
+        ends: DeferredEnds,
         share_call: Callable[[Work], SharedCall],
     ) -> None:
         self._state = state
@@ -57,6 +59,7 @@ class StoreFeed:
         self._clock = clock
         self._current = current
         self._listening = listening
+        self._ends = ends
         self.replacements = 0
         """How often the store has turned out to be a new one."""
         self._calls: set[str] = set()
@@ -125,6 +128,7 @@ class StoreFeed:
         return self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda job, _: job in self._ran)
 
     async def _write(self) -> None:
+        await self._ends.wait_for_release()
         self._unconfirmed = True
         while self._unconfirmed and self._state.is_open:
             update = structs.replace(self._build_update(), calls=tuple(sorted(self._calls)))

@@ -23,6 +23,7 @@ class DeferredEnds:
         self._holders: set[object] = set()
         self._waiting: OrderedDict[str, tuple[float, list[Callable[[], None]]]] = OrderedDict()  # with the boot time
         self._queued: anyio.Event | None = None
+        self._released: anyio.Event | None = None
 
     def submit(self, job: str, work: Callable[[], None]) -> None:
         """Call ``work`` now. While on hold, call it when the hold ends, but within ``MAX_DELAY``."""
@@ -40,12 +41,23 @@ class DeferredEnds:
     def hold(self, holder: object) -> None:
         """Queue callbacks from now on. The holder must call ``release``, also after an error."""
         self._holders.add(holder)
+        self._flush_overdue()
 
     def release(self, holder: object) -> None:
         """End a hold. The last holder's release runs all queued callbacks."""
         self._holders.discard(holder)
         if not self._holders:
+            if self._released is not None:
+                self._released.set()
+            self._released = None
             self.flush_all()
+
+    async def wait_for_release(self) -> None:
+        """Let other bookkeeping wait for the end of a hold, for at most ``MAX_DELAY``."""
+        if self._holders:
+            self._released = self._released or anyio.Event()
+            with anyio.move_on_after(MAX_DELAY):
+                await self._released.wait()
 
     def flush_all(self) -> None:
         """Run all queued callbacks."""
@@ -68,8 +80,13 @@ class DeferredEnds:
             self._queued = anyio.Event()
             await self._queued.wait()
             while self._waiting:
-                job, (since, _) = next(iter(self._waiting.items()))
-                if self._clock.now().boot + TICK > since + MAX_DELAY:
-                    self.flush(job)
-                else:
-                    await self._clock.sleep(TICK)
+                await self._clock.sleep(TICK)
+                self._flush_overdue()
+
+    def _flush_overdue(self) -> None:
+        """Run the callbacks that cannot wait for another tick."""
+        while self._waiting:
+            job, (since, _) = next(iter(self._waiting.items()))
+            if self._clock.now().boot + TICK <= since + MAX_DELAY:
+                return
+            self.flush(job)

@@ -19,6 +19,7 @@ from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.state_store import Topology
 from cronstable.process.process_table import ProcessTable, is_alive
+from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.observer import RunObserver
 from cronstable.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored
 from cronstable.state.output_archive import Archive
@@ -75,6 +76,7 @@ class RunLists(RunObserver):
         current: Current,
         is_claimed: Callable[[str], bool],
         archive: Archive,
+        ends: DeferredEnds,
     ) -> None:
         self.me = me
         self._state = state
@@ -83,8 +85,10 @@ class RunLists(RunObserver):
         self._current = current
         self._is_claimed = is_claimed
         self._archive = archive
+        self._ends = ends
         self._name = PREFIX + me.token
         self._runs: dict[str, OpenRun] = {}
+        self._unidentified: set[str] = set()  # run ids
         self._duties: dict[str, dict[str, Json]] = {}
         self._version: str | None = None
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
@@ -100,7 +104,10 @@ class RunLists(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._state.configured:
-            process = (run.pid, self._table.identify(run.pid) or "") if job.runner is None else None
+            # The process is identified when the list is written. Most runs of a burst have ended by then.
+            process = (run.pid, "") if job.runner is None else None
+            if process is not None:
+                self._unidentified.add(run.key.run_id)
             self.add(OpenRun(run.key, self._current.node, run.started_at, self._is_claimed(run.key.run_id), process))
 
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
@@ -112,6 +119,7 @@ class RunLists(RunObserver):
 
     def remove(self, run_id: str) -> None:
         """Stop listing a run, if it is listed."""
+        self._unidentified.discard(run_id)
         if self._runs.pop(run_id, None) is not None:
             self._changed.set()
 
@@ -154,6 +162,9 @@ class RunLists(RunObserver):
             self._changed = anyio.Event()
             await self.write()
             await self._clock.sleep(WRITE_PAUSE)
+            if not self._duties and all(run.claimed for run in self._runs.values()):
+                # The claim log has these runs, so a burst of starts may go first.
+                await self._ends.wait_for_release()
 
     async def finish(self) -> None:
         """Write the list at shutdown. Adopted runs and duties stay in it for the next daemon."""
@@ -191,6 +202,11 @@ class RunLists(RunObserver):
             for run_id in list(islice(self._runs, MAX_RUNS)):
                 if (output := await self._archive.prepare_partial(run_id)) and run_id in self._runs:
                     self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
+        while self._unidentified:
+            run = self._runs[self._unidentified.pop()]
+            if run.process is not None:
+                pid = run.process[0]
+                self._runs[run.key.run_id] = replace(run, process=(pid, self._table.identify(pid) or ""))
         runs = list(islice(self._runs.values(), MAX_RUNS))
         share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
         listed = (_with_output(run, run.output, share) for run in runs)

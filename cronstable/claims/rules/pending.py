@@ -75,6 +75,7 @@ class PendingClaims:
         self._requested: dict[ClaimKey, Attempt] = {}
         self._called_off: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
+        self._forgotten_until = 0
 
     @property
     def is_idle(self) -> bool:
@@ -150,7 +151,9 @@ class PendingClaims:
 
     def forget_old(self, since: float) -> None:
         """Stop tracking occurrences scheduled at or before ``since``."""
-        self._due = {due: None for due in self._due if due[1] > since}
+        if int(since) != self._forgotten_until:
+            self._forgotten_until = int(since)
+            self._due = {due: None for due in self._due if due[1] > since}
 
     # -- claiming -----------------------------------------------------------------------------------------------------
 
@@ -163,12 +166,15 @@ class PendingClaims:
             return SweepResult()
         left, next_at = session.left, session.horizon.next_at
         stale = now.boot >= session.swept_at + SWEEP_INTERVAL or (next_at is not None and next_at <= now.wall)
+        if not (left.starts or left.skips):
+            # A sweep reads all due jobs. One for each `limit` would make a long backlog take quadratic time.
+            left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
         if stale or not (left.starts or left.skips):
             left = self._sweep(session, facts, now, term.opened_at)
             session.swept_at = now.boot
         left = structs.replace(left, spawned=session.handover.started_runs, settled=session.handover.is_settled)
         rest = session.left = SweepResult(
-            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun
+            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun, later=left.later
         )
         waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)

@@ -213,7 +213,7 @@ def sweep(
     count = sum(not start.late for start in starts) + rules.limit
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
-    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun)
+    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=tuple(starts[count:]))
 
 
 def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:

@@ -364,6 +364,7 @@ class SweepResult(Struct, frozen=True):
     memos: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))  # changes, as in `RunChanges`
     through: EpochSeconds | None = None  # as in `RunChanges`; the floor stays at or below it
     settled_until: EpochSeconds = 0  # reaching this with `through` is worth an append of its own
+    later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
 
 
 class Ready(Struct, frozen=True):

@@ -33,13 +33,15 @@ class NodeRuns(Struct, frozen=True):
 
 
 def add_rows(
-    before: NodeRuns, rows: Sequence[RunRecord], failures: Iterable[float], version: int, now: float
+    before: NodeRuns, rows: Sequence[RunRecord], failures: Sequence[float], version: int, now: float
 ) -> NodeRuns:
     """Return ``before`` with ``rows`` and earlier ``failures`` added.
 
     The latest row of each outcome is always kept. So are enough successes for the usual duration, because the skips
     during a slow run would push them out.
     """
+    if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
+        return NodeRuns((*before.rows, *rows)[-ROWS_KEPT:], (*before.versions, version)[-ROWS_KEPT:])
     merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
     latest = {row.outcome: row for row in merged}
     successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
@@ -52,6 +54,15 @@ def add_rows(
         tuple(arrived.get(_name_content(row), version) for row in kept),
         tuple(_select_streak(times, merged, latest.get(Outcome.SUCCESS), now)),
     )
+
+
+def _is_next_success(before: NodeRuns, row: RunRecord, now: float) -> bool:
+    """Return True for the usual case, which needs no merge: a new success follows nothing but successes."""
+    latest = before.rows[-1].order if before.rows else -math.inf
+    if before.failures or row.outcome is not Outcome.SUCCESS or not latest < row.order <= now or not row.key.run_id:
+        return False
+    run_id = row.key.run_id
+    return all(old.outcome is Outcome.SUCCESS and old.key.run_id != run_id for old in before.rows)
 
 
 def _name_content(row: RunRecord) -> object:

@@ -19,6 +19,7 @@ from cronstable.state.rules.records import decode_run, encode_run
 RETIRED_AFTER: Final[Seconds] = 86_400.0
 """How long a node that has left stays a member, and how long its failure counts for a job that runs on every node."""
 _NO_RUNS: Final = JobRuns()
+_NO_ROWS: Final = NodeRuns()
 
 
 class RunTable:
@@ -36,7 +37,7 @@ class RunTable:
     ) -> None:
         """Add finished runs and skips. ``iter_changes`` yields them only if ``share`` is set."""
         self._set_back(job, rows, now)
-        before = self._parts.get(job, {}).get(node, NodeRuns())
+        before = self._parts.get(job, {}).get(node, _NO_ROWS)
         after = add_rows(before, rows, failures, self.version + 1 if share else 0, now)
         if after.rows and (after != before or _list_orders(after) != _list_orders(before)):
             self._parts.setdefault(job, {})[node] = after
@@ -59,7 +60,7 @@ class RunTable:
 
     def get_rows(self, job: str, node: str) -> Sequence[RunRecord]:
         """Return all kept rows of a job on one node."""
-        return self._parts.get(job, {}).get(node, NodeRuns()).rows
+        return self._parts.get(job, {}).get(node, _NO_ROWS).rows
 
     def set_running(self, node: str, runs: Mapping[str, Sequence[LiveRun]]) -> None:
         """Replace the active runs of ``node``, given by job."""

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
 
+import msgspec.json
 from msgspec import Meta, Struct
 
 from cronstable.model.decoding import decode_as
@@ -70,11 +71,18 @@ def _parse_finite(text: str) -> float:
 _DECODER: Final = json.JSONDecoder(parse_float=_parse_finite, parse_constant=_parse_finite)
 
 
+def _parse(raw: bytes) -> object:
+    try:
+        return msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeError):
+        # msgspec is several times faster, but rejects lone surrogates, which ``encode`` can write.
+        return _DECODER.decode(raw.decode("utf-8-sig", "surrogatepass"))
+
+
 def decode(raw: bytes) -> Mapping[str, Json] | None:
     """Return the data of a record, or None if it is corrupt or has an unknown version."""
-    # msgspec's JSON parser would reject lone surrogates, which ``encode`` can write.
     try:
-        document = _DECODER.decode(raw.decode("utf-8-sig", "surrogatepass"))
+        document = _parse(raw)
     except (ValueError, RecursionError):
         return None
     if not isinstance(document, dict) or document.get("schemaVersion") != SCHEMA_VERSION:

@@ -6,6 +6,7 @@ import pytest
 from cronstable.model.events import RunFinished
 from cronstable.model.runs import Outcome
 from cronstable.retry.rules.policy import RetryPolicy
+from cronstable.state.run_lists import RunLists
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE, Fleet
 
@@ -63,13 +64,14 @@ def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(monke
     """Listing a started process raises, and so does planning a retry. The check-ins are sent all the same."""
     retry = {"maximumRetries": 1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}
     monkeypatch.setattr(RetryPolicy, "compute_delay", fail)
+    monkeypatch.setattr(RunLists, "add", fail)
 
     async def scenario():
         async with make_fleet(
             onFailure={"retry": retry}, monitor={"url": {"value": "http://localhost/bad"}}
         ).running() as fleet:
             node = await fleet.start()
-            node.identify, fleet.failing = fail, {"bad"}
+            fleet.failing = {"bad"}
             await fleet.wait_until(30)
             outcomes = [[row.outcome for row in node.get_rows(name)] for name in ("bad", "good")]
             assert outcomes == [[Outcome.FAILURE], [Outcome.SUCCESS]]

@@ -117,15 +117,16 @@ class FilesystemStateStore:
         """See ``HasBatches.append_many``."""
         if self._no_links:
             return {}
-        mark = self._host.ids.token()
+        token = self._host.ids.token()
+        marks = {stream: f"{token}{index:02x}" for index, stream in enumerate(records)}
         try:
             names, suspects = await self._access.run_attempt(
                 f"append to {len(records)} streams",
                 self._layout.root,
-                lambda attempt: self._streams.append_many(attempt, records, mark),
+                lambda attempt: self._streams.append_many(attempt, records, marks),
             )
             for stream, number in suspects.items():
-                names[stream] = await self._append_locked(stream, records[stream], mark, number)
+                names[stream] = await self._append_locked(stream, records[stream], marks[stream], number)
         except StoreUnavailable as error:
             raise StoreUnavailable(str(error), ambiguous=True) from None
         return names

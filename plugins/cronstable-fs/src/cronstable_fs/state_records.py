@@ -90,7 +90,7 @@ class StreamFiles:
         return self._confirm(self._link(attempt, stream, data, mark))
 
     def append_many(
-        self, attempt: Attempt, records: Mapping[str, bytes], mark: str
+        self, attempt: Attempt, records: Mapping[str, bytes], marks: Mapping[str, str]
     ) -> tuple[dict[str, str], dict[str, int]]:
         """Append to the streams until one fails or ``BATCH_SECONDS`` have passed.
 
@@ -101,7 +101,7 @@ class StreamFiles:
         for stream in _take_in_time(records, attempt):
             attempt.written = False
             try:
-                linked.append(self._link(attempt, stream, records[stream], mark))
+                linked.append(self._link(attempt, stream, records[stream], marks[stream]))
             except (NoLinksError, OSError):
                 if attempt.written:  # by this stream's link
                     raise
@@ -116,7 +116,7 @@ class StreamFiles:
         return names, suspects
 
     def _link(self, attempt: Attempt, stream: str, data: bytes, mark: str) -> _Linked:
-        temporary, file = self._layout.locate_temporary(self._unique()), add_checksum(Payload(data, mark))
+        temporary, file = self._layout.locate_temporary(mark), add_checksum(Payload(data, mark))
         with disk.create_temporary(self._fs, temporary, file):
             return self._link_next(attempt, stream, temporary, file)
 

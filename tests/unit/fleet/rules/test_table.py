@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from cronstable.fleet.rules.merging import NodeRuns, add_rows
 from cronstable.fleet.rules.messages import Request, decode
 from cronstable.fleet.rules.table import RETIRED_AFTER, RunTable
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord
@@ -70,3 +71,17 @@ def test_pruning_forgets_replaced_nodes_and_removed_jobs():
 def test_a_malformed_request_is_refused(raw):
     with pytest.raises(ValueError, match="malformed"):
         decode(raw, Request)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_single_row_is_added_as_if_it_came_twice(seed):
+    """One new success takes a short cut, and two copies take the full merge."""
+    rng, part = random.Random(seed), NodeRuns()
+    outcomes = [Outcome.SUCCESS] * rng.choice([3, 60]) + [Outcome.FAILURE, Outcome.SKIPPED]
+    for step in range(80):
+        number = step - rng.choice([0] * 8 + [1, 3])
+        key = RunKey(f"run{number}", "job", number)
+        new = RunRecord(key, rng.choice(outcomes), 0, number, number + 1.0, 1.0, node="a")
+        merged = add_rows(part, [new, new], (), step, 100.0)
+        assert add_rows(part, [new], (), step, 100.0) == merged
+        part = merged
