@@ -1,4 +1,4 @@
-"""Measures validation, idle cost, bursts, failover and runners on Linux. Prints the tables of docs/performance.md."""
+"""Measures bursts, sustained load, validation, idle cost, failover and runners on Linux, for docs/performance.md."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ import failover
 import idle
 import psutil
 import runners
+import setups
+import sustained
 import validation
 from harness import Case, MeasurementFailed
 
-SCENARIOS = ("validate", "idle", "burst", *failover.BACKENDS, *runners.ENGINES)
+SCENARIOS = (*burst.STORES, "sustained", "validate", "idle", *failover.BACKENDS, *runners.ENGINES)
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
+    **dict.fromkeys(("burst-postgres", "sustained"), ("initdb", "apt-get install postgresql")),
     "etcd": ("etcd", "apt-get install etcd-server"),
     "gossip": ("openssl", "apt-get install openssl"),
     **dict.fromkeys(("celery", "celery-results"), ("redis-server", "apt-get install redis-server")),
@@ -56,8 +59,12 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     if name == "idle":
         measure = partial(idle.measure, seconds=options.seconds, starting=threading.Lock())
         return Scenario(idle.COLUMNS, measure, concurrent=True)
-    if name == "burst":
-        return Scenario(burst.COLUMNS, partial(burst.measure, due=options.due))
+    if name in burst.STORES:
+        store = burst.STORES[name]
+        sizes = (options.due,) if store else SIZES
+        return Scenario(burst.list_columns(store), partial(burst.measure, due=options.due, store=store), sizes)
+    if name == "sustained":
+        return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
     if name in runners.ENGINES:
         return Scenario(runners.COLUMNS, partial(runners.measure, name=name, bursts=options.bursts), (options.due,))
     stop = signal.Signals[f"SIG{options.signal}"]
@@ -147,7 +154,7 @@ def parse_options() -> argparse.Namespace:
     add("--jobs", type=_parse_count, nargs="+", help="the numbers of jobs (default: 1000 10000 100000)")
     add("--rounds", type=_parse_count, help="measurements per row (default: 1, and more for validate)")
     add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
-    add("--seconds", type=_parse_count, default=60, help="how long idle daemons are watched (default: 60)")
+    add("--seconds", type=_parse_count, default=60, help="the duration of idle and sustained (default: 60)")
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
@@ -165,7 +172,7 @@ def main() -> int:
     print(describe_machine())
     for name in options.scenarios or SCENARIOS:
         print(f"\n## {name}\n")
-        if name in TOOLS and not shutil.which(TOOLS[name][0]):
+        if name in TOOLS and not setups.Server.find(TOOLS[name][0]):
             print("Skipped, because {} is not installed: {}".format(*TOOLS[name]))
         else:
             complete &= print_table(build_scenario(name, options), options)

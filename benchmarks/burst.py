@@ -1,37 +1,67 @@
-"""The ``burst`` scenario of ``make bench``: the start delay when many jobs are due in the same second.
+"""The burst scenarios of ``make bench``: the start delay when many jobs are due in the same second.
 
 The start time is the mtime of a file that each job touches, which has a resolution of about 4 ms.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
 import statistics
 import time
+from pathlib import Path
 
-from harness import Case, MeasurementFailed, create_directory, format_job, run_daemon, sleep_until
+from harness import Case, MeasurementFailed, create_directory, format_job, sleep_until
+from setups import Setup, run_setup
+from support import read_rss_mib
 
-COLUMNS = ("Due", "Median delay (ms)", "99th percentile (ms)", "CPU per run (ms)")
-_SECONDS_PER_RUN = 0.005
+STORES = {"burst": None, "burst-postgres": "postgres", "burst-directory": "directory"}
+"""The store of each scenario's three nodes. Without one, a single daemon runs."""
+BURSTS = 3
+"""The number of measured bursts. One more comes first, and warms up."""
+_SECONDS_PER_RUN = 0.01
 """The time that is allowed for each run, so that a burst ends before the next begins."""
+_TOUCH = shutil.which("touch") or "touch"
 
 
-def measure(case: Case, due: int) -> tuple[float, ...]:
-    """Measure one burst of at most ``due`` jobs, and return the figures of ``COLUMNS``."""
-    due, touch = min(due, case.jobs), shutil.which("touch") or "touch"
+def list_columns(store: str | None) -> tuple[str, ...]:
+    """Return the names of the figures that ``measure`` returns for ``store``."""
+    common = ("Due", "Median delay (ms)", "99th percentile (ms)", "Times a bare loop", "CPU per run (ms)", "MiB")
+    return (*common, *["Follower's CPU per run (ms)"] * bool(store), *["Commits per run"] * (store == "postgres"))
+
+
+def measure(case: Case, due: int, store: str | None) -> tuple[float, ...]:
+    """Measure bursts of at most ``due`` jobs, and return the median of each figure."""
+    due = min(due, case.jobs)
     period = next((seconds for seconds in (5, 10, 20, 30) if seconds >= due * _SECONDS_PER_RUN), 60)
     schedule = ",".join(map(str, range(0, 60, period))) + " * * * * * *"
     with create_directory() as directory:
-        jobs = [format_job(f"due-{i}", [touch, f"{directory}/{i}"], schedule) for i in range(due)]
-        with run_daemon(case, jobs) as daemon:
-            daemon.wait_until_up(case.timeout)
-            at = ((time.time() + 2) // period + 1) * period
-            sleep_until(at - 0.3)
-            before = daemon.read_cpu_seconds()
-            sleep_until(at + period - 0.3)
-            used = daemon.read_cpu_seconds() - before
-        stamps = (file.stat().st_mtime for file in directory.iterdir())
-        delays = sorted(1000 * (stamp - at) for stamp in stamps if stamp > at - 0.1)
-    if len(delays) < due:
-        raise MeasurementFailed(f"only {len(delays)} of {due} runs started within {period} s")
-    return due, statistics.median(delays), delays[int(due * 0.99)], 1000 * used / due
+        stamps = [directory / str(i) for i in range(due)]
+        bare = statistics.median(_measure_bare_loop(stamps) for _ in range(3))
+        jobs = [format_job(f"due-{stamp.name}", [_TOUCH, str(stamp)], schedule) for stamp in stamps]
+        with run_setup(case, jobs, store) as setup:
+            first = int((time.time() + 6) // period + 2) * period
+            rows = [_measure_burst(setup, stamps, first + i * period, period, bare) for i in range(BURSTS)]
+    return (due, *(statistics.median(values) for values in zip(*rows, strict=True)))[: len(list_columns(store))]
+
+
+def _measure_bare_loop(stamps: list[Path]) -> float:
+    """Return the median delay of a loop that only spawns the commands."""
+    began, environ = time.time(), dict(os.environ)
+    for pid in [os.posix_spawn(_TOUCH, [_TOUCH, str(stamp)], environ) for stamp in stamps]:
+        os.waitpid(pid, 0)
+    return max(0.001, statistics.median(stamp.stat().st_mtime for stamp in stamps) - began)
+
+
+def _measure_burst(setup: Setup, stamps: list[Path], at: int, period: int, bare: float) -> tuple[float, ...]:
+    sleep_until(at - 0.3)
+    before, commits = [node.read_cpu_seconds() for node in setup.nodes], setup.count_transactions()
+    sleep_until(at + period - 0.6)
+    used = [1000 * (node.read_cpu_seconds() - old) / len(stamps) for node, old in zip(setup.nodes, before, strict=True)]
+    commits = setup.count_transactions() - commits
+    delays = sorted(delay for stamp in stamps if (delay := stamp.stat().st_mtime - at) > -0.1)
+    if len(delays) < len(stamps):
+        raise MeasurementFailed(f"only {len(delays)} of {len(stamps)} runs started within {period} s")
+    median, memory = statistics.median(delays), read_rss_mib(setup.nodes[0].process.pid)
+    slow = delays[int(len(delays) * 0.99)]
+    return 1000 * median, 1000 * slow, median / bare, sum(used), memory, used[-1], commits / len(stamps)

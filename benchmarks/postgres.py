@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import re
-import runpy
 import signal
 import sys
 import time
@@ -16,10 +15,8 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from harness import Case, Daemon, create_directory, find_free_ports, format_job, run_daemon, sleep_until, wait_for
+from setups import Server
 
-Server = runpy.run_path(str(Path(__file__).parents[1] / "plugins/cronstable-postgres/tests/postgres_server.py"))[
-    "Server"
-]
 CASE = Case(str(Path(sys.executable).with_name("cronstable")), jobs=1, timeout=120)
 IDLE_SECONDS = 60
 BURST = 1000

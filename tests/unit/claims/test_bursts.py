@@ -24,7 +24,7 @@ async def test_ends_wait_until_the_last_chunk_has_started():
 @virtual
 async def test_a_deferred_end_does_not_forbid_the_next_run():
     tick = {"name": "tick", "command": "true", "schedule": "0,1 * * * * * *", "concurrencyPolicy": "Forbid"}
-    async with make_fleet(300, tick, lasts=0.85).running() as fleet:
+    async with make_fleet(300, tick, lasts=1.05).running() as fleet:
         fleet.prepare = 0.06
         node = await fleet.start()
         await fleet.wait_until(10)
