@@ -91,6 +91,19 @@ def test_write_with_a_lost_answer_is_recognised_after_failover(run_scenario: Any
     run_scenario(scenario, members=2)
 
 
+def test_batch_with_a_lost_answer_is_stored_once(run_scenario: Any) -> None:
+    async def scenario(etcd: Any, a: Any) -> None:
+        streams = [f"s{number}" for number in range(60)]
+        await a.state.append_many(dict.fromkeys(streams, b"1"))
+        lose_the_next_answer(a, "http://member-1:2379")
+        assert list(await a.state.append_many(dict.fromkeys(streams, b"2"))) == streams
+        assert list(await a.state.append_many(dict.fromkeys(streams, b"3"))) == streams
+        for stream in streams:
+            assert [record.data for record in await a.state.read(stream)] == [b"1", b"2", b"3"]
+
+    run_scenario(scenario, members=2)
+
+
 def test_unanswered_write_is_ambiguous(run_scenario: Any) -> None:
     async def scenario(etcd: Any, a: Any) -> None:
         await a.state.append("s", b"1")
