@@ -26,7 +26,7 @@ import sustained
 import validation
 from harness import Case, MeasurementFailed
 
-SCENARIOS = (*burst.STORES, "sustained", "validate", "idle", *failover.BACKENDS, *runners.ENGINES)
+SCENARIOS = (*burst.STORES, "sustained", "validate", "calendars", "idle", *failover.BACKENDS, *runners.ENGINES)
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
     **dict.fromkeys(("burst-postgres", "sustained"), ("initdb", "apt-get install postgresql")),
@@ -56,6 +56,8 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     """Return the scenario ``name`` with its options applied."""
     if name == "validate":
         return Scenario(validation.COLUMNS, validation.measure, (1, *SIZES), lambda jobs: 15 if jobs < 1000 else 3)
+    if name == "calendars":
+        return Scenario(validation.CALENDAR_COLUMNS, validation.measure_calendars, (10_000,), lambda jobs: 5)
     if name == "idle":
         measure = partial(idle.measure, seconds=options.seconds, starting=threading.Lock())
         return Scenario(idle.COLUMNS, measure, concurrent=True)

@@ -108,6 +108,7 @@ class LeaseBackend:
             expires_itself=Capability.EXPIRES_ITSELF in capabilities,
         )
         self._log = ElectionLog(host, context.backend)
+        self.__view: tuple[object, ClusterView] | None = None  # private, because plugins have subclasses
         self._change: anyio.Event | None = None
         self._rescheduled = anyio.Event()
         self._sleep = anyio.CancelScope()
@@ -140,26 +141,36 @@ class LeaseBackend:
     def view(self) -> ClusterView:
         """Return the current cluster view. Deadlines are compared with the clock on every call."""
         state, boot = self._state, self._host.clock.now().boot
-        fields = self._lease_fields
-        return ClusterView(
+        fields = tuple(self._lease_fields() if callable(self._lease_fields) else self._lease_fields)
+        job_set_id, warning = self._context.job_set_id(), self._rollback_watch.get_warning(boot)
+        error = self._health.error or (self._claims.error if self._claims is not None else None)
+        quorate, leader = lease.is_quorate(state, boot), lease.get_leader_name(state, boot)
+        is_leader, available = lease.is_leader(state, boot), lease.is_available(state, boot)
+        # Each run asks several times, and building the view takes longer than comparing its sources.
+        sources = (state, fields, job_set_id, warning, error, quorate, leader, is_leader, available)
+        if self.__view is not None and self.__view[0] == sources:
+            return self.__view[1]
+        view = ClusterView(
             backend=self._context.backend,
             node_name=self._context.node_name,
-            job_set_id=self._context.job_set_id(),
-            quorate=lease.is_quorate(state, boot),
-            leader=lease.get_leader_name(state, boot),
-            is_leader=lease.is_leader(state, boot),
-            available=lease.is_available(state, boot),
+            job_set_id=job_set_id,
+            quorate=quorate,
+            leader=leader,
+            is_leader=is_leader,
+            available=available,
             deadline=state.deadline,
-            store_error=self._health.error or (self._claims.error if self._claims is not None else None),
-            store_warning=self._rollback_watch.get_warning(boot),
+            store_error=error,
+            store_warning=warning,
             lease=LeaseView(
                 identity=state.me.name,
                 holder=state.holder.name if state.holder is not None else None,
                 expiry=state.expiry,
                 fence=state.fence,
-                fields=tuple(fields() if callable(fields) else fields),
+                fields=fields,
             ),
         )
+        self.__view = (sources, view)
+        return view
 
     # The host never calls the next two methods, because a plugin's subclass may use their names for something else.
 

@@ -19,4 +19,6 @@ def from_os_text(text: str) -> str:
 
 def to_os_variables(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
     """Apply ``to_os_text`` to the names and values of variables."""
+    if sys.getfilesystemencoding() == "utf-8":
+        return iter(variables)
     return ((to_os_text(name), to_os_text(value)) for name, value in variables)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain, takewhile
+from itertools import takewhile
 from typing import Final
 
 from cronstable.fleet.rules.merging import NodeRuns, add_rows, combine, combine_per_node, select_node
@@ -107,10 +107,12 @@ class RunTable:
 
     def has_occurrence(self, job: str, scheduled_at: EpochSeconds) -> bool:
         """Return True if a node has started or skipped this occurrence or a later one."""
-        rows = (row for part in self._parts.get(job, {}).values() for row in reversed(part.rows))
-        finished = (row.skipped_until or row.key.scheduled_at for row in rows)
-        active = (run.key.scheduled_at for runs in self._find_running(job).values() for run in runs)
-        return any((at or 0) >= scheduled_at for at in chain(active, finished))
+        for part in self._parts.get(job, {}).values():
+            for row in reversed(part.rows):
+                if (row.skipped_until or row.key.scheduled_at or 0) >= scheduled_at:
+                    return True
+        active = (run for runs in self._running.values() for run in runs.get(job, ()))
+        return any((run.key.scheduled_at or 0) >= scheduled_at for run in active)
 
     def has_only_failures(self, job: str) -> bool:
         """Return True if the job has failures but no known success on some node."""

@@ -72,7 +72,7 @@ class EventLog:
         self._host = host
         self._entries: deque[_Entry] = deque(maxlen=MAX_EVENTS)
         self.last = 0
-        self._added = anyio.Event()
+        self._added: anyio.Event | None = None  # created by the first reader that waits
         self._client_waiting = anyio.Event()
         self._first_version: int | None = None  # of the cluster's runs, when the first client came
         # Numbers restart with the service. A random prefix distinguishes ids from before a restart.
@@ -115,7 +115,7 @@ class EventLog:
             self._first_version = runs.version
 
     async def _wait_for_client(self) -> None:
-        if not self._added.statistics().tasks_waiting:
+        if self._added is None or not self._added.statistics().tasks_waiting:
             if self._client_waiting.is_set():
                 self._client_waiting = anyio.Event()
             await self._client_waiting.wait()
@@ -137,8 +137,9 @@ class EventLog:
     def _add(self, kind: str, event: Event | ClusterState | RemoteChange) -> None:
         self.last += 1
         self._entries.append(_Entry(self.last, kind, event))
-        self._added.set()
-        self._added = anyio.Event()
+        if self._added is not None:
+            self._added.set()
+        self._added = None
 
     def open_reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
         """Return a reader of the events after ``last_id`` (default: from now on) of ``kinds`` (default: all)."""
@@ -164,6 +165,7 @@ class EventLog:
         """Wait until an event with a sequence number above ``number`` exists."""
         while self.last <= number:
             self._client_waiting.set()
+            self._added = self._added or anyio.Event()
             await self._added.wait()
 
     async def follow(self, number: int) -> AsyncIterator[Event]:
