@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
@@ -10,6 +11,7 @@ from msgspec import Struct
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Reason
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 
@@ -127,19 +129,20 @@ def read_past(
 ) -> Past:
     """Combine a job's history rows, its runs without a row, and the times that this daemon has handled."""
     known, on_time = list(handled), list(handled)
-    keys = list(running)
-    for row in rows:
-        at, until = row.key.scheduled_at, row.skipped_until
-        if row.outcome is not Outcome.SKIPPED:
-            keys.append(row.key)
-        elif at is not None and (until is None or until <= now + 1):
-            # A gap row that ends in the future comes from a wrong clock, and does not count.
-            known.append(Gap(at - 1, at if until is None else until))
-    for key in keys:
+    for key in (*running, *(row.key for row in rows if row.outcome is not Outcome.SKIPPED)):
         if key.scheduled_at is not None:
             known.append(Gap.of(key.scheduled_at))
             if key.trigger is Trigger.SCHEDULE:
                 on_time.append(known[-1])
+    starts = sorted(each.after + 1 for each in on_time)
+    for row in rows:
+        at, until = row.key.scheduled_at, row.skipped_until
+        # A fast clock writes gap rows about times to come. Such a row ends in the future, or a later start lies in it.
+        if row.outcome is Outcome.SKIPPED and at is not None and (until is None or until <= now + 1):
+            until = at if until is None else until
+            if row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
+                until = min(until, starts[index] - 1)
+            known.append(Gap(at - 1, until))
     return Past(tuple(known), tuple(on_time), complete_after)
 
 

@@ -467,3 +467,22 @@ async def test_a_clock_that_goes_back_before_the_store_began_catches_nothing_up(
         node.clock.step_wall(-3600)
         await world.wait_until(200)
         assert (list_times(world), list_gaps(node)) == ([], [])
+
+
+@pytest.mark.parametrize("cause", ["downtime", "late-resync"])
+@virtual
+async def test_the_gap_row_of_a_fast_clock_hides_no_later_gap(cause):
+    async with World(job(TEN_MINUTES, onMissed="skip")).running() as w:
+        node = await w.start()
+        await w.wait_until(1)
+        w.clock.step_wall(3630)
+        await anyio.sleep(60)
+        w.clock.step_wall(-3630)
+        await w.wait_until(1201)
+        if cause == "downtime":
+            await node.stop()
+        w.clock.step_wall(3000)
+        node = await w.start() if cause == "downtime" else node
+        await anyio.sleep(61)
+        assert list_times(w) == [0, 600, 1200]
+        assert list_gaps(node)[-1] == (cause, 1800, 4200, 5)
