@@ -38,7 +38,7 @@ from cronstable.claims.rules.types import (
     Start,
     Trim,
 )
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, Json
 from cronstable.model.lease import Full, Unknown, Won
@@ -102,8 +102,8 @@ class LogWriter:
         self._reports = reports
         self._clock = clock
         self._ids = ids
-        self._clock_read_at = float("-inf")
-        self._clock_offset = 0.0  # between the wall clock and the boot clock at that reading
+        self._clock_read_at: Instant | None = None
+        self._behind_at: Instant | None = None  # when this node stood down because of its clock
         self._held: frozenset[str] = frozenset()
         self._local_facts = LocalFacts(runs.is_active, is_paused, lambda job: job in self._held)
 
@@ -123,6 +123,7 @@ class LogWriter:
             if self._claims.sees_leader:
                 session.led_until = self._boot() - self.log.worst_handover
             self._take_over(session)
+            await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.
             await self.notes.refresh_if_due()
         return False
@@ -168,8 +169,8 @@ class LogWriter:
         if lead is None and not clocks.is_far_ahead(session.state.ledger, asked.wall):
             return True
         # If this clock has jumped since the last reading, the store's may have jumped with it.
-        has_jumped = abs(asked.wall - asked.boot - self._clock_offset) > clocks.CLOCK_TOLERANCE
-        if asked.boot < self._clock_read_at + CLOCK_CHECK_INTERVAL and not has_jumped:
+        read_at = self._clock_read_at
+        if read_at and asked.boot < read_at.boot + CLOCK_CHECK_INTERVAL and not clocks.has_jumped(read_at, asked):
             if lead is not None:
                 text = f"the clock of this node is {lead:.0f} s ahead of the store's: jobs follow the store's clock"
                 self._reports.warn("clock-lead", f"{text}; correct the one that is wrong")
@@ -178,7 +179,7 @@ class LogWriter:
         if span is None:
             await self._back_off(answered=False)
         elif self._boot() < asked.boot + clocks.MAX_CLOCK_LEAD / 2:
-            self._clock_read_at, self._clock_offset = self._boot(), asked.wall - asked.boot
+            self._clock_read_at = Instant(asked.wall + self._boot() - asked.boot, self._boot())
             session.feed(ClockRead(span.at), self._clock.now())
         return False
 
@@ -201,6 +202,16 @@ class LogWriter:
         self.session.health.give_way(self._boot(), seconds)
         await self.log.stand_down(seconds)
         self._follow_term()
+
+    async def _come_back_if_corrected(self) -> None:
+        """Compete for the lease again once the clock was set, or has caught up with the log."""
+        session, since, now = self.session, self._behind_at, self._clock.now()
+        if since is None or now.boot >= since.boot + STAND_DOWN_SECONDS:
+            return
+        if clocks.has_jumped(since, now) or clocks.find_blocking_lag(session.state, session.correct(now)) is None:
+            self._behind_at = None
+            session.health.record_success()
+            await self.log.stand_down(0.0)
 
     # -- commands -----------------------------------------------------------------------------------------------------
 
@@ -241,6 +252,7 @@ class LogWriter:
             case StandDown(problem):
                 session.health.record_failure(problem, self._boot(), is_definite=True)
                 self._reports.warn(problem.cause, f"{problem.text}: {problem.remedy}")
+                self._behind_at = self._clock.now()
                 await self._stand_down(STAND_DOWN_SECONDS)
             case Trim(first):
                 await log.trim(first)

@@ -122,6 +122,16 @@ def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
     return Rewind(floor, through, memos)
 
 
+def find_blocking_lag(state: ClaimState, now: Instant) -> Seconds | None:
+    """Return by how much the clock is behind a log that cannot be rewound, or None if this node can lead."""
+    return None if plan_rewind(state, now) else measure_lag(state.ledger, now)
+
+
+def has_jumped(before: Instant, now: Instant) -> bool:
+    """Return True if the wall clock was set between two readings."""
+    return abs((now.wall - before.wall) - (now.boot - before.boot)) > CLOCK_TOLERANCE
+
+
 def _list_decided(idle: list[IdleRange], until: EpochSeconds) -> list[EarlyRange]:
     """Return what lies between and after the ``idle`` ranges, and the exceptions inside them."""
     ends = [*(each.after for each in idle[1:]), until]

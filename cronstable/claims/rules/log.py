@@ -186,7 +186,7 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
 
 def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
     ledger = state.ledger
-    lag = None if term.raise_floor or clocks.plan_rewind(state, now) else clocks.measure_lag(ledger, now)
+    lag = None if term.raise_floor else clocks.find_blocking_lag(state, now)
     if lag is not None:
         return _stand_down(state, term, lag)
     if state.known is None:

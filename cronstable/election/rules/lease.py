@@ -462,8 +462,10 @@ def _add_tried_nonce(grant: Grant, nonce: str) -> Grant:
 
 
 def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
-    if state.phase is not Phase.RUNNING or state.grant is None:
+    if state.phase is not Phase.RUNNING:
         return state
+    if state.grant is None:
+        return structs.replace(state, abstain_until=min(state.abstain_until, now.boot + seconds))
     return structs.replace(
         state,
         resigning=True,

@@ -145,7 +145,10 @@ class Claims(Protocol):
         ...
 
     async def stand_down(self, seconds: Seconds) -> None:
-        """Release the lease and do not compete for ``seconds``, so that a healthier node can take it."""
+        """Release the lease and do not compete for ``seconds``, so that a healthier node can take it.
+
+        A node that has already stood down only shortens its wait.
+        """
         ...
 
 

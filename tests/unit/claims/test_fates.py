@@ -279,6 +279,22 @@ async def test_clocks_rule_keeps_the_lease_when_both_clocks_are_corrected_at_onc
         assert not node.logged("behind the claim log")
 
 
+@pytest.mark.parametrize(("step", "lasts", "is_corrected"), [(-YEAR, 3, True), (-3600, 20, True), (-65, 20, False)])
+@virtual
+async def test_clocks_rule_ends_a_stand_down_when_the_clock_is_corrected_or_catches_up(step, lasts, is_corrected):
+    async with Cluster(job(), cluster=WINDOW).running() as f:
+        node = await f.start(clock=make_clock(f))
+        await f.wait_until(100.5)
+        node.clock.step_wall(step)
+        await anyio.sleep(3)
+        assert (node.leads, node.snapshot().blocked.cause) == (False, "clock-behind")
+        await anyio.sleep(lasts - 3)
+        node.clock.step_wall(-step * is_corrected)
+        await anyio.sleep(3)
+        assert (node.leads, node.snapshot().blocked) == (True, None)
+        assert len(node.logged("this node is the leader")) == 2
+
+
 # -- rollbacks --------------------------------------------------------------------------------------------------------
 
 
