@@ -197,7 +197,8 @@ def _list_fast_loads(track, at):
 def loaded_by_fast_clock_without_state(track, at):
     """Without a state store, nothing tells a corrected clock from one that has gone back to before the job existed."""
     loads = _list_fast_loads(track, at)
-    is_unnoticed = any(at <= min(life.end, clock.end + 1) for life, clock in loads)
+    # After a step back of up to 10 s, jobs wait for the clock. An earlier daemon may have started those times.
+    is_unnoticed = any(at <= min(life.end, clock.end + 1) or clock.amount <= 10 for life, clock in loads)
     return not track.evidence.has_state and not track.claimed and is_unnoticed
 
 
@@ -274,6 +275,13 @@ def result_was_never_stored(evidence, run):
     return is_unlogged and _ended_without_state(evidence, run.life, run.end)
 
 
+def rollback_forgot_the_result(evidence, run):
+    """Promise 8: the claim log was the only store, and it went back to between the claim and the end of the run."""
+    rollbacks = evidence.find_episodes({"rollback"}, run.start, evidence.end)
+    forgot = any(run.start - WRITE_TIME <= each.end - each.amount <= run.end + WRITE_TIME for each in rollbacks)
+    return run.claimed and not evidence.has_state and forgot
+
+
 def _ended_without_receiver(evidence, life, since, delay):
     """Return True if a daemon ended before it could deliver. ``delay`` is the longest time between two tries."""
     spells = [(start, end + delay) for start, end in _list_spells(evidence, life, {"receiver"})]
@@ -335,7 +343,9 @@ for_lost_run = _any_of(died_with_the_only_copy)
 for_lost_interruption = _any_of(died_with_the_only_copy, interrupted_job_was_removed)
 for_lost_report = _any_of(report_had_nowhere_to_go, reporter_was_removed, outlived_its_daemon)
 for_lost_result = _any_of(outlived_its_daemon, result_was_never_stored)
-for_false_failure = _any_of(outlived_its_daemon, result_was_never_stored, silent_when_judged)
+for_false_failure = _any_of(
+    outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result
+)
 for_lost_alert = _any_of(alert_died_with_its_node)
 for_repeated_report = _any_of(result_follows_interruption, repeat_after_fault)
 
@@ -360,8 +370,8 @@ def next_occurrence_took_over(track, run):
 
 
 def newer_occurrence_came_first(track, run, report):
-    """A job has one sequence at a time, and only the newest late start is retried."""
-    return any(each.start <= report.at for each in _list_newer(track, run))
+    """A job has one sequence at a time, and only the newest late start is retried. It ends when that one is due."""
+    return any(min(each.start, each.at or each.start) <= report.at for each in _list_newer(track, run))
 
 
 def job_was_edited(track, run, report):
