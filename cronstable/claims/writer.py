@@ -39,6 +39,7 @@ from cronstable.claims.rules.types import (
     Trim,
 )
 from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds
+from cronstable.model.cluster_view import Blocked
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, Json
 from cronstable.model.lease import Full, Unknown, Won
@@ -150,6 +151,8 @@ class LogWriter:
             self._held = self._take_over(session)
             self._check_abandoned(session)
             self._launch.launch_covered(session)
+        elif (problem := session.health.record_opening(self._boot())) is not None:
+            self._warn_blocked(problem)
         now = self._clock.now()
         # This also precedes the record that opens a term, so a new leader knows the pauses before its first start.
         pauses = self._sync_pauses(session)
@@ -189,7 +192,7 @@ class LogWriter:
         problem = health.get_problem(self._boot())
         if problem is None or not health.is_failing:
             return False
-        self._reports.warn(problem.cause, f"this node leads but cannot start jobs: {problem.text}; {problem.remedy}")
+        self._warn_blocked(problem)
         self._launch.launch_unclaimed(session)
         # Trimming frees a full log within two windows, and another node would find it just as full.
         patience = 3 * session.horizon.window if problem.cause == LOG_FULL else 2 * self.log.ttl
@@ -197,6 +200,9 @@ class LogWriter:
             return False
         await self._stand_down(self.log.worst_handover)
         return True
+
+    def _warn_blocked(self, problem: Blocked) -> None:
+        self._reports.warn(problem.cause, f"this node leads but cannot start jobs: {problem.text}; {problem.remedy}")
 
     async def _stand_down(self, seconds: Seconds) -> None:
         self.session.health.give_way(self._boot(), seconds)
@@ -309,6 +315,9 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
+        if session.is_open and session.runs.running:
+            # A run that is logged as draining counts as finished unless a note lists it.
+            await self.notes.publish()
         while session.term is not None and session.is_open:
             now = self._clock.now()
             commands = session.feed(Ready(self._ids.token(8), session.plan_stop(now), flush=True), now)

@@ -124,7 +124,7 @@ class ClusterView:
 
 @dataclass(frozen=True, slots=True)
 class Blocked:
-    """Why a leader cannot start jobs. ``cause`` is ``log-full``, ``log-unavailable`` or ``clock-behind``."""
+    """Why a leader cannot start jobs. ``cause``: ``log-full``, ``log-unavailable``, ``log-slow``, ``clock-behind``."""
 
     cause: str
     text: str

@@ -10,6 +10,11 @@ from cronstable.model.cluster_view import Blocked
 
 LOG_FULL: Final = "log-full"
 LONGEST_PATIENCE: Final[Seconds] = 600.0
+SLOW_OPENING: Final = Blocked(
+    "log-slow",
+    "the claim log is still being read",
+    "check why the store answers slowly, or shorten cluster.catchUp.window",
+)
 
 
 def describe_silence(detail: str) -> Blocked:
@@ -41,20 +46,34 @@ class Health:
         self._since: float | None = None
         self._failed_at = 0.0
         self._resignations = 0
+        self._opening_since: float | None = None
+
+    def record_opening(self, boot: float) -> Blocked | None:
+        """Record that the term is not open yet. Return the problem if a store that answers has taken a ttl for that.
+
+        This is no reason to give way, because the next leader would have to begin again.
+        """
+        self._opening_since = boot if self._opening_since is None else self._opening_since
+        if boot < self._opening_since + self._ttl or self.get_problem(boot) not in (None, SLOW_OPENING):
+            return None
+        self._problem, self._shown_until = SLOW_OPENING, boot + self._ttl
+        return SLOW_OPENING
 
     def record_failure(self, problem: Blocked, boot: float, *, is_definite: bool) -> None:
         """Record a failed call. Unless it ``is_definite``, it counts only if the failures last for a ttl."""
         self._since, self._failed_at = boot if self._since is None else self._since, boot
-        if is_definite or boot >= self._since + self._ttl or self.get_problem(boot) is not None:
+        if is_definite or boot >= self._since + self._ttl or self.get_problem(boot) not in (None, SLOW_OPENING):
             self._problem, self._shown_until = problem, math.inf
 
     def record_success(self) -> None:
         """Record that this leader can claim again."""
         self._problem, self._since, self._resignations = None, None, 0
+        self._opening_since = None
 
     def stop_leading(self) -> None:
         """Forget the problem, unless the node has given way because of it."""
-        if self._since is not None:
+        self._opening_since = None
+        if self._since is not None or self._problem is SLOW_OPENING:
             self._problem = self._since = None
 
     def get_problem(self, boot: float) -> Blocked | None:

@@ -396,6 +396,8 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
         attempt = state.ledger.get_last_attempt(job, at)
         if run_id in state.dropped:
             skips.append(Skip(job, at, state.dropped[run_id]))
+        elif run_id in returned and run_id in wants.expired:
+            skips.append(Skip(job, at, wants.expired[run_id]))
         elif run_id in returned:
             starts.append(Start(job, at, attempt, late=True))
         elif not wants.settled or run_id in wants.unresolved:
@@ -407,11 +409,16 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
     return tuple(sorted(starts, key=lambda s: s.at)), tuple(skips)
 
 
+def holds_floor(ledger: Ledger, start: Start) -> bool:
+    """Return True if the floor must stay below a start that waits for its claim. The backlog needs no such care."""
+    return start.attempt == 0 and not (ledger.memos and start.at in memos.list_owed(ledger, start.job))
+
+
 def _find_oldest_waiting(
     state: ClaimState, wants: SweepResult, starts: tuple[Start, ...], through: EpochSeconds
 ) -> EpochSeconds | None:
     """Return the oldest scheduled time that is still undecided or unstarted. The floor must stay below it."""
-    waiting = [start.at for start in (*starts, *wants.starts) if start.attempt == 0]
+    waiting = [start.at for start in (*starts, *wants.starts) if holds_floor(state.ledger, start)]
     waiting += [at for job, at in state.ledger.unstarted.values() if state.ledger.get_last_attempt(job, at) == 0]
     waiting += [claim.start.at for claim in state.pending]
     if wants.waiting is not None:

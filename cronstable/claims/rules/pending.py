@@ -176,7 +176,8 @@ class PendingClaims:
         rest = session.left = SweepResult(
             left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun, later=left.later
         )
-        waiting = [start.at for start in rest.starts if start.attempt == 0] + [skip.at for skip in rest.skips]
+        waiting = [start.at for start in rest.starts if claim_log.holds_floor(session.state.ledger, start)]
+        waiting += [skip.at for skip in rest.skips]
         oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
         wants = structs.replace(
             left,
@@ -184,6 +185,7 @@ class PendingClaims:
             skips=left.skips[:IDS_PER_APPEND],
             waiting=oldest,
             durable=session.durable,
+            expired=session.find_expired(now.wall),
         )
 
         def is_busy(name: str) -> bool:
@@ -338,11 +340,12 @@ class PendingClaims:
     def take_unclaimed(self, session: Session, jobs: Mapping[str, Job], now: Instant) -> list[tuple[Job, EpochSeconds]]:
         """Take the PreferLeader occurrences to start unclaimed because the store stopped answering, oldest first.
 
-        Pending claims older than two windows are left out, because another leader has decided them by now.
+        Occurrences that have left the window are left to ``onMissed``, unless it took that long to notice the outage.
         """
+        ledger = session.state.ledger
+        since = session.correct(now).wall - max(session.horizon.window, 2 * session.handover.ttl)
         # An occurrence that is in the log has already been claimed or skipped.
-        due = {key: None for key in self._due if session.state.ledger.get_decision(*key) is None}
-        since = session.correct(now).wall - 2 * session.horizon.window
+        due = {key: None for key in self._due if key[1] > since and ledger.get_decision(*key) is None}
         for claim in session.state.pending:
             if claim.start.attempt == 0 and claim.start.at > since and claim.run_id not in self._launching:
                 due[(claim.start.job, claim.start.at)] = None

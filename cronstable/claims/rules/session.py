@@ -14,7 +14,14 @@ from cronstable.claims.rules.handover import Handover, runs_to_announce
 from cronstable.claims.rules.health import Health
 from cronstable.claims.rules.known_jobs import ROSTER_LIMIT
 from cronstable.claims.rules.run_tracker import RunTracker
-from cronstable.claims.rules.sweep import LATE_AFTER, CatchUpMode, DueOccurrences, is_claimable, make_claimable
+from cronstable.claims.rules.sweep import (
+    LATE_AFTER,
+    CatchUpMode,
+    DueOccurrences,
+    find_expiry,
+    is_claimable,
+    make_claimable,
+)
 from cronstable.claims.rules.types import (
     IDS_PER_APPEND,
     AppendAnswered,
@@ -188,6 +195,16 @@ class Session:
             return wants
         wants = self.add_progress(wants, now)
         return replace(wants, memos={**wants.memos, **self.runs.duties.plan_changes(self.state.ledger, self.handover)})
+
+    def find_expired(self, wall: float) -> dict[str, str]:
+        """Return why the returned claims that have waited too long are skipped, by run id."""
+        ledger, expired = self.state.ledger, dict[str, str]()
+        for run_id in ledger.unstarted.keys() & claim_log.collect_returned(self.state):
+            name, at = ledger.unstarted[run_id]
+            job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
+            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.horizon.window)):
+                expired[run_id] = reason
+        return expired
 
     def find_abandoned(self) -> list[OpenRun]:
         """Return the open claims whose fate this leader has to find out."""

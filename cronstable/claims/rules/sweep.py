@@ -16,7 +16,7 @@ from cronstable.claims.rules.types import KnownSince, Ledger, Skip, Start, Sweep
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, OnMissed
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3
@@ -219,6 +219,18 @@ def sweep(
 def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
     """Return True if the occurrence was due before this term opened or more than ``LATE_AFTER`` seconds ago."""
     return at < int(opened_at) or wall - at > LATE_AFTER
+
+
+def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window: Seconds) -> Reason | None:
+    """Return why an occurrence whose claim was returned is too late to start, or None. The rule is that of a gap."""
+    deadline, on_missed, boundary = job.options.starting_deadline, job.options.on_missed, int(wall - window)
+    if deadline is not None and wall - at > deadline:
+        return Reason.STARTING_DEADLINE
+    if at > boundary or on_missed is OnMissed.RUN_ALL:
+        return None
+    newest = job.schedule.prev_before(boundary + 1) or at
+    is_picked = on_missed is OnMissed.RUN_ONCE and (newest <= at or ledger.is_claimed(job.name, newest))
+    return None if is_picked else Reason.OUTSIDE_WINDOW
 
 
 def _decide_job(

@@ -365,6 +365,7 @@ class SweepResult(Struct, frozen=True):
     through: EpochSeconds | None = None  # as in `RunChanges`; the floor stays at or below it
     settled_until: EpochSeconds = 0  # reaching this with `through` is worth an append of its own
     later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
+    expired: Mapping[str, str] = field(default_factory=dict)  # by run id: why a returned claim is too late to start
 
 
 class Ready(Struct, frozen=True):

@@ -5,7 +5,7 @@ from copy import deepcopy
 import anyio
 import pytest
 
-from cronstable.api import CancelRun
+from cronstable.api import CancelRun, Drain, Undrain
 from cronstable.claims.rules import known_jobs
 from cronstable.claims.rules import records as claim_records
 from cronstable.model.lease import Full
@@ -13,7 +13,7 @@ from cronstable.model.runs import Outcome
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLeaseStore
 from tests.daemons import DUE, make_job, virtual
-from tests.unit.claims.test_driver import RETRIED, Cluster, job
+from tests.unit.claims.test_driver import MINUTELY, RETRIED, Cluster, job
 
 TEN, YEAR = "*/10 * * * * * *", 365 * 86400
 WINDOW = {"catchUp": {"window": 20}}
@@ -314,6 +314,46 @@ async def test_rollback_rule_repeats_and_loses_nothing_that_the_leader_knows(for
         assert await read_skips(node) == []
 
 
+# -- returned claims --------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("keys", "back_at", "reason"),
+    [
+        ({}, 15, None),
+        ({}, 45, "outside-window"),
+        ({"startingDeadlineSeconds": 10}, 15, "starting-deadline"),
+        ({"onMissed": "run-once"}, 75, None),
+        ({"onMissed": "run-once"}, 85, "outside-window"),
+        ({"onMissed": "run-all"}, 85, None),
+    ],
+)
+@virtual
+async def test_keep_claims_rule_applies_the_rule_for_lateness_to_a_returned_claim(keys, back_at, reason):
+    async with Cluster(job(MINUTELY, **keys), prepare=0.3, cluster=WINDOW).running() as f:
+        node = await f.start()
+        await f.wait_until(0.15)
+        await node.stop()
+        assert node.logged("1 claimed runs are returned")
+        await f.wait_until(back_at)
+        node = await f.start(wait=5)
+        assert f.times().count(0) == (reason is None)
+        assert await read_skips(node) == ([(reason, 0, 0)] if reason else [])
+        assert bool(node.logged("missed the occurrence")) == bool(reason)
+
+
+@virtual
+async def test_handover_notes_rule_lists_a_run_before_the_log_calls_it_draining():
+    async with Cluster(job(MINUTELY), lasts=50).running() as f:
+        first, second = await f.start_two()
+        await f.wait_until(2)
+        first.request_stop()
+        await until(lambda: f.records()[-1].changes.draining, within=1, every=0.001)
+        first.kill()
+        await f.wait_until(30)
+        assert [row.interrupted for row in second.get_rows()] == [True]
+
+
 # -- a blocked leader -------------------------------------------------------------------------------------------------
 
 
@@ -333,6 +373,58 @@ async def test_give_way_rule_hands_the_lease_to_a_node_whose_log_answers():
         await f.wait_until(40.5)
         assert (a.snapshot().blocked, b.snapshot().blocked, b.leads) == (None, None, True)
         f.assert_once_each(range(41))
+
+
+@virtual
+async def test_give_way_rule_names_a_log_that_takes_long_to_read(monkeypatch):
+    async def read_slowly(self, number, read=MemoryLeaseStore.read):
+        await anyio.sleep(0.2)
+        return await read(self, number)
+
+    async with Cluster().running() as f:
+        first, second = await f.start_two()
+        await f.wait_until(20.5)
+        monkeypatch.setattr(MemoryLeaseStore, "read", read_slowly)
+        await first.stop()
+        await f.wait_until(28)
+        assert (second.leads, second.snapshot().blocked.cause) == (True, "log-slow")
+        assert second.logged("cannot start jobs: the claim log is still being read; check why")
+        await f.wait_until(60.5)
+        assert (second.snapshot().blocked, len(second.logged("this node is the leader"))) == (None, 1)
+        f.assert_once_each(range(61))
+
+
+@virtual
+async def test_cluster_policy_rule_starts_nothing_unclaimed_that_has_left_the_window():
+    async with Cluster(job(MINUTELY, clusterPolicy="PreferLeader"), cluster=WINDOW).running() as f:
+        first, _ = await f.start_two()
+        await f.wait_until(-1)
+        first.refuses = lambda operation: operation == "append"
+        await f.wait_until(0.5)
+        await first.do(Drain())
+        await first.do(Undrain())
+        await f.wait_until(22)
+        first.election_down = True
+        await f.wait_until(40)
+        assert f.places() == [("b", 0)]
+
+
+@virtual
+async def test_bounded_records_rule_trims_a_full_log_although_a_catch_up_waits(monkeypatch):
+    async with Cluster(job(), job(TEN, "billing", onMissed="run-all"), lasts=4, cluster=WINDOW).running() as f:
+        node = await f.start()
+        await f.wait_until(0.5)
+        await node.stop()
+        await f.wait_until(300.5)
+        await f.start(wait=10)
+        room, append = len(f.lease.records), MemoryLeaseStore.commit_append
+        monkeypatch.setattr(
+            MemoryLeaseStore,
+            "commit_append",
+            lambda self, *rest: Full(self.wall()) if len(self.lease.records) >= room else append(self, *rest),
+        )
+        await f.wait_until(365)
+        assert max(f.times()) > 335
 
 
 @virtual

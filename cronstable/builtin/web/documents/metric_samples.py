@@ -41,7 +41,7 @@ DROPPED_WRITE_KINDS: Final = (
     "fleet",
 )
 _CLAIM_ANSWERS: Final = ("won", "taken", "fenced", "full", "unknown")
-_BLOCKED_CAUSES: Final = ("log-full", "log-unavailable", "clock-behind")
+_BLOCKED_CAUSES: Final = ("log-full", "log-unavailable", "log-slow", "clock-behind")
 _STATE_OPERATIONS: Final = ("append", "read", "list", "trim", "get", "put", "delete", "put_aside")
 _RUN_REASONS: Final = frozenset(
     {Reason.NO_ELECTION, Reason.EVERY_NODE, Reason.LEADER, Reason.OWNER, Reason.AVAILABLE}
