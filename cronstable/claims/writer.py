@@ -151,7 +151,7 @@ class LogWriter:
             self._held = self._take_over(session)
             self._check_abandoned(session)
             self._launch.launch_covered(session)
-        elif (problem := session.health.record_opening(self._boot())) is not None:
+        elif session.is_opening and (problem := session.health.record_opening(self._boot())) is not None:
             self._warn_blocked(problem)
         now = self._clock.now()
         # This also precedes the record that opens a term, so a new leader knows the pauses before its first start.
@@ -254,7 +254,8 @@ class LogWriter:
             case Logged(skips):
                 self._record_skips(skips)
             case Alarm(kind, text):
-                self._reports.warn(kind, text)
+                # Only the repeats of one rollback are held back, and not the next rollback.
+                self._reports.warn(text if kind == "rollback" else kind, text)
             case StandDown(problem):
                 session.health.record_failure(problem, self._boot(), is_definite=True)
                 self._reports.warn(problem.cause, f"{problem.text}: {problem.remedy}")

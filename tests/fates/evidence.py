@@ -200,7 +200,7 @@ class Evidence:
         lives = [life for life in self.lives if life.node == node]
         if running := [jobs for life in lives for jobs in life.get_configs(at - 1, at + 1)]:
             before = [life.configs[-1][1] for life in lives if life.start < at and life.end < at + 1][-1:]
-            after = [life.configs[0][1] for life in lives if life.start > at - 1][:1]
+            after = [life.configs[0][1] for life in lives if life.start > at][:1]
             steady = any(life.start <= at - 1 and at + 1 <= min(life.end, life.stopping) for life in lives)
             return running if steady else before + running + after
         before = [life.configs[-1][1] for life in lives if life.end < at][-1:]
@@ -248,10 +248,11 @@ class Track:
                 self.given_up[each.record.key.scheduled_at].append(each)
         self.possible, self.owed = [], []
         for at, configs in evidence.deployed.items():
-            due = [is_due(jobs, job.name, at) for name in configs if node in (None, name) for jobs in configs[name]]
-            if any(due):
+            sets = [jobs for name in configs if node in (None, name) for jobs in configs[name]]
+            if any(due := [is_due(jobs, job.name, at) for jobs in sets]):
                 self.possible.append(at)
-                if evidence.first <= at <= evidence.last and (all(due) or self._is_due_on_leader(at)):
+                is_agreed = all(due) and len({jobs[job.name].period for jobs in sets}) == 1
+                if evidence.first <= at <= evidence.last and (is_agreed or self._is_due_on_leader(at)):
                     self.owed.append(at)
 
     def _is_about(self, record, life):

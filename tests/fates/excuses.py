@@ -109,6 +109,11 @@ def one_was_written_by_fast_clock(track, row, other):
     return any(written_by_fast_clock(track.evidence, each) for each in (row, other) if not isinstance(each, Run))
 
 
+def started_after_step_back(track, row, other):
+    """Promise 6: a clock that goes wrong cannot be told from one that is corrected, so the row gives way here too."""
+    return isinstance(other, Run) and not other.claimed and other.clock_error < 0 and row.made < other.start
+
+
 def one_is_unknown(track, row, other):
     """Where nothing could tell whether an occurrence ran, the row says so. That contradicts no other fate."""
     return "fate-unknown" in (row.reason, getattr(other, "reason", None))
@@ -140,6 +145,7 @@ def skipped_after_unstored_start(track, row, other):
 for_wrong_row = _any_of(written_by_fast_clock)
 for_second_fate = _any_of(
     one_was_written_by_fast_clock,
+    started_after_step_back,
     one_is_unknown,
     decided_without_the_log,
     first_fate_was_forgotten,
@@ -214,6 +220,16 @@ def added_by_believed_clock(track, at):
     )
 
 
+def decided_early_without_the_job(track, at):
+    """Promise 2: a new job is not caught up for times that an earlier leader decided without it, also if early."""
+    return track.claimed and any(
+        run.claimed and run.start < at <= run.start + min(run.clock_error, 60) + 1
+        for run in track.evidence.runs
+        if run.clock_error > 0
+        if not any(is_due(jobs, track.job.name, at) for jobs in run.life.get_configs(run.start, run.start))
+    )
+
+
 def added_by_uncorrected_clock(track, at):
     """Only a daemon with a fast clock had the job, and it ended before the correction. Nothing has the real time."""
     name = track.job.name
@@ -254,6 +270,7 @@ _NEVER_KNOWN = (
     lost_log_without_state,
     loaded_by_fast_clock_without_state,
     added_by_believed_clock,
+    decided_early_without_the_job,
     added_by_uncorrected_clock,
 )
 for_no_fate = _any_of(*_NEVER_KNOWN, withdrawn_before_any_claim, withdrawn_before_state_returned)

@@ -239,6 +239,11 @@ class Session:
         """Whether this term's open record is in the log."""
         return claim_log.is_open(self.state)
 
+    @property
+    def is_opening(self) -> bool:
+        """Whether this term is reading the log or appending its open record."""
+        return self.state.term is not None and self.state.term.phase not in (Phase.OPEN, Phase.OVER)
+
     def reopen_if_due(self, now: Instant) -> None:
         """Reopen the term after a delay if the store refused an append but this node still holds the lease.
 

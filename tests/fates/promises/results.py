@@ -1,5 +1,6 @@
 """Failures are told, and retry sequences end."""
 
+import logging
 from itertools import pairwise
 
 from cronstable.api import Outcome
@@ -50,6 +51,11 @@ def judge_retries(evidence):
 def _judge_last_attempt(evidence, track, run):
     told = next((each for each in track.given_up.get(run.at, ()) if each.at >= run.start), None)
     has_retries_left = run.attempt < run.job.retries
+    next_start = next((other.start for other in track.runs if other.start > run.end), evidence.end)
+    for cancel in evidence.find_episodes({"cancel"}, run.end, next_start) if has_retries_left and not told else ():
+        lines = (text for life in evidence.lives for text in life.list_lines(logging.INFO, cancel.start, cancel.end))
+        if f"job {run.job.name}: retry {run.attempt + 1} will not be made (cancelled)" in lines:
+            return
     # A failure without retries that was not told at all is a finding of promise 4.
     if not told and (has_retries_left or (run.id, "onFailure") in evidence.told):
         text = f"{run} failed, and neither a retry nor onPermanentFailure followed"
