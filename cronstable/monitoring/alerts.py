@@ -115,7 +115,7 @@ class Alerts(RunObserver):
             incident = await self._open(job, incident, record.finished_at)
             return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure")
 
-        self._submit(self._name_incident(job), change, record)
+        self._submit(self._name_incident(job), change, record, job)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
         """Count missed runs as failures, if the job has ``alert.onMissed``."""
@@ -128,7 +128,7 @@ class Alerts(RunObserver):
             incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
             return add_missed(incident, record, row, new, policy, self._now())
 
-        self._submit(self._name_incident(job), change, record)
+        self._submit(self._name_incident(job), change, record, job)
 
     async def _open(self, job: Job, incident: Incident | None, since: float) -> Incident:
         """Return the job's open incident, or a new one."""
@@ -164,16 +164,16 @@ class Alerts(RunObserver):
         runs_here = name == self._name_incident(job) and self._gate.may_start(job)
         return send_if_due(incident, policy, self._now()) if runs_here else incident
 
-    def _submit(self, name: str, change: Change, record: RunRecord | None = None) -> None:
+    def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
         async def update() -> None:
             before, after = await self._incidents.update(name, change)
             if after is not None and after.messages and (before is None or before.transmission != after.transmission):
-                self._send(name, after, record or decode_run(after.job, after.run))
+                # A reload may have removed the job while it ran.
+                self._send(name, after, record or decode_run(after.job, after.run), self._gate.jobs.get(after.job, job))
 
         self._queue.submit(name, update)
 
-    def _send(self, name: str, incident: Incident, record: RunRecord | None) -> None:
-        job = self._gate.jobs.get(incident.job)
+    def _send(self, name: str, incident: Incident, record: RunRecord | None, job: Job | None) -> None:
         policy = _find_policy(job)
         if job is None or policy is None or record is None or incident.kind is None:
             return

@@ -161,6 +161,16 @@ async def test_an_alert_waits_for_limited_retries_and_needs_no_store(retries, se
 
 
 @virtual
+async def test_a_job_that_is_renamed_while_it_runs_still_sends_its_alert():
+    async with World().warmed_up("a") as world:
+        world.failing_nodes = "a"
+        await world.wait_until(120.5)
+        await world.nodes[0].reload(world.jobs[0] | {"name": "renamed"})
+        await world.wait_until(130)
+        assert [(message.record.key.job, message.alert.kind) for message in world.messages] == [("sync", "failing")]
+
+
+@virtual
 async def test_an_interrupted_run_that_two_nodes_report_at_once_is_one_failure():
     """The new leader reports from the claim log, as it cannot read the history. The former leader reports too."""
     writers = set()
