@@ -142,7 +142,7 @@ class ClaimsDriver:
 
     def _announce_gaps(self) -> None:
         before, self._gaps = self._gaps, (self._claims.gaps, self._claims.backlog)
-        if self._gaps != before:
+        if self._gaps != before or (self._writer is not None and self._writer.session.withdrawn.leftovers):
             self._observers.notify(RunObserver.on_gap)
 
     def _compute_delay(self, writer: LogWriter | None) -> Seconds:

@@ -122,7 +122,7 @@ class LogWriter:
             self._launch.launch_unclaimed(session)
         if session.term is None:
             if self._claims.sees_leader:
-                session.led_until = self._boot() - self.log.worst_handover
+                session.record_other_leader(self._boot() - self.log.worst_handover)
             self._take_over(session)
             await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.

@@ -16,6 +16,7 @@ from cronstable.claims.rules import gaps as claim_gaps
 from cronstable.claims.rules.gaps import GapKind
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import CatchUpMode, is_exclusive
+from cronstable.claims.rules.withdrawn import Leftover
 from cronstable.claims.wakeup import Wakeup
 from cronstable.launch.gate import Gate
 from cronstable.launch.pauses import Pauses
@@ -127,6 +128,9 @@ class LogGaps(RunObserver):
 
     async def _step(self) -> bool:
         """Do what can be done. Return False if something is left."""
+        if self._claims.session is not None and (leftovers := self._claims.session.withdrawn.leftovers):
+            self._claims.session.withdrawn.leftovers = []
+            await for_each(leftovers, partial(self._record_leftover, await self._evidence.read_scene()))
         claims, session = self._claims, self._claims.open_session
         if self._term is not None and (session is None or session.gaps is not self._term.gaps):
             for name in self._term.found:
@@ -150,6 +154,19 @@ class LogGaps(RunObserver):
         for gap, work in term.work.items():
             is_done &= await self._settle_gap(term, gap, work)
         return is_done
+
+    async def _record_leftover(self, scene: Scene, leftover: Leftover) -> None:
+        """Give a fate to the undecided occurrences of a job that is not in force any more. None of them starts."""
+        job, unclaimed = leftover.job, self._claims.pending.list_unclaimed(leftover.job.name)
+        ranges = subtract((Gap(*each) for each in leftover.ranges), (Gap(*each) for each in unclaimed))
+        if not (ranges := [each for each in ranges if has_occurrence(job.schedule, each)]):
+            return
+        await self._missed.wait_for_room()
+        past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=False)
+        ranges = subtract(ranges, (past or self._evidence.recall(job, scene)).known)
+        recent = clip(ranges, int(leftover.until - self._claims.window))
+        self._missed.give_up(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
+        self._missed.give_up(job, recent, Reason.DISABLED, is_missed=False)
 
     # -- checkpoints --------------------------------------------------------------------------------------------------
 

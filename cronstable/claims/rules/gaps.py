@@ -132,11 +132,13 @@ class Gaps:
             until = min(until, since) if job in known.unsure else after
         elif gap.after:
             after = max(after, since)
-        if after >= until:
-            return []
+        return self.list_undecided(gap, job, (after, until), ledger, ran) if after < until else []
+
+    def list_undecided(self, gap: Gap, job: str, part: Range, ledger: Ledger, ran: Iterable[Range]) -> list[Range]:
+        """Return the times in a ``part`` of ``gap`` at which ``job`` has no decision, no backlog and has not run."""
         times = (*self._index(gap, ledger).get(job, ()), *list_owed(ledger, job), *self._owed.get(job, ()))
         early = ((each.after, each.until) for each in ledger.early if each.job in (None, job))
-        return subtract((after, until), (*((at - 1, at) for at in times), *early, *ran))
+        return subtract(part, (*((at - 1, at) for at in times), *early, *ran))
 
     def _index(self, gap: Gap, ledger: Ledger) -> Mapping[str, list[EpochSeconds]]:
         """Return the times in ``gap`` that the log lists, by job."""

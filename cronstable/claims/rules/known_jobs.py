@@ -82,9 +82,9 @@ def compare_with_log(state: ClaimState, now: Instant, led_until: float | None) -
         is_logged = mark in old or mark in new if twin is None else twin.definitions.get(job) == definition
         loaded = current.loaded[job]
         if not is_logged:
-            since[job] = max(reach, _to_wall(loaded if led_until is None else max(loaded, led_until), now))
+            since[job] = max(reach, to_wall(loaded if led_until is None else max(loaded, led_until), now))
         elif job in current.back:
-            since[job] = _to_wall(loaded, now)
+            since[job] = to_wall(loaded, now)
         elif mark not in old:
             since[job] = logged.get_since(job)
         if not roster.is_complete and (twin is None or (is_logged and old)) and mark not in old and mark not in new:
@@ -108,7 +108,8 @@ def forget_future(state: ClaimState, now: Instant) -> ClaimState:
     return _adopt(state, since, state.known.unsure)
 
 
-def _to_wall(boot: float, now: Instant) -> int:
+def to_wall(boot: float, now: Instant) -> int:
+    """Return the wall time of an earlier boot time, by the present clock."""
     return int(now.wall - (now.boot - boot))
 
 

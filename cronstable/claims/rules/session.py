@@ -36,6 +36,7 @@ from cronstable.claims.rules.types import (
     TermBegan,
     TermEnded,
 )
+from cronstable.claims.rules.withdrawn import Withdrawn
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
@@ -77,6 +78,7 @@ class Session:
         self.limit = limit
         self.horizon = DueOccurrences(window)
         self.gaps = Gaps()
+        self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self.led_until: float | None = None  # a boot time at which another node is known to have led
         self.state = ClaimState(node, token, window)
@@ -106,7 +108,17 @@ class Session:
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. The window then applies to what waits, as in any other outage.
             self._forget_sweep()
+        self._resolve_withdrawn(now)
         return commands
+
+    def _resolve_withdrawn(self, now: Instant) -> None:
+        if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
+            self.withdrawn.resolve(self.state.ledger, self.gaps, self.correct(now))
+
+    def record_other_leader(self, boot: float) -> None:
+        """Record a boot time at which another node is known to have led."""
+        self.led_until = boot
+        self.withdrawn.forget(boot)
 
     def _forget_sweep(self) -> None:
         self.left = SweepResult()
@@ -131,6 +143,7 @@ class Session:
     def load(self, jobs: Iterable[Job], now: Instant, durable: Iterable[str] = ()) -> None:
         """Replace the job set and force a new sweep. ``durable`` names the jobs whose runs outlive their daemon."""
         self.durable = frozenset(durable)
+        old, sets = self.jobs, self.state.sets
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
         self.rerun = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
         self.left, self.swept_at = SweepResult(), float("-inf")
@@ -142,6 +155,9 @@ class Session:
         self.gaps.expect_any_time()
         soonest = self.horizon.list_soonest(ROSTER_LIMIT) if len(self.jobs) > ROSTER_LIMIT else ()
         self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}, soonest), now)
+        if sets and self.state.sets is not sets:
+            self.withdrawn.add(old, sets[0], self.state.sets[0], self.correct(now))
+            self._resolve_withdrawn(now)
 
     def follow_term(self, term: HeldTerm | None, now: Instant) -> bool:
         """Switch to the term that is held now. Return True if there is none or if the previous term has ended."""

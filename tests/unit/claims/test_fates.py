@@ -314,6 +314,38 @@ async def test_rollback_rule_repeats_and_loses_nothing_that_the_leader_knows(for
         assert await read_skips(node) == []
 
 
+# -- withdrawn jobs ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("state", [None, "shared"])
+@pytest.mark.parametrize("edited", [job("0 0 * * *"), job(TEN, enabled=False)], ids=["rescheduled", "disabled"])
+@virtual
+async def test_withdrawn_rule_records_what_waited_for_the_log_when_its_job_was_edited(edited, state):
+    async with Cluster(job(TEN), job(TEN, "other"), state=state, cluster=WINDOW).running() as f:
+        node = await f.start()
+        await f.wait_until(5)
+        node.election_down = True
+        await f.wait_until(55)
+        await node.reload(edited, job(TEN, "other"))
+        await f.wait_until(95)
+        node.election_down = False
+        await f.wait_until(105)
+        assert f.times() == [-10, 0]
+        assert await read_skips(node) == [("outside-window", 10, 30), ("disabled", 40, 50)]
+        assert len(node.logged("job job: missed 3 occurrences")) == 1
+
+
+@virtual
+async def test_withdrawn_rule_records_nothing_that_another_leader_has_decided():
+    async with Cluster(job(TEN), job("0 0 1 1 *", "other")).running() as f:
+        first, second = await f.start_two()
+        await f.wait_until(25)
+        await second.reload(job("0 0 * * *"))
+        await first.stop()
+        await f.wait_until(45)
+        assert (f.times(), await read_skips(second)) == ([-10, 0, 10, 20], [])
+
+
 # -- returned claims --------------------------------------------------------------------------------------------------
 
 
