@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -15,6 +15,7 @@ from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import ClusterPolicy, Job, OnMissed
+from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.runs.journal import Journal
 from cronstable.runs.observer import RunObserver
 from cronstable.scheduler.rules.gaps import Gap, has_occurrence
@@ -23,6 +24,7 @@ from cronstable.state.client import StateClient
 from cronstable.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 
 CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]
+PREFIX: Final = "catchup/"
 
 
 def is_elected(cluster: ClusterManager, job: Job) -> bool:
@@ -131,10 +133,37 @@ class Checkpoints(RunObserver):
             if has_occurrence(job.schedule, Gap(checkpoint.through, through)):
                 self._set(job, replace(checkpoint, through=through))
 
+    async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
+        """Drop the backlog of jobs that a restart has removed, or left without ``onMissed``. Return False to try again.
+
+        ``has_had`` takes a job's name and schedule. Other daemons may share the store, and their jobs are left alone.
+        """
+        if (streams := await self._state.streams(PREFIX)) is None:
+            return False
+        suffix = f"/{self._current.node}" if self._cluster.elects else ""
+        for stream in (each for each in streams if each.endswith(suffix)):
+            name = stream.removeprefix(PREFIX).removesuffix(suffix)
+            if (job := self._gate.jobs.get(name)) is not None and has_checkpoint(job):
+                continue
+            if (newest := await self._state.newest(stream)) is None:
+                return False
+            found = Checkpoint.decode(newest.record or {})
+            if found and found.owed and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
+                record = replace(found, owed=()).encode(self._clock.now().wall)
+                self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
+                self._record_orphaned(name, found.owed)
+        return True
+
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
         """Give a fate to the backlog of a job that is not in force any more."""
         for at in times:
             self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
+
+    def _record_orphaned(self, name: str, times: Iterable[EpochSeconds]) -> None:
+        now, reason = self._clock.now().wall, Reason.DISABLED.value
+        for at in times:
+            row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
+            self._journal.add_row(row)
 
     def on_decided(self, record: DecisionRecord) -> None:
         """Advance the job's checkpoint to the decided occurrence."""

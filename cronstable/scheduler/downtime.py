@@ -9,6 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from cronstable.claims.local import LocalClaims
 from cronstable.claims.wakeup import Wakeup
 from cronstable.election.manager import ClusterManager
@@ -110,9 +112,11 @@ class Downtime:
     async def run(self) -> None:
         """Settle gaps until cancelled."""
         self._down = set(self._gate.jobs) if self._rosters.is_first_store else set()
+        is_tidy = False
         while True:
             self._woken.clear()
             await self._list_jobs()
+            is_tidy = is_tidy or await self._drop_orphans()
             if self._waiting:
                 jobs = [job for name in self._waiting if (job := self._gate.jobs.get(name)) is not None]
                 self._waiting = {}
@@ -120,7 +124,12 @@ class Downtime:
                 await for_each(jobs, partial(self._visit, await self._evidence.read_scene()))
                 self._missed.summarise()
                 self._catch_up.wake()
-            await self._woken.wait(self._compute_delay())
+            await self._woken.wait(self._compute_delay() if is_tidy else min(IDLE_INTERVAL, self._compute_delay()))
+
+    async def _drop_orphans(self) -> bool:
+        if not self._rosters.is_first_store:
+            return True
+        return self._rosters.is_read and await self._checkpoints.drop_orphans(self._rosters.has_had)
 
     def _compute_delay(self) -> Seconds:
         now, is_voted = self._clock.now(), self._cluster.elects and self._cluster.claims is None
@@ -244,6 +253,9 @@ class Downtime:
         return past.including(left)
 
     def _settle_downtime(self, job: Job, gap: Gap, past: Past, presence: Presence, through: int | None) -> None:
+        if early := self._rosters.list_early(job):
+            past = replace(past, on_time=tuple(subtract(past.on_time, early)))
+            through = through if through is not None and subtract([Gap.of(through)], early) else None
         holes, tail = past.split(gap, through, is_proven=presence.is_proven)
         self._missed.settle(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times, and the row or the start was lost with it.

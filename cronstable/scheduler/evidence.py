@@ -105,7 +105,9 @@ class Evidence:
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
             if not scene.has_lists or (rows := await self.read_rows(job, limit)) is None:
                 return None
-            oldest = min((row.finished_at for row in rows), default=-math.inf)
+            # A slow clock may have dated later rows before the first.
+            first = (row.finished_at for row in rows if row.finished_at <= self._clock.now().wall)
+            oldest = next(first, min((row.finished_at for row in rows), default=-math.inf))
             past = self._combine(job, scene, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
             frontier = past.find_frontier(gap)
             if past.complete_after <= gap.after or (is_tail_enough and frontier > gap.after):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
@@ -18,7 +19,14 @@ from cronstable.model.job import Job
 from cronstable.scheduler.checkpoints import is_elected
 from cronstable.scheduler.rules.due import DueQueue
 from cronstable.scheduler.rules.gaps import Gap, clip
-from cronstable.scheduler.rules.roster import MAX_EARLY_JOBS, MAX_EARLY_RANGES, MAX_JOBS, Roster, identify_job
+from cronstable.scheduler.rules.roster import (
+    MAX_EARLY_JOBS,
+    MAX_EARLY_RANGES,
+    MAX_JOBS,
+    Roster,
+    hash_definition,
+    identify_job,
+)
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, make_stream_name
 
@@ -44,6 +52,14 @@ class Presence(Struct, frozen=True):
 def _find_added_at(loaded_at: EpochSeconds, stored: Roster | None, now: float) -> EpochSeconds:
     """Return when a new job came into force. The last roster dates that better than a clock that was behind."""
     return loaded_at if stored is None or stored.at > now else max(loaded_at, int(stored.at))
+
+
+def _find_set_back(stored: Roster | None, started_at: EpochSeconds, now: float) -> Gap | None:
+    """Return ``Roster.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
+    if stored is None:
+        return None
+    found = stored.set_back or (Gap(started_at, int(stored.at)) if started_at < stored.began else None)
+    return found if found is not None and now < found.until else None
 
 
 class Rosters:
@@ -112,12 +128,25 @@ class Rosters:
             added_at = _find_added_at(loaded_at, stored, now)
             return Presence(added_at, added_at)
         after = since if since <= now else loaded_at
+        if stored.set_back is not None and now < since <= stored.set_back.until:
+            after = min(stored.set_back.after, loaded_at)
         absent_until = after if stored.began < since <= now else 0
         if checkpoint is not None and not absent_until:
             after = min(after, checkpoint)
         if stored.through is not None and stored.through <= now and not is_elected(self._cluster, job):
             return Presence(max(after, stored.through), absent_until, is_proven=True)
         return Presence(after, absent_until, checkpoint is not None)
+
+    def list_early(self, job: Job) -> Sequence[Gap]:
+        """Return the times that an earlier daemon handled early. They do not show that it still ran at those times."""
+        stored = self.get_stored(job)
+        return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
+
+    def has_had(self, name: str, definition: str) -> bool:
+        """Return True if the last daemon of this node had a job with this schedule, and ran it on its own."""
+        stored = self._own or (None if self._state.shared else self._common)
+        kinds = (True,) if self._cluster.elects else (True, False)
+        return stored is not None and any(hash_definition(name, definition, each) in stored.since for each in kinds)
 
     def may_be_added_at(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this daemon has added the job, and ``at`` is not before all that it or the store has seen."""
@@ -178,16 +207,18 @@ class Rosters:
 
     async def _build(self, through: EpochSeconds | None) -> Roster:
         now, due = self._clock.now().wall, self._due
+        set_back = _find_set_back(self._own or self._common, due.since, now)
+        latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
         since: dict[bytes, EpochSeconds] = {}
         early: dict[bytes, tuple[Gap, ...]] = {}
         for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
             key, stored = identify_job(job), self.get_stored(job) if due.is_original(job.name) else None
             inherited = None if stored is None else stored.since.get(key)
-            is_new = inherited is None or inherited > now
-            since[key] = _find_added_at(due.get_loaded_at(job.name), stored, now) if is_new else inherited or 0
+            is_new = inherited is None or inherited > latest
+            since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0
             if len(early) < MAX_EARLY_JOBS and (ahead := clip(due.list_handled(job.name), int(now) + 1)):
                 early[key] = tuple(ahead[-MAX_EARLY_RANGES:])
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
-        return Roster(now, began, due.running_since, since, through, early)
+        return Roster(now, began, due.running_since, since, through, early, set_back)

@@ -23,7 +23,12 @@ MAX_EARLY_RANGES: Final = 4
 
 def identify_job(job: Job) -> bytes:
     """Return a short hash of what determines a job's occurrences: its name, its schedule, and who runs it."""
-    text = f"{job.name}|{identify_schedule(job)}|{job.options.cluster_policy is ClusterPolicy.EVERY_NODE}"
+    return hash_definition(job.name, identify_schedule(job), job.options.cluster_policy is ClusterPolicy.EVERY_NODE)
+
+
+def hash_definition(name: str, schedule: str, is_every_node: bool) -> bytes:
+    """Like ``identify_job``, for a job that is not loaded. ``schedule`` comes from ``identify_schedule``."""
+    text = f"{name}|{schedule}|{is_every_node}"
     return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=ID_BYTES).digest()
 
 
@@ -34,6 +39,7 @@ class _Stored(Struct, rename="camel"):
     jobs: list[tuple[int, bytes]]
     through: int | None = None
     early: list[tuple[bytes, tuple[Gap, ...]]] = []
+    set_back: Gap | None = None
 
 
 class Roster(Struct, frozen=True):
@@ -44,6 +50,8 @@ class Roster(Struct, frozen=True):
     ``running_since``: the time since which the daemon had been scheduling without a gap.
     ``through``: set by an orderly stop. All occurrences up to it have a fate, and none after it was started.
     ``early``: by job, future times that were handled while the clock was ahead.
+    ``set_back``: a daemon has started at ``after``, before the first roster, and found a roster written at ``until``.
+    Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
     """
 
     at: float
@@ -52,6 +60,7 @@ class Roster(Struct, frozen=True):
     since: Mapping[bytes, EpochSeconds]
     through: EpochSeconds | None
     early: Mapping[bytes, tuple[Gap, ...]]
+    set_back: Gap | None = None
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""
@@ -59,7 +68,8 @@ class Roster(Struct, frozen=True):
         for job, since in self.since.items():
             groups.setdefault(since, []).append(job)
         jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
-        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, list(self.early.items()))
+        early = list(self.early.items())
+        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, early, self.set_back)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -70,4 +80,4 @@ class Roster(Struct, frozen=True):
         if found is None:
             return None
         since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
-        return cls(found.at, found.began, found.running_since, since, found.through, dict(found.early))
+        return cls(found.at, found.began, found.running_since, since, found.through, dict(found.early), found.set_back)

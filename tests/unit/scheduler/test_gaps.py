@@ -145,6 +145,18 @@ async def test_a_job_that_is_disabled_gives_its_backlog_a_fate():
     assert list_gaps(node) == [("disabled", 60, 60, 1)]
 
 
+@pytest.mark.parametrize("edited", [job(), job(name="renamed", onMissed="run-once")], ids=["skip", "renamed"])
+@virtual
+async def test_a_backlog_that_a_restart_leaves_behind_gets_a_fate_once(edited):
+    async with World(job(onMissed="run-once", catchupJitterSeconds=100_000)).after_first_life() as world:
+        await world.live(70, 5)
+        world.jobs = [edited]
+        await world.live(80, 5)
+        await world.live(90, 5)
+        rows = [row for row in world.read_stream("runs/job") if row["outcome"] == "skipped"]
+    assert [(row["scheduledAt"] - DUE, row["skipReason"]) for row in rows] == [(60, "disabled")]
+
+
 @virtual
 async def test_a_deadline_that_passes_during_the_catch_up_is_missed():
     async with World(job(onMissed="run-all", startingDeadlineSeconds=150)).after_first_life() as world:
@@ -486,3 +498,57 @@ async def test_the_gap_row_of_a_fast_clock_hides_no_later_gap(cause):
         await anyio.sleep(61)
         assert list_times(w) == [0, 600, 1200]
         assert list_gaps(node)[-1] == (cause, 1800, 4200, 5)
+
+
+@virtual
+async def test_an_early_start_does_not_make_a_later_downtime_unknown():
+    async with World(job("*/10 * * * * * *", onMissed="run-all"), at=DUE + 1).running() as world:
+        node = await world.start()
+        world.clock.step_wall(45)
+        await node.stop()
+        world.jobs.append(job("*/10 * * * * * *", name="added", onMissed="run-all"))
+        node = await world.start(wait=5)
+        world.clock.step_wall(-45)
+        await world.wait_until(19)
+        await node.stop()
+        await world.wait_until(55)
+        node = await world.start(wait=3)
+        assert (sorted(list_times(world, "added")), list_gaps(node, "added")) == ([10, 20, 30, 40, 50], [])
+
+
+@virtual
+async def test_rows_of_a_slow_clock_do_not_make_earlier_starts_unknown():
+    async with World(job(SECONDS), at=DUE + 0.5).running() as world:
+        node = await world.start()
+        await world.wait_until(60.5)
+        await node.stop()
+        world.clock.step_wall(-YEAR)
+        (await world.start(wait=3)).kill()
+        world.clock.step_wall(YEAR)
+        node = await world.start(wait=3)
+        assert [gap[0] for gap in list_gaps(node)] == ["downtime"]
+
+
+@pytest.mark.parametrize("how", ["stop", "kill"])
+@virtual
+async def test_a_whole_life_under_a_slow_clock_makes_no_job_older(how):
+    async with World(job(onMissed="run-all"), at=DUE + 10).running() as world:
+        await end(await world.start(wait=60), "stop")
+        world.jobs.append(job(name="added", onMissed="run-all"))
+        world.clock.step_wall(-YEAR)
+        for _ in range(2):
+            await end(await world.start(wait=5), how)
+        world.clock.step_wall(YEAR)
+        await world.live(130, 20)
+        assert (list_times(world), list_times(world, "added")) == ([60, 120], [120])
+
+
+@virtual
+async def test_a_store_that_began_under_a_fast_clock_still_finds_downtime():
+    async with World(job(), at=DUE + YEAR + 10).running() as world:
+        await end(await world.start(wait=5), "stop")
+        world.clock.step_wall(-YEAR)
+        (await world.start(wait=5)).kill()
+        async with world.life(130, 5) as node:
+            await anyio.sleep(1)
+            assert list_gaps(node) == [("downtime", 60, 120, 2)]
