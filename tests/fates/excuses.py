@@ -91,8 +91,18 @@ def start_was_never_stored(evidence, first, second):
     return is_local and _ended_without_state(evidence, first.life, first.start)
 
 
+def early_start_was_unreadable(evidence, first, second):
+    """Only the state store knows that a fast clock has started an occurrence. The next daemon could not read it."""
+    is_early = not evidence.is_claimed(first.job) and first.life is not second.life and first.start < first.at
+    return is_early and _is_covered(second.life.start, second.start, _list_spells_without_state(evidence, second.life))
+
+
 for_second_start = _any_of(
-    prefer_leader_without_store, rollback_forgot_the_claim, early_start_on_lost_log, start_was_never_stored
+    prefer_leader_without_store,
+    rollback_forgot_the_claim,
+    early_start_on_lost_log,
+    start_was_never_stored,
+    early_start_was_unreadable,
 )
 
 # -- a wrong row, or a second fate
@@ -168,7 +178,7 @@ def node_down_without_state(track, at):
 
 def lost_log_without_state(track, at):
     """Without a state store, a new log and new daemons cannot know that the job existed before them."""
-    losses = track.evidence.find_episodes({"new-store"}, at, track.evidence.end)
+    losses = track.evidence.find_episodes({"new-store"}, at - 2 * TTL, track.evidence.end)
     knows = any(
         life.start < at and life.led(each.end + TTL, each.end + 2 * TTL) for each in losses for life in track.lives
     )
@@ -230,30 +240,68 @@ def decided_early_without_the_job(track, at):
     )
 
 
-def added_by_uncorrected_clock(track, at):
-    """Only a daemon with a fast clock had the job, and it ended before the correction. Nothing has the real time."""
-    name = track.job.name
-    had = [life for life in track.lives if any(is_due(jobs, name, at) for jobs in life.get_configs(0, at))]
-    ended = [life for life, clock in _list_fast_loads(track, at) if life.end <= clock.end]
-    return not track.claimed and bool(had) and all(life in ended for life in had)
+def edit_dated_by_wrong_clock(track, at):
+    """A single daemon has one clock to date an edit by. It was slow at the load, or still wrong at the daemon's end."""
+    evidence, name = track.evidence, track.job.name
+    if track.claimed or track.is_deployed(evidence.first, evidence.end):
+        return False
+    for life, later in pairwise([*track.lives, None]):
+        # A daemon notices a correction when its next job is due.
+        ended_wrong = evidence.find_episodes({"clock"}, life.end - 3, life.end, life.node)
+        if ended_wrong and later is not None and at <= later.start + 1:
+            return True
+        for loaded, jobs in life.configs:
+            clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node)
+            if name in jobs and any(loaded + each.amount <= at <= loaded for each in clocks):
+                return True
+    return False
 
 
 def withdrawn_before_any_claim(track, at):
-    """The log took no claim from a leader that had the job. It keeps only a hash, so no later leader knows the job."""
+    """The log keeps only a hash of a job. It took no claim before the edit, and its next leader never had the job."""
     evidence = track.evidence
-    later = next((run for run in evidence.runs if run.claimed and not run.attempt and (run.at or 0) > at), None)
-    if not track.claimed or later is None or not evidence.find_episodes({"full", "no-room", *NO_LOG}, at, at + 1):
+    if not track.claimed or not evidence.find_episodes({"full", "no-room", *NO_LOG}, at, at + 1):
         return False
-    return not any(is_due(jobs, track.job.name, at) for jobs in later.life.get_configs(later.start, later.start))
+    writer = next((each for each in evidence.appends if not each.refused and each.at > at + 1), None)
+    later = next((run for run in evidence.runs if run.claimed and not run.attempt and (run.at or 0) > at), None)
+    if writer is None or later is None:
+        return False
+    name = track.job.name
+    is_gone = not any(is_due(jobs, name, at) for jobs in later.life.get_configs(later.start, later.start))
+    knew = later.life.start < at and all(is_due(jobs, name, at) for jobs in later.life.get_configs(at - 1, at))
+    others_led = any(
+        leads and at < when < later.start
+        for life in track.lives
+        if life is not later.life
+        for when, leads, _ in life.samples
+        if when > at + TTL
+    )
+    return is_gone and (not knew or writer.life is not later.life or others_led)
 
 
 def withdrawn_before_state_returned(track, at):
-    """Only the state store tells what a downtime has missed. The job was gone before the next daemon could ask."""
-    life = next((life for life in track.lives if life.end > at), None)
-    if track.claimed or life is None or life.start < at:
-        return False
-    gone = next((loaded for loaded, jobs in life.configs[1:] if not is_due(jobs, track.job.name, at)), None)
-    return gone is not None and _is_covered(life.start, gone, _list_spells_without_state(track.evidence, life))
+    """Only the state store tells what a downtime has missed. The job was gone before any daemon could ask."""
+    loads = ((loaded, jobs) for life in track.lives for loaded, jobs in life.configs)
+    gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), None)
+    lives = [life for life in track.lives if gone is not None and at < life.start < gone]
+    is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
+    return not (track.claimed or is_up or not lives) and all(
+        _is_covered(life.start, min(gone, life.stopping, life.end), _list_spells_without_state(track.evidence, life))
+        for life in lives
+    )
+
+
+def absence_was_never_stored(track, at):
+    """The daemons that lacked the job could write to no store. To the next one, it looks like any other downtime."""
+    evidence, name = track.evidence, track.job.name
+    lacking = [life for life in track.lives if any(not is_due(c, name, at) for c in life.get_configs(at, at + WINDOW))]
+
+    def list_spells(life):
+        return _list_spells(evidence, life, LOG_FAULTS) if track.claimed else _list_spells_without_state(evidence, life)
+
+    return bool(lacking) and all(
+        _is_covered(max(life.start, at), min(life.end, life.stopping), list_spells(life)) for life in lacking
+    )
 
 
 def claimed_in_time(evidence, run):
@@ -271,10 +319,11 @@ _NEVER_KNOWN = (
     loaded_by_fast_clock_without_state,
     added_by_believed_clock,
     decided_early_without_the_job,
-    added_by_uncorrected_clock,
+    edit_dated_by_wrong_clock,
 )
 for_no_fate = _any_of(*_NEVER_KNOWN, withdrawn_before_any_claim, withdrawn_before_state_returned)
 for_no_catch_up = _any_of(*_NEVER_KNOWN, passed_by_fast_clock, crowded_out_by_fast_clock)
+for_time_off = _any_of(edit_dated_by_wrong_clock, absence_was_never_stored)
 for_old_start = _any_of(claimed_in_time)
 
 # -- a lost row or report

@@ -351,7 +351,7 @@ class World(Fleet):
                     record = decode_run(stream.removeprefix("runs/"), data)
                     origin = made.get(identify(record))
                     life = origin.life if origin else self.current[record.node].life
-                    rows[*identify(record), record.node] = Row(
+                    rows[*identify(record), record.node, record.skipped_count] = Row(
                         record, life, origin.made if origin else self.now, not origin
                     )
         return list(rows.values())

@@ -21,8 +21,10 @@ def judge_lateness(evidence):
         for row in track.skips:
             if row.reason in MISSED and evidence.first <= row.at and row.until <= evidence.last:
                 ends = (row.at, row.until)
-                if any(at not in track.possible or track.is_surely_paused(at, row.life) for at in ends):
-                    yield "missed-while-off", f"{row}", excuses.for_wrong_row(evidence, row)
+                off = [at for at in ends if at not in track.possible or track.is_surely_paused(at, row.life)]
+                for at in off[:1]:
+                    excuse = excuses.for_wrong_row(evidence, row) or excuses.for_time_off(track, at)
+                    yield "missed-while-off", f"{row}", excuse
 
 
 def _is_skipped_on_purpose(track, at):
@@ -57,7 +59,11 @@ def _judge_late_starts(evidence, track):
     runs = [run for at, run in track.started.items() if evidence.first <= at <= evidence.last and not run.clock_error]
     for run in runs:
         if run.at not in track.possible or track.is_surely_paused(run.at, run.life):
-            yield "ran-while-off", f"{run} was disabled, removed, paused or not due"
+            yield (
+                "ran-while-off",
+                f"{run} was disabled, removed, paused or not due",
+                excuses.for_time_off(track, run.at),
+            )
         elif other := _find_decision_without(evidence, run):
             yield "new-job-caught-up", f"{run} started, although the leader of {other} had passed that time without it"
     old = [run for run in runs if run.start - run.at > limit]

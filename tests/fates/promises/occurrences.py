@@ -75,6 +75,8 @@ def _judge_gaps(evidence, track):
         if gap.count > most:
             rivals = [*others, *(fate for at, fate in own.items() if gap.at <= at <= gap.until)]
             found = {rival: excuse for rival in rivals if (excuse := excuses.for_second_fate(track, gap, rival))}
+            off = (at for at in range(gap.at, gap.until + 1) if track.job.is_due(at) and at not in track.possible)
+            found |= {at: excuse for at in off if (excuse := excuses.for_time_off(track, at))}
             is_enough = sum(getattr(rival, "count", 1) for rival in found) >= gap.count - most
             excuse = next(iter(found.values())) if found and is_enough else excuses.for_wrong_row(evidence, gap)
             yield "two-fates", f"{gap}, but only {max(most, 0)} in it have no other fate", excuse

@@ -49,7 +49,9 @@ def judge_retries(evidence):
 
 
 def _judge_last_attempt(evidence, track, run):
-    told = next((each for each in track.given_up.get(run.at, ()) if each.at >= run.start), None)
+    # A `PreferLeader` occurrence may run on several nodes, each with a sequence of its own.
+    reports = [each for each in track.given_up.get(run.at, ()) if each.at >= run.start]
+    told = min(reports, key=lambda each: each.record.key.run_id != run.id, default=None)
     has_retries_left = run.attempt < run.job.retries
     next_start = next((other.start for other in track.runs if other.start > run.end), evidence.end)
     for cancel in evidence.find_episodes({"cancel"}, run.end, next_start) if has_retries_left and not told else ():
