@@ -21,6 +21,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.reasons import because
 from cronstable.model.runs import MAX_LABEL, Params
 from cronstable.plugin.contract.commands import (
@@ -90,9 +91,8 @@ class Commands(RunObserver):
             outcome = await self._draining.do(command)
         else:
             outcome = self._shut_down()
-        note = ", a repeated delivery" if isinstance(outcome, Done) and outcome.duplicate else ""
-        note += f", {outcome.message}" if isinstance(outcome, Done) and outcome.message else ""
-        self._log.info("%s by %s (%s): %s%s", command, by.label, by.channel, outcome, note)
+        asked, answer = _describe_command(command), _describe_outcome(command, outcome)
+        self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
         return outcome
 
     def _shut_down(self) -> CommandOutcome:
@@ -153,6 +153,54 @@ class Commands(RunObserver):
         )
         decision = self._dispatcher.start(attempt)
         return Done(run_id) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
+
+
+def _describe_command(command: Command) -> str:
+    """Return a command in words. Parameters and idempotency keys are left out, because they may be secret."""
+    match command:
+        case StartRun(job):
+            return f"start of job {job}"
+        case CancelRun(job, all_nodes):
+            return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
+        case Pause() | PauseJobs():
+            note = f' with the note "{command.note}"' if command.note else ""
+            return f"pause of {_name_jobs(command)} until {_format_time(command.until)}{note}"
+        case Resume() | ResumeJobs():
+            return f"resumption of {_name_jobs(command)}"
+        case Drain(force):
+            return "forced drain" if force else "drain"
+        case _:
+            return "undrain" if isinstance(command, Undrain) else "shutdown"
+
+
+def _name_jobs(command: Pause | PauseJobs | Resume | ResumeJobs) -> str:
+    if isinstance(command, Pause | Resume):
+        return f"job {command.job}"
+    return f"jobs {', '.join((*command.jobs, *command.patterns))}"
+
+
+def _format_time(at: float) -> str:
+    try:
+        return format_scheduled_at(int(at))
+    except (ValueError, OverflowError, OSError):
+        return str(at)
+
+
+def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
+    if not isinstance(outcome, Done):
+        return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
+    detail = None
+    if outcome.detail is not None:
+        unit = "run" if isinstance(command, CancelRun) else "job"
+        count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
+        detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count
+    repeat = "a repeated delivery" if outcome.duplicate else None
+    return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
+
+
+def _escape(text: str) -> str:
+    """Keep a caller's text on one line of the log."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def _accept_params(job: Job, command: StartRun) -> Params | Refused:
