@@ -133,6 +133,11 @@ class Checkpoints(RunObserver):
             if has_occurrence(job.schedule, Gap(checkpoint.through, through)):
                 self._set(job, replace(checkpoint, through=through))
 
+    def backdate(self, job: Job, added_at: EpochSeconds) -> None:
+        """Move the checkpoint of a job that a fast clock has added back to the real time of its load."""
+        if (held := self._held.get(job.name)) is not None and not self.is_contested(job):
+            self._set(job, replace(held[1], through=min(held[1].through, added_at)))
+
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
         """Drop the backlog of jobs that a restart has removed, or left without ``onMissed``. Return False to try again.
 

@@ -95,6 +95,7 @@ class Downtime:
             added_at = math.ceil(loaded_at + step)
             if job.name in self._due and loaded_at > wall and self._rosters.may_be_added_at(job, added_at):
                 self._due.backdate(job.name, added_at)
+                self._checkpoints.backdate(job, added_at)
                 if not self._claims.needs_claim(job) and has_occurrence(job.schedule, Gap(added_at, int(wall))):
                     self.add_late(Missed(job, added_at + 1, int(wall)))
 

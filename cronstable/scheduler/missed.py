@@ -100,9 +100,10 @@ class MissedRuns(RunObserver):
 
     def _record(self, job: Job, plan: GapPlan, reason: Reason, tell: Callable[[Job, RunRecord], None]) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
+        rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
             row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why)
-            (self._note if why is Reason.PAUSED else tell)(job, row)
+            (tell if why is reason else self._note)(job, row)
 
     async def wait_for_room(self) -> None:
         """Wait until the queue of a working state store has room for more rows."""
@@ -118,7 +119,7 @@ class MissedRuns(RunObserver):
             self._tell(job, record)
 
     def _note(self, job: Job, row: RunRecord) -> None:
-        self._log.info("job %s: skipped %s (%s)", job.name, _describe(row), row.skip_reason)
+        self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
 
     def _tell(self, job: Job, row: RunRecord) -> None:
         if not self._warn("job %s: missed %s (%s)", job.name, _describe(row), row.skip_reason):
@@ -142,6 +143,11 @@ class MissedRuns(RunObserver):
             text = "%d more occurrences of %d jobs were missed, such as %s; each job's history has a row"
             self._log.warning(text, count, jobs, next(iter(self._unnamed)))
             self._unnamed = {}
+
+
+def _explain(row: RunRecord) -> str:
+    is_unknown = row.skip_reason == Reason.FATE_UNKNOWN
+    return ": no store can rule out an earlier start, as in the first seconds of a new cluster" if is_unknown else ""
 
 
 def _describe(row: RunRecord) -> str:

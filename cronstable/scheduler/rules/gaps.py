@@ -137,12 +137,13 @@ def read_past(
     starts = sorted(each.after + 1 for each in on_time)
     for row in rows:
         at, until = row.key.scheduled_at, row.skipped_until
-        # A fast clock writes gap rows about times to come. Such a row ends in the future, or a later start lies in it.
-        if row.outcome is Outcome.SKIPPED and at is not None and (until is None or until <= now + 1):
-            until = at if until is None else until
-            if row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
-                until = min(until, starts[index] - 1)
-            known.append(Gap(at - 1, until))
+        if row.outcome is not Outcome.SKIPPED or at is None:
+            continue
+        # A fast clock writes gap rows about times to come. Such a row ends at the first start inside it, or is void.
+        if until and row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
+            until = min(until, starts[index] - 1)
+        if until is None or until <= now + 1:
+            known.append(Gap(at - 1, until or at))
     return Past(tuple(known), tuple(on_time), complete_after)
 
 

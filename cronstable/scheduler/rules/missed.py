@@ -90,7 +90,10 @@ NO_CHECKPOINT: Final = Checkpoint("", 0)
 
 
 class Window(Struct, frozen=True):
-    """The catch-up window of a cluster. The newest ``limit`` occurrences later than ``after`` run."""
+    """The catch-up window of a cluster. The newest ``limit`` occurrences later than ``after`` run.
+
+    With a limit of 1, the others are coalesced, as in the sweep.
+    """
 
     after: EpochSeconds
     limit: int
@@ -103,6 +106,7 @@ class GapPlan(Struct, frozen=True):
     picked: int
     paused: Sequence[Stretch]
     missed: Sequence[Stretch]
+    coalesced: Sequence[Stretch] = ()
 
 
 def plan_gap(
@@ -120,7 +124,13 @@ def plan_gap(
     picked = _list_newest(schedule, subtract(in_time, recent), policy.limit)
     run = (*picked, *_list_newest(schedule, recent, 0 if window is None else window.limit))
     paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
-    return GapPlan(run, len(picked), paused, list_stretches(schedule, subtract(unpaused, map(Gap.of, run))))
+    rest = subtract(unpaused, map(Gap.of, run))
+    if window is None or window.limit != 1:
+        return GapPlan(run, len(picked), paused, list_stretches(schedule, rest))
+    missed = subtract(rest, recent)
+    return GapPlan(
+        run, len(picked), paused, list_stretches(schedule, missed), list_stretches(schedule, subtract(rest, missed))
+    )
 
 
 def _list_newest(schedule: Schedule, gaps: Sequence[Gap], limit: int) -> list[EpochSeconds]:

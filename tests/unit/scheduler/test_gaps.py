@@ -367,6 +367,16 @@ async def test_in_a_new_log_only_what_is_known_not_to_have_run_is_caught_up(how,
 
 
 @virtual
+async def test_in_a_new_log_the_window_coalesces_as_the_sweep_does():
+    async with World(job(concurrencyPolicy="Forbid"), at=DUE - 20, state="shared", **LOGGED).running() as world:
+        await end(await world.start(wait=30), "stop")
+        world.lease = MemoryLease()
+        node = await world.live(250, 20)
+        assert (node.caught_up, count_missed(node)) == ([240], 2)
+        assert list_gaps(node) == [("outside-window", 60, 120, 2), ("coalesced", 180, 180, 1)]
+
+
+@virtual
 async def test_a_leader_that_was_lost_after_an_orderly_stop_voids_the_proof():
     async with World(job(), state="shared", at=DUE - 30, **LOGGED).running() as world:
         first = await world.start()
@@ -500,19 +510,20 @@ async def test_the_gap_row_of_a_fast_clock_hides_no_later_gap(cause):
         assert list_gaps(node)[-1] == (cause, 1800, 4200, 5)
 
 
+@pytest.mark.parametrize("fast_for", [1, 5], ids=["loaded", "started"])
 @virtual
-async def test_an_early_start_does_not_make_a_later_downtime_unknown():
+async def test_a_fast_clock_does_not_make_a_later_downtime_unknown(fast_for):
     async with World(job("*/10 * * * * * *", onMissed="run-all"), at=DUE + 1).running() as world:
         node = await world.start()
         world.clock.step_wall(45)
         await node.stop()
         world.jobs.append(job("*/10 * * * * * *", name="added", onMissed="run-all"))
-        node = await world.start(wait=5)
+        node = await world.start(wait=fast_for)
         world.clock.step_wall(-45)
         await world.wait_until(19)
         await node.stop()
-        await world.wait_until(55)
-        node = await world.start(wait=3)
+        await world.wait_until(51)
+        node = await world.start(wait=6)
         assert (sorted(list_times(world, "added")), list_gaps(node, "added")) == ([10, 20, 30, 40, 50], [])
 
 
