@@ -114,7 +114,7 @@ class Message:
 
 @dataclass
 class Episode:
-    """A fault as it was carried out. ``amount``: the error of a clock. ``job``: the job that was paused."""
+    """A fault as it was carried out. ``amount``: a clock's error or a pause's length. ``job``: the paused job."""
 
     kind: str
     nodes: str
@@ -311,7 +311,8 @@ class Track:
         """Return True if an occurrence was in a pause that a daemon must know of."""
         find = self.evidence.find_episodes
         for pause in self._list_pauses():
-            end = min([pause.end, *(each.start for each in find({"resumed"}, pause.start, pause.end))])
+            deadline = pause.start + pause.amount if pause.amount else pause.end
+            end = min([pause.end, deadline, *(each.start for each in find({"resumed"}, pause.start, pause.end))])
             if pause.start + 1 < at < end - 1 and not find({"clock"}, pause.start, pause.end):
                 was_told = life.node in pause.nodes and life.start < pause.start
                 is_stored = self.evidence.has_state and pause.nodes and life.start > pause.start + 1

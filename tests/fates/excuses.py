@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+from cronstable.retry.rules.ownership import LOCK_TTL
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS, Run, is_due
 from tests.fates.plan import TTL, WINDOW
 
@@ -264,7 +265,7 @@ def withdrawn_before_any_claim(track, at):
         return False
     writer = next((each for each in evidence.appends if not each.refused and each.at > at + 1), None)
     later = next((run for run in evidence.runs if run.claimed and not run.attempt and (run.at or 0) > at), None)
-    if writer is None or later is None:
+    if later is None:
         return False
     name = track.job.name
     is_gone = not any(is_due(jobs, name, at) for jobs in later.life.get_configs(later.start, later.start))
@@ -276,7 +277,7 @@ def withdrawn_before_any_claim(track, at):
         for when, leads, _ in life.samples
         if when > at + TTL
     )
-    return is_gone and (not knew or writer.life is not later.life or others_led)
+    return is_gone and (not knew or (writer is not None and writer.life is not later.life) or others_led)
 
 
 def withdrawn_before_state_returned(track, at):
@@ -424,7 +425,11 @@ def _list_newer(track, run):
     due, start = run.end + run.job.delay, newer[0].start if newer else 0
     was_paused = any(track.may_be_paused(at) for at in range(int(due), int(start)))
     # A successor waits one ttl for word from the former leader.
-    return [] if track.find_able(due, start, seconds=TTL + 3) and not was_paused else newer
+    wait = TTL + 3
+    if track.evidence.setup == "both" and track.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
+        # The job's lock in the state store may not have been released. Its next user waits until it has expired.
+        wait += int(LOCK_TTL) * any(each.life is not run.life for each in newer[:1])
+    return [] if track.find_able(due, start, seconds=wait) and not was_paused else newer
 
 
 def next_occurrence_took_over(track, run):

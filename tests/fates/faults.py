@@ -217,7 +217,7 @@ class Saboteur:
             return
         length = fault.length + CONFIRMATION
         deadline, end = world.now + length, world.now + length * (0.7 if fault.variant else 1)
-        with self._episode("pause", node.name, job=name):
+        with self._episode("pause", node.name, job=name, amount=length):
             answer = await self._command(node, Pause(name, deadline, since=world.now))
             is_confirmed = getattr(answer, "confirmed", False) and world.now < end
             with self._episode("confirmed-pause" if is_confirmed else "unconfirmed-pause", node.name, job=name):

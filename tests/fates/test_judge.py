@@ -416,14 +416,19 @@ def test_a_start_against_a_confirmed_command_is_found(kind, expected):
     assert case.find() == {expected}
 
 
-@pytest.mark.parametrize(("fault", "excuse"), [("full", ": withdrawn_before_any_claim"), ("receiver", "")])
-def test_only_a_blocked_log_may_lose_the_occurrence_of_a_removed_job(fault, excuse):
+@pytest.mark.parametrize(
+    ("fault", "is_new", "excuse"),
+    [("full", True, ": withdrawn_before_any_claim"), ("full", False, ""), ("receiver", True, "")],
+)
+def test_only_a_blocked_log_and_a_new_leader_may_lose_the_occurrence_of_a_removed_job(fault, is_new, excuse):
     case = Case()
     case.fault(fault, 49, 60)
     case.drop(50, 160)
     for life in (case.a, case.b):
         life.configs.append((DUE + 52, {"other": JobSpec("other", 600, 55)}))
     case.run(55, start=60, job=JobSpec("other", 600, 55))
+    if is_new:
+        case.evidence.runs[-1].life = Life("c", DUE + 58, configs=[(DUE + 58, case.a.configs[-1][1])])
     assert case.find(1) == {f"no-fate{excuse}"}
 
 

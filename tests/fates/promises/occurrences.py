@@ -137,7 +137,7 @@ def _judge_rows_of_runs(evidence, track):
 def _judge_new_logs(evidence, track):
     def is_calm(at, begin):
         lives = [life for life in track.lives if life.start < at + TTL and life.end > begin - TTL]
-        lives = [life for life in lives if life.stopping > begin]
+        lives = [life for life in lives if life.end > begin]
         well = (evidence.is_well(life, at - 1, at + TTL, apart_from={"new-store"}) for life in lives)
         return bool(lives) and all(well) and all(life.stopping > at + TTL for life in lives)
 
