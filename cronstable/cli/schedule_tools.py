@@ -156,6 +156,8 @@ def parse(text: str, zone: tzinfo, job_name: str, day_match: str) -> Schedule:
     try:
         return parse_argument(text, job_name, zone, "all" if day_match == "all" else "any")
     except ScheduleError as error:
+        if error.hint is None and len(text.split()) == 1:
+            error.hint = "to explain a job's schedule, add -c CONFIG"
         raise click.ClickException(format_error(error)) from None
 
 

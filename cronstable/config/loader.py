@@ -116,6 +116,7 @@ class _Loader(Struct):
             job_set_id=compute_job_set_id(jobs, self._get_env_file_names),
             watched=watched,
             state=self.state,
+            calendars=tuple(self.calendars.usable.values()),
         )
         return LoadResult(config, findings, watched)
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from msgspec import Struct, field
 
 from cronstable.config.limits import MAX_FINDINGS
+from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
@@ -65,6 +66,7 @@ class Config(Struct, frozen=True):
     job_set_id: str
     watched: tuple[str, ...]
     state: StateConfig | None = None
+    calendars: tuple[NamedCalendar, ...] = ()
 
 
 class LoadResult(Struct):

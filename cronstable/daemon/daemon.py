@@ -258,9 +258,10 @@ class Daemon:
             self._log.info("reloaded: job set %s, %d jobs", config.job_set_id, len(config.jobs))
         else:
             self._log.info("reloaded: the job set is unchanged")
-        old, new = ({each for job in side.jobs for each in job.schedule.calendars} for side in (before, config))
-        for name in sorted({each.name for each in new - old} & {each.name for each in old}):
-            self._log.info("reloaded: the dates of the calendar %s have changed", name)
+        old = {calendar.name: calendar for calendar in before.calendars}
+        for calendar in config.calendars:
+            if old.get(calendar.name, calendar) != calendar:
+                self._log.info("reloaded: the dates of the calendar %s have changed", calendar.name)
         self._emit_reloaded()
 
     def _emit_reloaded(self) -> None:
@@ -329,6 +330,7 @@ class Daemon:
             last_runs=recent.get_last_runs(),
             days=recent.get_daily_counts(),
             job_set_id=self._current.config.job_set_id,
+            calendars=self._current.config.calendars,
             reload=self._reloader.health,
             cluster_configured=self._cluster.configured,
             election_configured=self._cluster.elects,

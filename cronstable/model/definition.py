@@ -16,6 +16,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, drop_defaults, dump_canonical
 from cronstable.model.job import (
     FAILS_WHEN_FIELDS,
@@ -76,15 +77,14 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
         yield job, Definition({**own, **entry[1].keys}, entry[1].hidden)
 
 
-def define_calendars(jobs: Iterable[Job]) -> dict[str, Json]:
-    """Return the calendars that ``jobs`` use, by name. Each has its ``horizon`` and its ``dates`` as text."""
-    calendars = {calendar.name: calendar for job in jobs for calendar in job.schedule.calendars}
+def define_calendars(calendars: Iterable[NamedCalendar]) -> dict[str, Json]:
+    """Return each calendar's ``horizon`` and ``dates`` as text, by its name."""
     return {
-        name: {
+        calendar.name: {
             "horizon": None if calendar.horizon is None else str(calendar.horizon),
             "dates": [*sorted(set(map(str, calendar.exclusions)))],
         }
-        for name, calendar in calendars.items()
+        for calendar in calendars
     }
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 import click
@@ -12,6 +12,7 @@ from msgspec import Struct
 from cronstable.cli.remote.client import Node, to_rows
 from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
+from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.definition import define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
@@ -34,8 +35,9 @@ class Change(Struct, frozen=True):
 
 
 class CalendarChange(Struct, frozen=True):
-    """The dates that a calendar gains and loses."""
+    """The dates that a calendar gains and loses. ``sign`` is + for a new calendar, - for a removed one, or ~."""
 
+    sign: str
     added: list[str]
     removed: list[str]
 
@@ -44,7 +46,7 @@ class Difference(Struct, frozen=True):
     """The added, removed and changed jobs.
 
     ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
-    differ. ``calendars`` holds those that both sides use, with other dates.
+    differ. ``calendars`` holds those that are added, removed or have other dates.
     """
 
     added: tuple[Job, ...]
@@ -78,7 +80,7 @@ def diff_command(path: str, node: Node, as_json: bool) -> int:
     """
     config = require_config(path)
     running, configured = node.get("/definitions"), config.job_set_id
-    difference = compare(running, config.jobs, configured, node.token)
+    difference = compare(running, config.jobs, configured, node.token, config.calendars)
     if as_json:
         show_json({"running": running.get("job_set_id"), "configured": configured, **_to_json(difference)})
     else:
@@ -86,8 +88,14 @@ def diff_command(path: str, node: Node, as_json: bool) -> int:
     return DIFFERENT if difference else 0
 
 
-def compare(running: Mapping[str, Json], wanted: tuple[Job, ...], job_set_id: str, token: str | None) -> Difference:
-    """Compare ``running``, the response to GET /definitions with ``token``, with the ``wanted`` jobs."""
+def compare(
+    running: Mapping[str, Json],
+    wanted: tuple[Job, ...],
+    job_set_id: str,
+    token: str | None,
+    defined: Iterable[NamedCalendar] = (),
+) -> Difference:
+    """Compare ``running``, the response to GET /definitions with ``token``, with these jobs and calendars."""
     nonce, rows = running.get("nonce"), running.get("jobs")
     key = sealing_key(token.encode(), nonce) if token is not None and isinstance(nonce, str) else None
     before = {str(row.get("name")): row for row in to_rows(rows)}
@@ -111,21 +119,22 @@ def compare(running: Mapping[str, Json], wanted: tuple[Job, ...], job_set_id: st
     added = tuple(job for job in wanted if job.name not in before)
     removed = tuple(name for name in before if name not in names)
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
-    calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(wanted)))
+    calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(defined)))
     return Difference(added, removed, tuple(changed), not_compared, other, calendars)
 
 
 def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:
     """Yield the calendars with other dates. Those from the earlier horizon on are known to only one side."""
-    for name in sorted(old.keys() & new.keys()):
-        sides = _to_mapping(old[name]), _to_mapping(new[name])
+    for name in sorted(old.keys() | new.keys()):
+        sides = _to_mapping(old.get(name)), _to_mapping(new.get(name))
         end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")
         before, after = (
             {str(each) for each in dates if str(each) < end} if isinstance(dates := side.get("dates"), list) else set()
             for side in sides
         )
-        if before != after:
-            yield name, CalendarChange(sorted(after - before), sorted(before - after))
+        sign = "+" if name not in old else "-" if name not in new else "~"
+        if before != after or sign != "~":
+            yield name, CalendarChange(sign, sorted(after - before), sorted(before - after))
 
 
 def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[Change]:
@@ -200,8 +209,10 @@ def _show(difference: Difference) -> None:
             )
             click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
     for name, calendar in difference.calendars.items():
-        print_line(f"~ calendar {sanitize(name)}", "yellow")
-        for sign, dates in (("-", calendar.removed), ("+", calendar.added)):
+        print_line(
+            f"{calendar.sign} calendar {sanitize(name)}", {"+": "green", "-": "red"}.get(calendar.sign, "yellow")
+        )
+        for sign, dates in (("-", calendar.removed), ("+", calendar.added)) if calendar.sign == "~" else ():
             for text in dates[:MAX_DATES_SHOWN]:
                 click.echo(f"    {sign} {sanitize(text)}")
             if len(dates) > MAX_DATES_SHOWN:

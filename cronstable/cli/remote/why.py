@@ -282,6 +282,8 @@ def _explain_no_match(
         due = "; the job is disabled"
     elif entry.get("schedule") == "@manual":
         due = "; it runs only when started by hand"
+    elif entry.get("never_fires"):
+        due = "; its schedule has no time left"
     if moment is None:
         return f"{node.label} has not decided about {job!r} yet{due}"
     start, _ = moment.get_spans(now, get_job_zone(entry))[0]

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias
 
+from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView, JobDifference
 from cronstable.model.daily_counts import Day
@@ -146,6 +147,8 @@ class HostSnapshot:
     cluster_runs: ClusterRuns | None = None
     blocked: Blocked | None = None
     """Why this node cannot start jobs, while it leads or has just given way."""
+    calendars: tuple[NamedCalendar, ...] = ()
+    """The entries of the section ``calendars``."""
     clock_ahead: float | None = None
     """The seconds by which this leader's clock is ahead of the store's, if jobs therefore follow the store's."""
     drained: bool = False

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
 from datetime import date
 from pathlib import Path
 from typing import Any
@@ -64,16 +63,17 @@ def test_equal_jobs_are_no_difference(jobs: Any) -> None:
 
 
 def test_calendars_are_compared_up_to_the_earlier_horizon(jobs: Any) -> None:
-    def use(days: list[int], horizon: int) -> tuple[Job, ...]:
+    def define(days: list[int], horizon: int, name: str = "closed") -> list[NamedCalendar]:
         entries = tuple(Exclusion(date(2027, 1, day), date(2027, 1, day + 1)) for day in days)
-        calendar = NamedCalendar("closed", entries, date(2027, 1, horizon))
-        return tuple(replace(job, schedule=job.schedule.with_calendars([calendar])) for job in jobs(BASE))
+        return [NamedCalendar(name, entries, date(2027, 1, horizon))]
 
-    old = use([4, 5], 10)
-    node = {**running(old), "calendars": define_calendars(old)}
-    assert not compare(node, use([5, 4, 10], 20), "old", None)
-    found = compare(node, use([5, 6], 20), "old", None)
-    assert (bool(found), found.calendars) == (True, {"closed": CalendarChange(["2027-01-06"], ["2027-01-04"])})
+    same = jobs(BASE)
+    node = {**running(same), "calendars": define_calendars(define([4, 5], 10))}
+    assert not compare(node, same, "old", None, define([5, 4, 10], 20))
+    found = compare(node, same, "old", None, define([5, 6], 20))
+    assert (bool(found), found.calendars) == (True, {"closed": CalendarChange("~", ["2027-01-06"], ["2027-01-04"])})
+    found = compare(node, same, "old", None, define([], 20, "new"))
+    assert {name: each.sign for name, each in found.calendars.items()} == {"closed": "-", "new": "+"}
 
 
 def test_added_and_removed_jobs_are_listed_in_order(jobs: Any) -> None:
