@@ -14,6 +14,7 @@ from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
 from cronstable.config.model import Findings, prefix_paths
 from cronstable.config.validation.messages import find_close_match, quote
+from cronstable.cron.clock_changes import find_reached_wall, to_instant
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.cron.moments import DAY
@@ -140,7 +141,7 @@ class FreeDays(Struct):
     _known: dict[Hashable, bool] = field(default_factory=dict)
 
     def has_one(self, schedule: Schedule) -> bool:
-        """Return True if a plain cron line is due within a year on a day without exclusions. False proves nothing."""
+        """Return True if a plain cron line is due on a day without exclusions in two years. False proves nothing."""
         if schedule.terms or not schedule.calendars:
             return False
         line = schedule.calendar
@@ -150,13 +151,13 @@ class FreeDays(Struct):
         return known
 
     def _search(self, schedule: Schedule) -> bool:
-        after = self.now + DAY
+        after, zone = self.now + DAY, schedule.zone
         for _ in range(_DAYS_TRIED):
-            if (at := schedule.next_after(after)) is None or at > self.now + 366 * DAY:
+            if (at := schedule.next_after(after)) is None or at > self.now + 730 * DAY:
                 break
             after = at + DAY - 1
-            # The local day lies within a day of each of its times.
-            ends = (each.find_free_end(at - DAY, schedule.zone) for each in schedule.calendars)
-            if all(end is None or end > at + DAY for end in ends):
+            midnight = find_reached_wall(at, zone) // DAY * DAY
+            ends = (each.find_free_end(to_instant(midnight, zone), zone) for each in schedule.calendars)
+            if all(end is None or end >= to_instant(midnight + DAY, zone) for end in ends):
                 return True
         return False

@@ -81,12 +81,17 @@ class OptionsBuilder(Struct):
     _env_problems: dict[str, list[Problem]] = field(default_factory=dict)
     _local: tzinfo | None = None
 
+    @property
+    def has_except(self) -> bool:
+        """False if a plugin owns the job key ``except``."""
+        return "jobs[].except" not in self.plugins.overridden
+
     def prepare(self, keys: Mapping[str, Json], defaults: FileDefaults) -> JobSettings:
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
         key = defaults.key + digest(keys)
         if key not in self._cache:
             merged = deep_merge(defaults.merged, keys) if defaults.merged else keys
-            if keys.get("except") == [] and "jobs[].except" not in self.plugins.overridden:
+            if keys.get("except") == [] and self.has_except:
                 # Other lists add to the inherited one. An empty list can only mean to drop it.
                 merged = {**merged, "except": []}
             self._cache[key] = self._prepare(merged)

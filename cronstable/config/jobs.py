@@ -9,12 +9,13 @@ from typing import Any, Final, overload
 from msgspec import Struct, field
 
 from cronstable.config.calendars import Calendars, FreeDays
-from cronstable.config.document import Document, Map
+from cronstable.config.document import Document, Map, Seq
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
 from cronstable.config.model import Findings, excuse_disabled
 from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
+from cronstable.config.validation.conversion import UNWRITTEN
 from cronstable.config.validation.validate import Validation
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule
@@ -54,6 +55,8 @@ class JobSet(Struct):
                 {k: v for k, v in job.items() if k not in invalid_keys} if invalid_keys else job
             )
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
+            if isinstance(listed := own.get("except"), Seq) and listed.at == UNWRITTEN and self.options.has_except:
+                del own["except"]  # All its lines are commented out. Only `[]` drops the inherited calendars.
             prepared = self.options.prepare(own, defaults)
             complete = not invalid_keys or not prepared.options.enabled
             problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=complete)]

@@ -334,8 +334,8 @@ def _expand_nickname(text: str) -> str:
 
 def _suggest_mapping(text: str) -> str | None:
     """Return the mapping to write for a text such as ``every 90m``."""
-    if text.startswith("every"):
-        found = re.fullmatch(r"every:? ?((?:[0-9]{1,9}[wdhms]){1,3})", text)
+    found = re.fullmatch(r"(?:every:? ?)?((?:[0-9]{1,9}[wdhms]){1,3})", text)
+    if found or text.startswith("every"):
         return f"for an interval, write `schedule: {{every: {found[1] if found else '90m'}}}` in a YAML job"
     if found := re.fullmatch(r"(?:at:? |once )?([0-9]{4}-[0-9]{2}-[0-9]{2}[-+:tz0-9 ]{0,16})", text):
         return f"for a single run, write `schedule: {{at: {found[1].upper()}}}` in a YAML job"
@@ -368,6 +368,8 @@ def _explain_whole(expression: str) -> FieldError | None:
             name = zone[1] or zone[2]
             hint = f"write `timezone: {name}` on the job, or CRON_TZ={name} on its own line in a crontab"
             return FieldError("columns", "a time zone is not part of the schedule", hint)
+    if (nickname := f"@{expression.strip().lower()}") in ("@reboot", "@manual", *NICKNAMES):
+        return FieldError("columns", "this is not a cron expression", f'write "{nickname}"')
     if mapping := _suggest_mapping(" ".join(words).lower()):
         return FieldError("columns", "this is not a cron expression", mapping)
     if re.match(r"\s*-[*@]", expression):

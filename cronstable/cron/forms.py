@@ -70,7 +70,7 @@ def _parse_list(values: Sequence[object], job_name: str, zone: tzinfo) -> Schedu
         raise FieldError("", "the list is empty", 'for a job that is only started by hand, write `schedule: "@manual"`')
     if len(values) > MAX_ITEMS:
         hint = "combine times in one expression such as `0 6,15 * * *`, or divide them among several jobs"
-        raise FieldError("", f"the list has {len(values)} items, and the limit is {MAX_ITEMS}", hint)
+        raise FieldError("", f"the list has too many items: the limit is {MAX_ITEMS}", hint)
     items = list(dict.fromkeys(_parse_item(i, value, job_name, zone) for i, value in enumerate(values)))
     if len(items) == 1:
         return items[0]

@@ -16,7 +16,7 @@ from cronstable.cron.phrases import describe_days, join_words, needs_both_days
 
 _SAMPLE_YEAR = 2036
 """The year checked for clock changes. It is late enough for most zones to follow their permanent rule."""
-_STEP = re.compile(r"(?:\*|(?P<low>\d+)(?:-\d+)?)/(?P<step>\d+)", re.ASCII)
+_STEP = re.compile(r"(?P<range>[^/]+)/(?P<step>\d+)", re.ASCII)
 
 
 class Lintable(Protocol):
@@ -112,26 +112,29 @@ def _check_minutes(schedule: Lintable) -> Iterator[str]:
 
 
 def _check_steps(schedule: Lintable) -> Iterator[Remark]:
-    for name, text in zip(COLUMNS, schedule.columns, strict=True):
-        for item in text.split(",") if "/" in text and name != "year" else ():
+    words, columns = schedule.text.split(), schedule.columns
+    for index, word in enumerate(words[: 6 if len(words) == 7 else 5], 0 if len(words) == 7 else 1):
+        for item, resolved in zip(word.split(","), columns[index].split(","), strict=True) if "/" in word else ():
             if found := _STEP.fullmatch(item):
-                yield from _check_step(schedule.columns, name, found)
+                yield from _check_step(columns, COLUMNS[index], found, resolved)
 
 
-def _check_step(columns: tuple[str, ...], name: ColumnName, found: re.Match[str]) -> Iterator[Remark]:
+def _check_step(columns: tuple[str, ...], name: ColumnName, found: re.Match[str], resolved: str) -> Iterator[Remark]:
     item, step, bounds = found[0], int(found["step"]), COLUMN_BOUNDS[name]
     size = bounds.high - bounds.low + 1
     if step >= size:
-        only = found["low"] or str(bounds.low)
+        only = re.split("[-/]", resolved)[0].replace("*", str(bounds.low))
         message = f"{item} in the {name} column is only ever {only}: the step is not smaller than the column"
         plain = [
-            text if each != name else ",".join(only if part == item else part for part in text.split(","))
+            text if each != name else ",".join(only if part == resolved else part for part in text.split(","))
             for each, text in zip(COLUMNS, columns, strict=True)
         ]
         hint = f"to keep its present times, write {format_line(plain)}"
         interval = _suggest_interval(columns, name, step, only) if step > size or name == "day of month" else None
-        yield Remark(message, f"{interval}; {hint}" if interval else hint)
-    elif found["low"] is not None:
+        # Without its star, a day column would combine with the other one by another rule.
+        is_same = not name.startswith("day") or "*" in (columns[3], columns[5])
+        yield Remark(message, "; ".join(filter(None, (interval, hint * is_same))) or "write a smaller step")
+    elif found["range"] != "*":
         return
     elif name == "day of month":
         if step > 1:

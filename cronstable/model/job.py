@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
+from cronstable.cron.forms import MAX_ITEMS
 
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
@@ -336,7 +337,13 @@ _IDENTITY: Final = (
     JobKey(
         "except",
         InId.SPECIAL,
-        _define("array", "The calendars in whose days and times the job is not due.", [], items={"type": "string"}),
+        _define(
+            "array",
+            "The calendars in whose days and times the job is not due.",
+            ["bank"],
+            items={"type": "string"},
+            maxItems=MAX_ITEMS,
+        ),
         overridable=True,
     ),
     JobKey("http", InId.SPECIAL),

@@ -34,6 +34,8 @@ _NON_TEXT_KEYWORDS: Final = _ANNOTATIONS | _STRUCTURE | _NUMERIC
 
 NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 """The unquoted YAML spellings of null."""
+UNWRITTEN: Final = -1
+"""The ``at`` of an empty list or mapping that stands in for a null."""
 _TRUE: Final = frozenset({"true", "yes", "on", "y", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "n", "0"})
 _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,30}")
@@ -197,7 +199,7 @@ def convert(text: str, quoted: bool, rule: Rule) -> Json:
 
 
 def _place_empty(node: Map | Seq) -> Map | Seq:
-    node.at = 0
+    node.at = UNWRITTEN
     return node
 
 

@@ -53,6 +53,10 @@ _SYNONYMS: Final = {
     "workingDirectory": "cwd dir directory workdir workingdir chdir",
     "command": "cmd run script exec args",
     "schedule": "cron crontab when time interval every",
+    "from": "start starts startat startdate begin since after notbefore",
+    "until": "end ends endat enddate to till before notafter",
+    "every": "interval period",
+    "except": "exclude skip calendar calendars holidays",
     "user": "runas runasuser uid",
     "enabled: false": "disabled disable suspend paused",
     "concurrencyPolicy: Forbid": "nooverlap singleton",
@@ -144,6 +148,8 @@ def _explain_type(error: _Failure) -> Iterator[Problem]:
     hint = _suggest_list(error, types)
     if "string" in types and isinstance(error.instance, dict):
         hint = "put text that contains `: ` or starts with { in quotes"
+    if error.path[-2:] == ("schedule", "at") and isinstance(error.instance, list):
+        hint = "write `schedule: [{at: ...}, {at: ...}]`"
     yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)
 
 
@@ -185,8 +191,8 @@ def _explain_unknown_keys(error: _Failure) -> Iterator[Problem]:
 
 def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:
     word = re.sub("[-_]", "", key.lower())
-    meant = next((meant for meant, words in _SYNONYMS.items() if word in words.split()), "")
-    return meant if re.split("[.:]", meant)[0] in known else None
+    fitting = (meant for meant, words in _SYNONYMS.items() if word in words.split())
+    return next((meant for meant in fitting if re.split("[.:]", meant)[0] in known), None)
 
 
 def _explain_enum(error: _Failure) -> Iterator[Problem]:

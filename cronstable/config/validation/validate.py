@@ -19,6 +19,7 @@ from cronstable.config.model import prefix_paths
 from cronstable.config.schema import RUNNER_JOB_REQUIRED, ComposedSchema, Schema
 from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
 from cronstable.config.validation.messages import explain_error
+from cronstable.cron.forms import MAX_ITEMS
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 
@@ -54,6 +55,8 @@ class Validator:
         jobs = self.rule.props["jobs"].items
         assert jobs is not None
         self.job_rule = jobs
+        own = (key for key in ("schedule", "except") if composed.owners.get(f"jobs[].{key}") == "cronstable")
+        self._bounded_lists = tuple(own)
         self._valid_shapes: set[JobShape] = set()
 
     def check(self, document: Document, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
@@ -100,6 +103,9 @@ class Validator:
         rule, valid_shapes, disabled = self.job_rule, self._valid_shapes, 0
         for i, job in enumerate(jobs):
             if type(job) is Map:
+                for key in self._bounded_lists:
+                    if type(items := job.get(key)) is Seq:
+                        del items[MAX_ITEMS + 1 :]  # One item too many is enough for the error.
                 converter.needs_interpolation = False
                 shape = converter.convert_mapping(job, rule)
                 if converter.needs_interpolation:

@@ -69,6 +69,10 @@ def summarise(result):
         ("'@every 90m'", "", "not a known nickname", "{every: 90m}"),
         ("every 2w", "", "not a cron expression", "{every: 2w}"),
         ("2027-03-01T10:00:00Z", "", "not a cron expression", "{at: 2027-03-01T10:00:00Z}"),
+        ("90m", "", "not a cron expression", "{every: 90m}"),
+        ("manual", "", "not a cron expression", '"@manual"'),
+        ("{every: 1h, start: 2027-01-01}", ".start", "unknown key", "`from`"),
+        ("{at: [2027-01-01]}", ".at", "not a list", "[{at: ...}, {at: ...}]"),
         ("[]", "", "empty", '"@manual"'),
         ("['@manual', '@daily']", "", "other items", "remove it"),
         ("['@daily', {every: 5}]", "[1].every", "has no unit", "`every: 5m`"),
@@ -100,6 +104,9 @@ def test_a_bad_schedule_gets_one_short_error_with_a_remedy(check, schedule, key,
         ("'*/90 * * * * * *'", "advisory", "{every: 90s}"),
         ("'*/90 9-17 * * *'", "advisory", "{every: 90m}`, which drops the other columns"),
         ("['@daily', {cron: '*/90 * * * *', from: 2027-01-01}]", "advisory", "{every: 90m}"),
+        ("'H/90 * * * *'", "advisory", "{every: 90m"),
+        ("'0 0 * * */9'", "advisory", '"0 0 * * 0"'),
+        ("'0 0 1 * */9'", "advisory", "write a smaller step"),
         ("'*/45 * * * *'", "note", "{every: 45m}"),
         (
             "'0 0 1 1 * 2020'",
@@ -150,6 +157,7 @@ def test_a_crontab_gets_the_warnings_too(tmp_path, plugins):
             "cronstable-calendars provides it",
         ),
         (job(more="except: [c]") + "calendars: {c: [2027-01-01]}", 6, "calendars.c", "must be a mapping"),
+        pytest.param(job(more=f"except: {list(range(9999))}"), 5, "jobs[0].except", "at most 100", id="long"),
         (job(more="except: closed") + CLOSED, 5, "jobs[0].except", "must be a list"),
     ],
 )
@@ -182,7 +190,9 @@ def test_any_file_may_define_a_calendar_but_only_once(check):
     assert (path, "c.yaml:2" in text) == ("calendars.closed", True)
 
 
-@pytest.mark.parametrize(("own", "names"), [("", ["closed"]), ("except: [b]", ["b", "closed"]), ("except: []", [])])
+@pytest.mark.parametrize(
+    ("own", "names"), [("", ["closed"]), ("except: [b]", ["b", "closed"]), ("except: []", []), ("except:", ["closed"])]
+)
 def test_a_job_adds_to_the_calendars_of_defaults_or_drops_them(check, own, names):
     (found,) = check(job(more=own) + CLOSED + "  b: {ranges: []}\ndefaults: {except: [closed]}").config.jobs
     assert [calendar.name for calendar in found.schedule.calendars] == names
