@@ -159,6 +159,7 @@ def list_phases(layers: Layers) -> Phases:
             repeating.list_watch.wake,
         ],
         on_stop=[
+            gaps.checkpoints.stop,
             repeating.retries.stop,
             monitoring.debts.stop,
             recovery.survivors.leave_all,

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
+from cronstable.cron.expression import Schedule
 from cronstable.election.manager import ClusterManager
 from cronstable.launch.gate import Gate
 from cronstable.model.clock import Clock, EpochSeconds
@@ -119,19 +120,25 @@ class Checkpoints(RunObserver):
             is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
             if job is not None and is_same and has_checkpoint(job) and self._get_stream(job) == self._get_stream(old):
                 self._held[name] = (job, checkpoint)
-                self._keep_excluded(job, old, checkpoint)
+                if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
+                    self._pass_excluded(job, old.schedule, checkpoint)
                 continue
             self.release(name)
             self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, int(self._clock.now().wall))))
             self.record_dropped(old, checkpoint.owed)
 
-    def _keep_excluded(self, job: Job, old: Job, checkpoint: Checkpoint) -> None:
-        """Advance the checkpoint over past times that a calendar no longer excludes, so that they are not caught up."""
-        if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
-            now = int(self._clock.now().wall)
-            through = min(now, (old.schedule.next_after(checkpoint.through) or now + 1) - 1)
-            if has_occurrence(job.schedule, Gap(checkpoint.through, through)):
-                self._set(job, replace(checkpoint, through=through))
+    def stop(self) -> None:
+        """Before the handover, store what calendars have excluded. The next daemon may have other dates."""
+        for job, checkpoint in list(self._held.values()):
+            if job.schedule.calendars and not (self.is_contested(job) and self._gate.has_moved(job)):
+                self._pass_excluded(job, job.schedule, checkpoint)
+
+    def _pass_excluded(self, job: Job, schedule: Schedule, checkpoint: Checkpoint) -> None:
+        """Advance the checkpoint over the times that ``schedule`` has excluded, so that they are never caught up."""
+        now = int(self._clock.now().wall)
+        through = min(now, (schedule.next_after(checkpoint.through) or now + 1) - 1)
+        if has_occurrence(schedule.without_calendars, Gap(checkpoint.through, through)):
+            self._set(job, replace(checkpoint, through=through))
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
         """Move the checkpoint of a job that a fast clock has added back to the real time of its load."""

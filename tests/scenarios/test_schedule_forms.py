@@ -10,8 +10,12 @@ from cronstable.testing.clock import run_virtual
 from tests.calendars import add_ranges
 from tests.daemons import DUE, REPORT, Fleet
 
-SETUPS = {"alone": {"state": "local"}, "claims": {"election": "claims", "state": "shared"}}
-each_setup = pytest.mark.parametrize("setup", SETUPS)
+SETUPS = {
+    "alone": {"state": "local"},
+    "claims": {"election": "claims", "state": "shared"},
+    "lease": {"election": "lease", "state": "shared"},
+}
+each_setup = pytest.mark.parametrize("setup", ["alone", "claims"])
 
 
 def iso(second):
@@ -113,7 +117,7 @@ def test_new_dates_apply_from_the_reload_on(setup):
     run_virtual(scenario)
 
 
-@each_setup
+@pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.parametrize("how", ["reload, then kill", "stop, then edit"])
 def test_removing_past_dates_does_not_catch_them_up(setup, how):
     async def scenario():
