@@ -55,11 +55,11 @@ def lint_schedule(schedule: Lintable) -> Iterator[Remark]:
     yield from map(Remark, _check_dst(schedule))
 
 
-def find_mistakes(schedule: Lintable) -> Iterator[Remark]:
-    """Yield the remarks about a cron line that are worth showing unasked."""
-    yield from map(Remark, _check_six_columns(schedule))
-    if "/" in schedule.text:
-        yield from _check_steps(schedule)
+def find_mistakes(schedule: Lintable) -> Sequence[Remark]:
+    """Return the remarks about a cron line that are worth showing unasked."""
+    if "/" not in schedule.text and schedule.text.count(" ") != 5:
+        return ()
+    return [*map(Remark, _check_six_columns(schedule)), *_check_steps(schedule)]
 
 
 def format_line(columns: Sequence[str]) -> str:

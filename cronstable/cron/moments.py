@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from datetime import datetime, tzinfo
-from fractions import Fraction
 from typing import Final
 
 from msgspec import Struct
@@ -90,8 +89,8 @@ def _explain_duration(text: str, shown: str) -> FieldError:
         )
     if word.startswith(("ms", "mil", "mic")) or word[0] not in _UNITS:
         return FieldError("every", f"{shown} has an unknown unit", _UNITS_HINT)
-    seconds = Fraction(number) * _UNITS[word[0]][0]
-    if seconds.denominator != 1 or not seconds:
+    seconds = round(float(number) * _UNITS[word[0]][0], 3)
+    if not seconds.is_integer() or not seconds:
         return FieldError("every", f"{shown} is not a whole, positive number of seconds", _UNITS_HINT)
     better = f"{number}{word[0]}" if number.isdigit() else _format_elapsed(int(seconds))
     return FieldError("every", f"{shown} is not an interval", f"write `every: {better}`")
