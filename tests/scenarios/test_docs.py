@@ -239,9 +239,9 @@ def test_no_link_is_broken(path: Path) -> None:
     assert broken == []
 
 
-def test_the_readme_lists_every_page() -> None:
-    index = read_page("../README.md").partition("## Documentation")[2]
-    assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(REPO)})" not in index] == []
+def test_the_index_lists_every_page() -> None:
+    index = read_page("README.md")
+    assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(DOCS)})" not in index] == [DOCS / "README.md"]
 
 
 def test_source_files_named_in_design_pages_exist() -> None:
