@@ -119,6 +119,8 @@ class LogWriter:
             return await self._lead()
         session.health.stop_leading()
         if self._claims.has_lost_store:
+            # The term ends only when the store answers again. A retry must be free for the next leader before that.
+            self._claims.defer_requested()
             self._launch.launch_unclaimed(session)
         if session.term is None:
             if self._claims.sees_leader:

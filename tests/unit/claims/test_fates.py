@@ -521,3 +521,13 @@ async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
         assert f.lease.low > 1
         needed = [data for number, data in f.lease.records.items() if number >= f.records()[-1].head.low]
         assert 1 <= sum("jobs" in claim_records.decode(data).changes.memos for data in needed) <= 2
+
+
+@virtual
+async def test_a_retry_that_waits_for_an_unreachable_log_passes_to_the_next_leader():
+    async with Cluster(RETRIED, state="shared", failing=["job"]).running() as f:
+        first, _ = await f.start_two()
+        await f.wait_until(2)
+        first.election_down = True
+        await f.wait_until(50)
+        assert f.attempts() == [("a", 0), ("b", 1), ("b", 2)]
