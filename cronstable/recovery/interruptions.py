@@ -63,6 +63,7 @@ class Interruptions:
         self._log = log
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # names of run lists
+        self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
 
     async def find_orphans(self) -> frozenset[str]:
         """Return the ids of runs on this machine that have lost their daemon and that no state store lists."""
@@ -102,18 +103,23 @@ class Interruptions:
             stored = await self._history.read_since(run)
             row = self._history.find_row(run, stored)
             if row is not None and not row.interrupted:
+                self._presumed.discard(run_id)
                 if job is not None and await self._may_be_untold(run, row, from_claim_log=from_claim_log):
                     self._observers.notify(RunObserver.on_untold, job, row)
                 return Fate.FINISHED
             if job is not None and self._follow(job, run):
                 return Fate.FOLLOWED
             record = row or run.make_interrupted_record(self._clock.now().wall)
+            if run_id in self._presumed and all(each.key.run_id != run_id for each in stored or ()):
+                row = None
             if is_owed and from_claim_log:
                 return Fate.FINISHED
             if is_owed or is_in_log:
                 if job is not None and job.options.only_if_last_succeeded:
                     # The job must not start because of an earlier success. A real result replaces this row.
                     self._journal.recent.merge(name, [record])
+                    if row is None:
+                        self._presumed.add(run_id)
                 return None
             # Without a shared store, only the claim log can ensure that a claimed run is reported once.
             log_decides = run.claimed and not self._state.shared
@@ -186,7 +192,11 @@ class Interruptions:
     def _record(self, record: RunRecord) -> None:
         key, policy = record.key, self._state.policy
         self._log.warning("job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason)
-        self._journal.add_row(record)
+        if key.run_id in self._presumed:
+            self._presumed.remove(key.run_id)
+            self._observers.notify(RunObserver.on_recorded, record)
+        else:
+            self._journal.add_row(record)
         output = {name: text for name, text in (("stdout", record.stdout), ("stderr", record.stderr)) if text}
         if output and policy is not None:
             data: dict[str, Json] = {"runId": key.run_id, "finishedAt": record.finished_at, **output}

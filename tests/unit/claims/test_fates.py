@@ -531,3 +531,14 @@ async def test_a_retry_that_waits_for_an_unreachable_log_passes_to_the_next_lead
         first.election_down = True
         await f.wait_until(50)
         assert f.attempts() == [("a", 0), ("b", 1), ("b", 2)]
+
+
+@virtual
+async def test_the_interruption_of_a_job_with_only_if_last_succeeded_is_stored():
+    async with Cluster(job(MINUTELY, onlyIfLastSucceeded=True), state="shared", lasts=30).running() as f:
+        node = await f.start()
+        await f.wait_until(2)
+        node.kill()
+        node = await f.start(wait=40)
+        assert [row["outcome"] for row in f.read_stream("runs/job")] == ["unknown"]
+        assert [row.interrupted for row in node.get_rows()] == [True]
