@@ -129,10 +129,12 @@ class LocalClaims(RunObserver):
         return view is not None and not view.quorate and not self._current.stopping
 
     @property
-    def sees_leader(self) -> bool:
-        """True if the store answers and names another node as the leader."""
+    def other_leader(self) -> tuple[str, int | None] | None:
+        """The leader's name and fence, if the store answers and names another node."""
         view = self._cluster.view()
-        return view is not None and view.quorate and view.leader is not None and not view.is_leader
+        if view is None or not view.quorate or view.leader is None or view.is_leader:
+            return None
+        return view.leader, None if view.lease is None else view.lease.fence
 
     @property
     def blocked(self) -> Blocked | None:

@@ -123,8 +123,8 @@ class LogWriter:
             self._claims.defer_requested()
             self._launch.launch_unclaimed(session)
         if session.term is None:
-            if self._claims.sees_leader:
-                session.record_other_leader(self._boot() - self.log.worst_handover)
+            if (other := self._claims.other_leader) is not None:
+                session.record_other_leader(other, self._boot(), self.log.worst_handover)
             self._take_over(session)
             await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.

@@ -201,7 +201,12 @@ class Saboteur:
         answers = []
 
         async def ask():
-            answers.append(await node.do(command))
+            try:
+                answers.append(await node.do(command))
+            except* RuntimeError:
+                # A real request is cancelled with its daemon. This one has outlived it.
+                if node.is_running:
+                    raise
 
         if node.is_running and not node.is_frozen:
             self.world.tasks.start_soon(ask)

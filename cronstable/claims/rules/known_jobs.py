@@ -19,6 +19,8 @@ REMEMBERED_SETS: Final = 8
 ROSTER_LIMIT: Final = 2000
 """The most jobs that the log remembers one by one. Their hashes take 11 KB."""
 HASH_BYTES: Final = 4
+OPENING_TOLERANCE: Final = 10
+"""Seconds by which a follower may date the beginning of a term after its open record."""
 
 
 class _Roster(Struct, array_like=True):
@@ -61,12 +63,15 @@ def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimSta
     return _adopt(state, {**state.known.since.changed, **dict.fromkeys(changed, since)}, state.known.unsure - changed)
 
 
-def compare_with_log(state: ClaimState, now: Instant, led_until: float | None) -> ClaimState:
+def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[float, float]]) -> ClaimState:
     """Find out since when each loaded job has been in force, at the beginning of a term.
 
     A job that the log's job set lacks counts from its load, but not from before the last time that another leader
-    decided without it. ``led_until`` is a boot time at which another node is known to have led.
+    decided without it. ``others`` has the terms that this node has watched, as in ``Term``.
     """
+    # An idle leader decides without a record. One that has not even opened its term has decided nothing.
+    opened = (until for since, until in others if to_wall(since, now) <= state.ledger.written_at + OPENING_TOLERANCE)
+    led_until = max(opened, default=None)
     current, logged = state.sets[0] if state.sets else JobSet(), state.ledger.known
     roster = read_memo(state.ledger, ROSTER, _Roster)
     if roster is None or roster.digest != logged.digest:

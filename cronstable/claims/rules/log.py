@@ -116,9 +116,9 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
     match event:
         case JobsLoaded():
             return known_jobs.load_job_set(state, event, now), ()
-        case TermBegan(returned, fence, led_until):
+        case TermBegan(returned, fence, others):
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
-            term = Term(returned=frozenset(returned), led_until=led_until)
+            term = Term(returned=frozenset(returned), others=others)
             return replace(state, term=term, pending_append=None, known=None, fence=highest), ()
         case TermEnded():
             # The claims of an unanswered append end with the term. Claims that were won stay pending.
@@ -190,7 +190,7 @@ def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
     if lag is not None:
         return _stand_down(state, term, lag)
     if state.known is None:
-        state = known_jobs.forget_future(known_jobs.compare_with_log(state, now, term.led_until), now)
+        state = known_jobs.forget_future(known_jobs.compare_with_log(state, now, term.others), now)
     floor, changes, alarms = reading.cover_lost_records(state, term, now)
     if state.full:
         # A higher floor lets old records be trimmed. Otherwise no term could open on a full store.

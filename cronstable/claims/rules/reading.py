@@ -80,6 +80,9 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
         kept = memos.keep_harmless(state.ledger.memos)
         ledger = replace(state.ledger, last=number, open=MappingProxyType({}), memos=kept)
     else:
+        if (record.head.fence, number) == (state.remembered.fence, state.remembered.last):
+            # This process knows how far the log had decided, however many records before this one are lost.
+            term = replace(term, has_jumped=False)
         if term.raise_floor and not term.has_jumped:
             term = replace(term, hole_until=max(term.hole_until, _bound_hole(state, number, record)))
         ledger = claim_records.apply(state.ledger, number, record)

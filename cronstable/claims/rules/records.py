@@ -151,6 +151,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         memos=memos.remove_from_backlog(memos.apply_changes(ledger.memos, changes.memos, number), decided),
         through=max(ledger.through, changes.through),
         early=ledger.early,
+        written_at=head.at,
     )
     if memos.EARLY not in changes.memos:
         return ledger

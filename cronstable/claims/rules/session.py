@@ -51,6 +51,7 @@ SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
 STAND_DOWN_SECONDS: Final[Seconds] = 60.0
 REOPEN_AFTER: Final[Seconds] = 5.0
 TRIM_BATCH_RECORDS: Final = 100
+TERMS_WATCHED: Final = 64
 ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
 """Seconds after the end of a term during which its unlogged starts are listed in the handover note."""
 
@@ -80,7 +81,7 @@ class Session:
         self.gaps = Gaps()
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
-        self.led_until: float | None = None  # a boot time at which another node is known to have led
+        self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
         self.state = ClaimState(node, token, window)
         self.term: HeldTerm | None = None
         self.left = SweepResult()  # the part of the last sweep that is not appended yet
@@ -115,10 +116,13 @@ class Session:
         if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
             self.withdrawn.resolve(self.state.ledger, self.gaps, self.correct(now))
 
-    def record_other_leader(self, boot: float) -> None:
-        """Record a boot time at which another node is known to have led."""
-        self.led_until = boot
-        self.withdrawn.forget(boot)
+    def record_other_leader(self, leader: object, boot: float, worst_handover: Seconds) -> None:
+        """Record that the lease names another node. It may have died one handover ago."""
+        until = boot - worst_handover
+        self._others[leader] = (self._others.pop(leader, (boot, until))[0], until)
+        if len(self._others) > TERMS_WATCHED:
+            del self._others[next(iter(self._others))]
+        self.withdrawn.forget(until)
 
     def _forget_sweep(self) -> None:
         self.left = SweepResult()
@@ -172,7 +176,7 @@ class Session:
             self.handover.begin(now.boot)
             self.runs.gone.clear()
             self.runs.duties.begin_term()
-            self.feed(TermBegan(term.returned, term.fence, self.led_until), now)
+            self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values())), now)
         self.term = term
         self.left = SweepResult()
         return had_term or term is None

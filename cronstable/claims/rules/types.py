@@ -189,6 +189,7 @@ class Ledger(Struct, frozen=True):
     memos: Mapping[str, Memo] = field(default_factory=lambda: MappingProxyType({}))
     through: EpochSeconds = 0
     early: tuple[EarlyRange, ...] = ()
+    written_at: int = 0  # wall time of the last readable record
 
     @property
     def decided(self) -> EpochSeconds:
@@ -252,7 +253,7 @@ class Term(Struct, frozen=True):
 
     phase: Phase = Phase.READ_SPAN
     returned: frozenset[str] = frozenset()  # run ids that the previous holder gave back in its release
-    led_until: float | None = None  # a boot time at which another node is known to have led
+    others: tuple[tuple[float, float], ...] = ()  # boot times from and until which other nodes held the last terms
     nonce: str = ""
     fence: int = 0
     opened_at: float = 0.0
@@ -338,7 +339,7 @@ class TermBegan(Struct, frozen=True):
 
     returned: tuple[str, ...] = ()  # run ids that the previous holder gave back
     fence: int = 0  # the lease's fence, or 0 when the current term is reopened
-    led_until: float | None = None  # as in `Term`
+    others: tuple[tuple[float, float], ...] = ()  # as in `Term`
 
 
 class TermEnded(Struct, frozen=True):

@@ -83,6 +83,23 @@ async def test_known_since_rule_leaves_out_what_an_earlier_leader_decided_withou
 
 
 @virtual
+async def test_known_since_rule_catches_up_a_job_that_was_added_while_no_leader_could_write():
+    async with Cluster(job(TEN, "old"), cluster=WINDOW).running() as f:
+        nodes = await f.start_two()
+        await f.wait_until(1)
+        for node in nodes:
+            node.refuses = lambda operation: operation == "append"
+        await f.wait_until(40)
+        for node in nodes:
+            await node.reload(job(TEN, "old"), job("45 0 * * * * *", onMissed="run-once"))
+        await f.wait_until(200)
+        for node in nodes:
+            node.refuses = lambda operation: False
+        await f.wait_until(240)
+        assert f.times() == [45]
+
+
+@virtual
 async def test_known_since_rule_does_not_catch_up_a_job_that_was_off_during_an_outage():
     async with Cluster(job(TEN)).running() as f:
         node = await f.start()
@@ -312,6 +329,22 @@ async def test_rollback_rule_repeats_and_loses_nothing_that_the_leader_knows(for
         f.assert_once_each(range(61))
         assert node.logged("went back in time")
         assert await read_skips(node) == []
+
+
+@virtual
+async def test_rollback_rule_loses_nothing_later_in_a_store_that_allows_holes(monkeypatch):
+    monkeypatch.setattr("cronstable.claims.rules.reading.MAX_UNREADABLE_RECORDS", 5)
+    async with Cluster().running() as f:
+        await f.start()
+        await f.wait_until(0.5)
+        backup = deepcopy(f.lease.record)
+        kept = max(f.lease.records)
+        await f.wait_until(10.5)
+        for number in range(kept + 1, max(f.lease.records)):
+            del f.lease.records[number]
+        f.lease.record = backup
+        await f.wait_until(40.5)
+        f.assert_once_each(range(41))
 
 
 # -- withdrawn jobs ---------------------------------------------------------------------------------------------------
