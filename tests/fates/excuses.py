@@ -141,10 +141,12 @@ def decided_without_the_log(track, row, other):
 
 
 def first_fate_was_forgotten(track, row, other):
-    """Promise 8: a store that went back in time can decide again what it forgot."""
+    """Promise 8: a store that went back in time can decide again what it forgot. A new one can repeat a skip."""
     first, second = sorted(map(_get_time, (row, other)))
     rollbacks = track.evidence.find_episodes({"rollback"}, first, second)
-    return track.claimed and any(each.end - each.amount <= first for each in rollbacks)
+    is_lost = not track.evidence.has_state and bool(track.evidence.find_episodes({"new-store"}, first, second))
+    is_same = is_lost and row.reason == getattr(other, "reason", None)
+    return track.claimed and (is_same or any(each.end - each.amount <= first for each in rollbacks))
 
 
 def skipped_after_unstored_start(track, row, other):
@@ -258,6 +260,14 @@ def edit_dated_by_wrong_clock(track, at):
     return False
 
 
+def killed_between_skip_and_row(track, at):
+    """Rows outlive a node only with a state store. The log took the skip, and its leader died before the answer."""
+    last = (each for each in track.evidence.appends if each.life.killed and each.life.end - each.at < 0.01)
+    is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
+    was_logged = any(not each.refused and at <= each.at <= at + WINDOW for each in last)
+    return track.claimed and not track.evidence.has_state and is_skipped and was_logged
+
+
 def withdrawn_before_any_claim(track, at):
     """The log keeps only a hash of a job. It took no claim before the edit, and its next leader never had the job."""
     evidence = track.evidence
@@ -322,8 +332,10 @@ _NEVER_KNOWN = (
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,
 )
-for_no_fate = _any_of(*_NEVER_KNOWN, withdrawn_before_any_claim, withdrawn_before_state_returned)
-for_no_catch_up = _any_of(*_NEVER_KNOWN, passed_by_fast_clock, crowded_out_by_fast_clock)
+for_no_fate = _any_of(
+    *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
+)
+for_no_catch_up = _any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = _any_of(edit_dated_by_wrong_clock, absence_was_never_stored)
 for_old_start = _any_of(claimed_in_time)
 
