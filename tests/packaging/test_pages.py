@@ -22,6 +22,7 @@ TESTED = {
     "systemd.md": {"Install"},
     "container.md": {"Configure"},  # test_image.py
     "helm.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
+    "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
 }
 UNTESTED = {
     "README.md": {"Test"},  # this suite itself, which includes the demo
