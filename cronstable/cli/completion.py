@@ -145,9 +145,10 @@ def completion_command(shell: str) -> int:
     Job names come from the node given on the command line or in CRONSTABLE_URL, or else from the configuration.
 
     \b
-    bash   cronstable completion bash > ~/.local/share/bash-completion/completions/cronstable
-    zsh    cronstable completion zsh > "${fpath[1]}/_cronstable"
-    fish   cronstable completion fish > ~/.config/fish/completions/cronstable.fish
+    cronstable completion bash \\
+        > ~/.local/share/bash-completion/completions/cronstable
+    cronstable completion zsh > "${fpath[1]}/_cronstable"
+    cronstable completion fish > ~/.config/fish/completions/cronstable.fish
 
     Exit code: 0 on success, 2 for wrong usage.
     """

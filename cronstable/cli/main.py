@@ -129,6 +129,7 @@ def _run_options(options: argparse.Namespace) -> int:
 def _validate(path: str, form: str, *, print_id: bool) -> int:
     """Run ``--validate-config`` or ``--job-set-id``. These must not import asyncio, click or rich."""
     from cronstable.cli.loading import load_once, print_findings
+    from cronstable.model.printable import format_count
 
     # Skip the interpreter's final collections. They would only free memory just before the process ends.
     atexit.register(gc.freeze)
@@ -140,7 +141,7 @@ def _validate(path: str, form: str, *, print_id: bool) -> int:
     if print_id:
         print(result.config.job_set_id)
     elif form == "text":
-        print(f"{path}: valid, {len(result.config.jobs)} jobs")
+        print(f"{path}: valid, {format_count(len(result.config.jobs), 'job')}")
     return OK
 
 

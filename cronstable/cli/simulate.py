@@ -12,6 +12,7 @@ import click
 
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
 from cronstable.cli.schedule_tools import parse_start
+from cronstable.model.printable import format_count
 from cronstable.plugin.descriptors import Capability
 
 if TYPE_CHECKING:
@@ -247,7 +248,9 @@ def _print(result: Result, shrunk: Result | None, path: str) -> None:
     setup = result.setup
     election = "no election: every node starts every job" if setup.backend == NONE else f"backend {setup.backend}"
     console.print(
-        f"{setup.nodes} nodes, {setup.seconds / 3600:g} h, {election}, {len(result.plan)} faults", style="bold"
+        f"{format_count(setup.nodes, 'node')}, {setup.seconds / 3600:g} h, {election}, "
+        f"{format_count(len(result.plan), 'fault')}",
+        style="bold",
     )
     rows = _format_counts(result.counts)
     _print_table(rows if setup.backend != NONE else [row for row in rows if row[0] in ("starts", "  retries")])

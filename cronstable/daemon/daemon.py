@@ -23,6 +23,7 @@ from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
+from cronstable.model.printable import format_count
 from cronstable.plugin.contract.host import HostSnapshot
 
 RESTORE_TIMEOUT: Seconds = 5.0
@@ -118,7 +119,8 @@ class Daemon:
         self._load_jobs()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._cancel_when_stopped, tasks.cancel_scope)
-            self._log.info("job set %s, %d jobs, node %s", config.job_set_id, len(config.jobs), self._current.node)
+            jobs = format_count(len(config.jobs), "job")
+            self._log.info("job set %s, %s, node %s", config.job_set_id, jobs, self._current.node)
             await self._cluster.reconcile(config.cluster)
             await self._reloader.prime()
             await self._wait_for_state()
@@ -162,7 +164,7 @@ class Daemon:
     def request_stop(self) -> None:
         """Begin a graceful shutdown. A second call also ends the running jobs."""
         if self._current.stopping:
-            self._log.warning("second stop signal: ending %d runs", self._active.count)
+            self._log.warning("second stop signal: ending %s", self._count_runs())
             self._end_runs()
             self._cluster.hurry()
             return
@@ -196,14 +198,14 @@ class Daemon:
                 return
             waiting = ", ".join(sorted(self._active.get_live_runs())[:5])
             if forced:
-                self._log.error("giving up on %d runs that did not end (%s)", self._active.count, waiting)
+                self._log.error("giving up on %s that did not end (%s)", self._count_runs(), waiting)
                 runs.cancel()
                 return
             if self._clock.now().boot >= end:
-                self._log.warning("the time to stop is over: ending %d runs (%s)", self._active.count, waiting)
+                self._log.warning("the time to stop is over: ending %s (%s)", self._count_runs(), waiting)
                 self._end_runs()
                 continue
-            self._log.info("waiting for %d runs to end (%s)", self._active.count, waiting)
+            self._log.info("waiting for %s to end (%s)", self._count_runs(), waiting)
 
     async def _flush(self) -> None:
         """Deliver and store what is left. What does not get through in time passes to the next leader."""
@@ -255,7 +257,7 @@ class Daemon:
         await self._services.reconcile(config.settings)
         self._deps.configure_logging(config.logging)
         if config.job_set_id != before.job_set_id:
-            self._log.info("reloaded: job set %s, %d jobs", config.job_set_id, len(config.jobs))
+            self._log.info("reloaded: job set %s, %s", config.job_set_id, format_count(len(config.jobs), "job"))
         else:
             self._log.info("reloaded: the job set is unchanged")
         old = {calendar.name: calendar for calendar in before.calendars}
@@ -292,13 +294,15 @@ class Daemon:
         running = f"{self._active.count} running"
         if self._current.stopping:
             return f"stopping, {running}"
-        count = len(self._layers.launching.gate.jobs)
-        facts = [f"{count} job{'' if count == 1 else 's'}", running]
+        facts = [format_count(len(self._layers.launching.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
         if not self._reloader.health.ok:
             facts.append("the last reload failed")
         return ", ".join(facts)
+
+    def _count_runs(self) -> str:
+        return format_count(self._active.count, "run")
 
     def _describe_role(self) -> str:
         try:

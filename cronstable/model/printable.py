@@ -1,4 +1,4 @@
-"""Tells ordinary text in any script from text that would disturb a log line or a terminal."""
+"""Helpers for messages: finding text that would disturb a log line or a terminal, and formatting counts."""
 
 from __future__ import annotations
 
@@ -14,3 +14,8 @@ def is_printable(text: str) -> bool:
     Unlike ``str.isprintable``, this accepts the spaces and joiners of all scripts, and emoji newer than Python.
     """
     return text.isprintable() or re.search(_UNPRINTABLE, text) is None
+
+
+def format_count(count: object, noun: str) -> str:
+    """Return text such as "1 job" or "2 jobs". The noun must form its plural with an s."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"

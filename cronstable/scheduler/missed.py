@@ -16,6 +16,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
 from cronstable.runs.journal import Journal
 from cronstable.runs.observer import Observers, RunObserver
@@ -139,8 +140,9 @@ class MissedRuns(RunObserver):
     def summarise(self) -> None:
         """Warn of the missed occurrences that have had no warning of their own."""
         if self._unnamed:
-            jobs, count = len(self._unnamed), sum(self._unnamed.values())
-            text = "%d more occurrences of %d jobs were missed, such as %s; each job's history has a row"
+            jobs, count = format_count(len(self._unnamed), "job"), sum(self._unnamed.values())
+            what = "occurrence of %s was" if count == 1 else "occurrences of %s were"
+            text = f"%d more {what} missed, such as %s; each job's history has a row"
             self._log.warning(text, count, jobs, next(iter(self._unnamed)))
             self._unnamed = {}
 

@@ -6,6 +6,7 @@ import logging
 from typing import Final
 
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.printable import format_count
 from cronstable.plugin.contract.system import Rng
 from cronstable.state.client import StateClient
 from cronstable.state.rules.retention import Manifest, Retention, decode_manifest
@@ -48,7 +49,7 @@ class GarbageCollector:
             if retention.is_expired(newest.record):
                 deleted += await self._state.trim(name, 0)
         if deleted:
-            self._log.info("state: deleted %d streams of removed jobs", deleted)
+            self._log.info("state: deleted %s of removed jobs", format_count(deleted, "stream"))
         return deleted
 
     async def _read_manifests(self) -> list[Manifest] | None:

@@ -15,6 +15,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunKey, RunRecord, merge_rows
 from cronstable.runs.journal import Journal
 from cronstable.runs.observer import RunObserver
@@ -204,4 +205,5 @@ class RunHistory(RunObserver):
             for _ in range(readers):
                 tasks.start_soon(read)
         if found:
-            self._log.info("state: loaded the history of %d jobs in %.1f s", found, self._clock.now().boot - started)
+            count = format_count(found, "job")
+            self._log.info("state: loaded the history of %s in %.1f s", count, self._clock.now().boot - started)

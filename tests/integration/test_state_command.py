@@ -162,9 +162,9 @@ def test_gc_deletes_only_streams_of_removed_jobs(place: StoreDirectory) -> None:
     assert "nothing can be deleted yet" in run("gc", "-c", place.config).output
     place.do(work)
     result = run("gc", "--dry-run", "-c", place.config)
-    assert (result.exit_code, result.output) == (0, "would go  runs/gone\n1 streams would go\n")
+    assert (result.exit_code, result.output) == (0, "would go  runs/gone\n1 stream would go\n")
     assert ("s", "runs/gone") in place.contents()
-    assert run("gc", "-c", place.config).output == "dropped  runs/gone\n1 streams dropped\n"
+    assert run("gc", "-c", place.config).output == "dropped  runs/gone\n1 stream dropped\n"
     assert sorted(place.contents()) == [("s", "manifests/a"), ("s", "runs/fresh"), ("s", "runs/kept")]
     place.config.write_text(place.config.read_text() + "  gcGraceSeconds: 0\n")
     assert "garbage collection is turned off" in run("gc", "-c", place.config).output
@@ -178,7 +178,7 @@ def test_a_backup_restores_completely_into_another_store(
     file = tmp_path / "b.jsonl"
     result = run("backup", "-c", place.config, file)
     assert result.exit_code == 0, result.output
-    assert "5 streams and 1 documents, read back and verified" in result.output
+    assert "5 streams and 1 document, read back and verified" in result.output
     assert oct(file.stat().st_mode & 0o777) == "0o600"
     assert run("backup", "-c", place.config, file).exit_code == 1
     assert run("backup", "--force", "-c", place.config, file).exit_code == 0

@@ -21,6 +21,7 @@ from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, is_terminal, sanitize
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.printable import format_count
 from cronstable.retry.rules.policy import read_retry_policy
 from cronstable.system.clock import SystemClock
 
@@ -238,7 +239,7 @@ def _format_event(event: Event) -> str:
 
 
 def _count(number: int) -> str:
-    return "1 occurrence" if number == 1 else f"{number} occurrences"
+    return format_count(number, "occurrence")
 
 
 def _note(text: str) -> None:

@@ -10,6 +10,7 @@ from cronstable.cli.remote.client import Node, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 
 
 @click.command("cancel", epilog=EPILOG)
@@ -43,5 +44,5 @@ def cancel_command(job: str, node: Node, all_nodes: bool, as_json: bool) -> None
 
 def _describe(part: Mapping[str, Json]) -> str:
     count, retry = part.get("instances"), "the waiting retry" if part.get("retry") else ""
-    runs = f"{count} {'run' if count == 1 else 'runs'}" if count or not retry else ""
+    runs = format_count(count, "run") if count or not retry else ""
     return " and ".join(filter(None, (runs, retry))) + (f" on {sanitize(part['node'])}" if "node" in part else "")

@@ -18,6 +18,7 @@ from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 
 POLL_INTERVAL: Final[Seconds] = 0.5
 MAX_OTHER_ANSWERS: Final = 60
@@ -135,7 +136,7 @@ def _is_pattern(node: Node, text: str) -> bool:
 
 def _name_jobs(jobs: Sequence[str], response: dict[str, Json]) -> str:
     count = response.get("count")
-    return jobs[0] if count is None else f"{count} job{'' if count == 1 else 's'}"
+    return jobs[0] if count is None else format_count(count, "job")
 
 
 @click.command("drain", epilog=EPILOG)
@@ -178,8 +179,7 @@ def _wait_until_idle(node: Node, name: Json) -> dict[str, Json]:
 
 
 def _count_runs(response: dict[str, Json]) -> str:
-    count = response.get("running")
-    return f"{count} run{'' if count == 1 else 's'}"
+    return format_count(response.get("running"), "run")
 
 
 @click.command("undrain", epilog=EPILOG)

@@ -34,6 +34,7 @@ from cronstable.cli.terminal import (
     show_table,
 )
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 from cronstable.model.reasons import because
 from cronstable.model.runs import explain_failure
 
@@ -177,7 +178,8 @@ def runs_command(job: str, node: Node, ran_on: str | None, count: int, as_json: 
     if isinstance(stats, dict) and stats.get("total"):
         rate = stats.get("success_rate")
         rate_text = f", {rate:.0%} successful" if isinstance(rate, int | float) else ""
-        click.echo(f"{stats['total']} runs{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}")
+        total = format_count(stats["total"], "run")
+        click.echo(f"{total}{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}")
     headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
     if len({str(row.get("node")) for row in runs}) > 1:
         _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
@@ -371,7 +373,8 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(runs := summary.get("runs"), dict):
         counts = {**counts, "running": runs.get("running")}
     words = ", ".join(f"{counts[key]} {key}" for key in ("running", "failing", "paused", "disabled") if counts.get(key))
-    lines = [Cell(f"{summary.get('node_name')}: {counts.get('total', 0)} jobs{f', {words}' if words else ''}", "bold")]
+    total = format_count(counts.get("total", 0), "job")
+    lines = [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, is_blocked="blocked" in conditions))

@@ -11,6 +11,7 @@ from cronstable.cli.remote.client import Node, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.terminal import BUSY, DIM, WARNING, Cell, format_time, sanitize, show_json, show_table
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 
 
 @click.command("pressure", epilog=EPILOG)
@@ -32,7 +33,8 @@ def pressure_command(node: Node, count: int, as_json: bool) -> None:
         return
     minutes = [number for number in _to_list(document.get("minutes")) if isinstance(number, int)]
     until = format_time(document.get("until"))
-    click.echo(f"{sum(minutes)} starts in {sum(1 for number in minutes if number)} minutes until {until}")
+    busy = format_count(sum(1 for number in minutes if number), "minute")
+    click.echo(f"{format_count(sum(minutes), 'start')} in {busy} until {until}")
     _warn_if_incomplete(document)
     rows = [
         [Cell(format_time(row.get("at"))), Cell(str(row.get("count")), BUSY), Cell(_format_names(row), DIM)]

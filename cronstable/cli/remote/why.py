@@ -72,9 +72,11 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
     """Explain why JOB ran at T, was skipped or is waiting.
 
     T is a scheduled time, such as 2026-11-30T02:30:00Z, 02:30 for today in the job's time zone, or a whole day such as
-    2026-11-30. It defaults to the latest one. The cluster's verdict comes first, from the decisions that the nodes
-    remember or from the history. If JOB was not due at T, the output explains its schedule. If a calendar excludes T,
-    it names the calendar and the entry, also for a T in the future.
+    2026-11-30. It defaults to the latest one. If JOB was not due at T, the output explains its schedule. If a calendar
+    excludes T, it names the calendar and the entry, also for a T in the future.
+
+    The cluster's verdict comes first. It is based on this node's decisions and on the history. Other nodes add their
+    decisions only with gossip or cluster.observability.
 
     Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
     """

@@ -25,6 +25,7 @@ from cronstable.config.model import StateConfig
 from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
+from cronstable.model.printable import format_count
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.plugin.manager import Provided, load_factory
@@ -80,7 +81,7 @@ def info_command(config: str, as_json: bool) -> None:
             return
         click.echo(f"{info.backend} at {info.location} ({_SCOPES[info.topology]})")
         for kind, count in sorted(kinds.items()):
-            click.echo(f"  {kind:<12}{count:>8} streams")
+            click.echo(f"  {kind:<12}{count:>8} {'stream' if count == 1 else 'streams'}")
         click.echo(f"  {'documents':<12}{len(documents):>8}")
 
     _run_on_store(config, work)
@@ -122,7 +123,10 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
 @click.option("--dry-run", is_flag=True, help="List the streams without deleting them.")
 @_json
 def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
-    """Delete the records of jobs that no node has had for gcGraceSeconds. Daemons also do this once a day."""
+    """Delete the records of removed jobs.
+
+    A job counts as removed when no node has had it for gcGraceSeconds. Daemons also do this once a day.
+    """
 
     def report(names: list[str], text: str) -> None:
         click.echo(json.dumps({"streams": names, "dry_run": dry_run, "message": text}) if as_json else text)
@@ -141,7 +145,7 @@ def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
             names.append(name)
             if not as_json:
                 click.echo(f"{verb}  {name}")
-        report(names, f"{len(names)} streams {verb}")
+        report(names, f"{format_count(len(names), 'stream')} {verb}")
 
     _run_on_store(config, work)
 
@@ -178,7 +182,8 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
         if as_json:
             click.echo(json.dumps({"file": file, "streams": kinds["stream"], "documents": kinds["document"]}))
             return
-        click.echo(f"{file}: {kinds['stream']} streams and {kinds['document']} documents, read back and verified")
+        counts = " and ".join(format_count(kinds[kind], kind) for kind in ("stream", "document"))
+        click.echo(f"{file}: {counts}, read back and verified")
 
     _run_on_store(config, work)
 
@@ -189,7 +194,7 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
 @click.option("--force", is_flag=True, help="Allow a store that is not empty, and replace items that differ.")
 @_json
 def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
-    """Restore the backup FILE into an empty store, and verify the result.
+    """Restore the backup FILE into an empty store, and verify it.
 
     Run the command again to resume an interrupted restore. With --force, streams and documents that differ are
     replaced. Those that are not in FILE are kept.
@@ -220,7 +225,9 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
 @click.option("--to", "target", metavar="PATH", required=True, help="The configuration of the store to move to.")
 @_json
 def migrate_command(config: str, target: str, as_json: bool) -> None:
-    """Copy the store to another store of any backend, and verify the copy. The source keeps its data.
+    """Copy the store to another of any backend, and verify the copy.
+
+    The source keeps its data.
 
     Run the command again to resume an interrupted migration. Items that exist in the target with different content are
     reported and left unchanged.
@@ -252,7 +259,7 @@ def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: boo
         counts = {"written": copied.written, "existing": copied.existing}
         click.echo(json.dumps({**counts, "conflicts": copied.conflicts, "mismatches": mismatches}))
     else:
-        click.echo(f"{copied.written} records written, {copied.existing} were there")
+        click.echo(f"{format_count(copied.written, 'record')} written, {copied.existing} were there")
     if copied.conflicts:
         raise click.ClickException(
             f"not copied, because the target has different content: {_format_names(copied.conflicts)}"

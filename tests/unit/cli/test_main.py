@@ -61,7 +61,7 @@ def test_validation_answers_0_for_a_good_file_and_1_with_findings_as_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["-v", "-c", write(tmp_path, GOOD)]) == 0
-    assert "valid, 1 jobs" in capsys.readouterr().out
+    assert "valid, 1 job\n" in capsys.readouterr().out
     assert run(["-v", "--format", "json", "-c", write(tmp_path, GOOD.replace("* * * * *", "61 * * * *"))]) == 1
     (finding,) = json.loads(capsys.readouterr().out)
     assert finding["line"] == 4

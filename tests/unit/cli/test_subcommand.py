@@ -41,11 +41,13 @@ for command in sys.argv[1:]:
 
 def test_every_command_has_short_help():
     # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
-    commands = [*COMMANDS, "state gc", "import crontab"]
+    commands = [*COMMANDS, "state gc", "state migrate", "import crontab"]
     output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
     for command, text in zip(commands, output.split("\0")[:-1], strict=True):
         assert text.startswith(f"Usage: cronstable {command}")
         assert text.endswith("exit 0")
+        assert [line for line in text.splitlines() if len(line) > 80] == []
+        assert "..." not in text.partition("\nCommands:")[2], "shorten the first sentence of the subcommand's help"
 
 
 @pytest.fixture

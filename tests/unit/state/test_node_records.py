@@ -91,7 +91,7 @@ def test_the_daily_collection_deletes_the_records_of_a_removed_job_after_the_gra
         for _ in range(2):
             await pass_hours(node, 36)
             assert await node.host.stored("streams", "runs/") == ["runs/job", "runs/recent"]
-            assert node.logged("streams of removed jobs") == ["state: deleted 1 streams of removed jobs"]
+            assert node.logged("of removed jobs") == ["state: deleted 1 stream of removed jobs"]
 
     play(scenario, "job")
 

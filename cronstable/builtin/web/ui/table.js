@@ -274,7 +274,8 @@ export class JobsView {
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
-    setText(this.count, shown === jobs.length ? `${shown} jobs` : `${shown} of ${jobs.length} jobs`);
+    const total = `${jobs.length} ${jobs.length === 1 ? "job" : "jobs"}`;
+    setText(this.count, shown === jobs.length ? total : `${shown} of ${total}`);
   }
 
   #renderPill([name, text], index) {
