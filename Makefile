@@ -9,6 +9,7 @@ PLUGINS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
 SOURCES := $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
+CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
 PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
 WORKERS ?= 6
@@ -29,7 +30,7 @@ venv: $(READY) ## create .venv; it is rebuilt when a pyproject.toml changes
 # Most installed modules are never imported, so pip does not compile them.
 $(READY): pyproject.toml $(PLUGINS)
 	rm -rf $(VENV)
-	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
+	$(CHECK_PYTHON)
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["dependency-groups"]["dev"], sep="\n")' > $(VENV)/tools.txt
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(VENV)/tools.txt
@@ -116,8 +117,8 @@ test-install: $(READY) ## try every documented way of installing (about ten minu
 snapshot: $(READY) ## update the snapshot of the public API after an intended change
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
 
-clean: ## remove .venv, build output and caches
-	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+clean: ## remove .venv, .demo, build output and caches
+	rm -rf $(VENV) $(DEMO) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # -- the demo ---------------------------------------------------------------------------------------------------------
@@ -125,29 +126,46 @@ clean: ## remove .venv, build output and caches
 .PHONY: demo demo-runners demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
 NODES ?= 3
 
-demo: $(READY) ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
-	@$(BIN)/python example/demo/demo.py
+# The demos have their own environment. Each adds only its plugins, and no linter or test tool.
+DEMO := .demo
+DEMO_INSTALL := $(DEMO)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
 
-demo-runners: $(READY) ## run commands, HTTP calls, Kubernetes Jobs (on a stand-in) and Celery tasks; kill the leader
-	@$(BIN)/python example/demo/runners.py
+$(DEMO)/.ready: pyproject.toml
+	@echo "installing cronstable into $(DEMO)"
+	@rm -rf $(DEMO)
+	@$(CHECK_PYTHON)
+	@$(PYTHON) -m venv $(DEMO)
+	@$(DEMO_INSTALL) -e .
+	@touch $@
 
-demo-gossip: $(READY) ## run the demo peer to peer, with drift, conflict and growth; NODES=5 sets the size
-	@$(BIN)/python example/demo/demo.py --backend gossip --nodes $(NODES)
+$(DEMO)/.has-%: $(DEMO)/.ready plugins/cronstable-%/pyproject.toml
+	@echo "installing cronstable-$* into $(DEMO)"
+	@$(DEMO_INSTALL) -e ./plugins/cronstable-$*
+	@touch $@
 
-demo-grand-tour: $(READY) ## run five gossip nodes that spread the jobs, like example/grand-tour
-	@$(BIN)/python example/demo/demo.py --backend gossip --nodes 5 --spread
+demo: $(DEMO)/.has-fs ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
+	@$(DEMO)/bin/python example/demo/demo.py
 
-demo-cluster-large: $(READY) ## run ten gossip nodes, like example/cluster-large
-	@$(BIN)/python example/demo/demo.py --backend gossip --nodes 10 --spread
+demo-runners: $(DEMO)/.has-fs $(DEMO)/.has-k8s $(DEMO)/.has-celery ## run commands, HTTP calls, Kubernetes Jobs (on a stand-in) and Celery tasks; kill the leader
+	@$(DEMO)/bin/python example/demo/runners.py
 
-demo-etcd: $(READY) ## run the demo on a temporary etcd (needs etcd-server)
-	@$(BIN)/python example/demo/demo.py --backend etcd
+demo-gossip: $(DEMO)/.has-gossip ## run the demo peer to peer, with drift, conflict and growth; NODES=5 sets the size
+	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes $(NODES)
 
-demo-postgres: $(READY) ## run the demo on a temporary PostgreSQL (needs postgresql)
-	@$(BIN)/python example/demo/demo.py --backend postgres
+demo-grand-tour: $(DEMO)/.has-gossip ## run five gossip nodes that spread the jobs, like example/grand-tour
+	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes 5 --spread
 
-demo-kubernetes: $(READY) ## run the demo on a fake Kubernetes API server
-	@$(BIN)/python example/demo/demo.py --backend kubernetes
+demo-cluster-large: $(DEMO)/.has-gossip ## run ten gossip nodes, like example/cluster-large
+	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes 10 --spread
+
+demo-etcd: $(DEMO)/.has-etcd ## run the demo on a temporary etcd (needs etcd-server)
+	@$(DEMO)/bin/python example/demo/demo.py --backend etcd
+
+demo-postgres: $(DEMO)/.has-postgres ## run the demo on a temporary PostgreSQL (needs postgresql)
+	@$(DEMO)/bin/python example/demo/demo.py --backend postgres
+
+demo-kubernetes: $(DEMO)/.has-k8s ## run the demo on a fake Kubernetes API server
+	@$(DEMO)/bin/python example/demo/demo.py --backend kubernetes
 
 docs: $(READY) ## regenerate the tables and code in docs/ from the schemas and examples
 	$(BIN)/python docs/build.py

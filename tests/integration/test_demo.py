@@ -151,7 +151,7 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
     assert first[1] not in RUN.findall(awake)
 
 
-@pytest.mark.skipif(ETCD is None, reason="no etcd on this machine: Debian's etcd-server makes this test run")
+@pytest.mark.skipif(ETCD is None, reason="etcd is not installed: apt-get install etcd-server")
 def test_etcd_demo_survives_a_kill_and_a_store_outage() -> None:
     script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
     done = run_script(script, "--backend", "etcd")

@@ -197,7 +197,7 @@ def test_an_object_store_refuses_an_older_fence_even_in_a_race(run: Run, objects
 def etcd(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[int]:
     """The port of an etcd."""
     if ETCD is None:
-        pytest.skip("no etcd on this machine: Debian's etcd-server makes this test run")
+        pytest.skip("etcd is not installed: apt-get install etcd-server")
     port, other = free_ports(2)
     url, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{other}"
     command = [ETCD, "--data-dir", str(tmp_path / "etcd"), "--name", "m", "--log-level", "error"]

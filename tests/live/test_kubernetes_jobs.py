@@ -53,7 +53,7 @@ def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet,
 def plane(tmp_path, free_ports):
     """A control plane on which each pod succeeds after 13 s, so that a run is active at all times."""
     if not BINARY:
-        pytest.skip("needs a real apiserver and controller manager: make test-kubernetes")
+        pytest.skip("kube-apiserver is not installed: make test-kubernetes")
     start, done = runpy.run_path(str(SUPPORT / "control_plane.py"))["open_control_plane"], threading.Event()
 
     def play_kubelet():

@@ -23,7 +23,9 @@ def section(request, tmp_path, free_ports):
         with server_class(tmp_path, free_ports, options, durable=True) as server:
             yield f"  backend: {backend}\n  {backend}: {{url: '{server.url}'}}\n"
         return
-    binary = os.environ.get("CRONSTABLE_KUBE_APISERVER") or pytest.skip("set CRONSTABLE_KUBE_APISERVER to its path")
+    binary = os.environ.get("CRONSTABLE_KUBE_APISERVER")
+    if not binary:
+        pytest.skip("kube-apiserver is not installed: make test-kubernetes")
     cluster_class = runpy.run_path(str(PLUGINS / "cronstable-k8s/tests/servers/cluster.py"))["Cluster"]
     cluster = cluster_class(tmp_path, binary, free_ports(3))
     try:

@@ -163,7 +163,7 @@ def test_unusable_values_are_refused(values, message):
 @pytest.fixture
 def cluster(tmp_path_factory, free_ports):
     if not APISERVER:
-        pytest.skip("there is no kube-apiserver: make test-kubernetes")
+        pytest.skip("kube-apiserver is not installed: make test-kubernetes")
     create = runpy.run_path(str(REPO / "plugins/cronstable-k8s/tests/servers/cluster.py"))["Cluster"]
     cluster = create(tmp_path_factory.mktemp("apiserver"), APISERVER, free_ports(3))
     try:

@@ -117,7 +117,7 @@ class Cluster:
 def etcd_binary() -> str:
     """Return the path of etcd, or skip the test if it is not installed."""
     if ETCD is None:
-        pytest.skip("no etcd on this machine: Debian's etcd-server makes these tests run")
+        pytest.skip("etcd is not installed: apt-get install etcd-server")
     return ETCD
 
 

@@ -202,7 +202,7 @@ async def open_world(plane, directory, edit_role=("", "")):
 @pytest.fixture(scope="session")
 def real_plane(tmp_path_factory, free_ports):
     if not BINARY:
-        pytest.skip("needs its own control plane: make test-kubernetes")
+        pytest.skip("kube-apiserver is not installed: make test-kubernetes")
     start = runpy.run_path(str(HERE / "control_plane.py"))["open_control_plane"]
     with start(tmp_path_factory.mktemp("plane"), BINARY, free_ports(4)) as plane:
         yield plane
