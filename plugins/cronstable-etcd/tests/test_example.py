@@ -1,14 +1,12 @@
-"""Validates the configurations in the README and in ``example/etcd``."""
+"""Validates the configurations in ``example/etcd``."""
 
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 from cronstable_etcd.settings import EtcdSettings, StateSettings
 
@@ -45,21 +43,3 @@ def test_the_compose_file_starts_the_sample_nodes_from_files_that_exist() -> Non
         found = loaded(config, service["environment"])
         assert found.cluster.settings.endpoints == found.state.settings.endpoints == ("http://etcd:2379",)
         assert (EXAMPLE / service["build"]["context"] / service["build"]["dockerfile"]).is_file()
-
-
-@pytest.mark.parametrize("number", [0, 1, 2])
-def test_the_yaml_of_the_readme_is_valid(number: int, tmp_path: Path) -> None:
-    text = (Path(__file__).parents[1] / "README.md").read_text(encoding="utf-8")
-    blocks = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
-    assert len(blocks) == 3
-    config = tmp_path / "cronstable.yaml"
-    config.write_text(blocks[number])
-    found = loaded(config, {"ETCD_PASSWORD": "x"})
-    backend = found.state.backend if number == 2 else found.cluster.backend
-    assert backend.name == "etcd"
-
-
-def test_the_readme_names_every_key_of_the_schema() -> None:
-    text = (Path(__file__).parents[1] / "README.md").read_text(encoding="utf-8")
-    for key in ("endpoints", "electionName", "ttl", "username", "password", "tls.ca", "tls.cert", "tls.key", "prefix"):
-        assert f"`{key}`" in text

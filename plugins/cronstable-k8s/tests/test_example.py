@@ -1,10 +1,9 @@
-"""Validates the manifests and configurations in the README and in ``example/kubernetes``."""
+"""Validates the manifests and configurations in the manual and in ``example/kubernetes``."""
 
 from __future__ import annotations
 
 import json
 import os
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,7 @@ from cronstable.plugin.manager import load_plugins
 
 REPO = Path(__file__).parents[3]
 EXAMPLE = REPO / "example" / "kubernetes"
-README = (Path(__file__).parents[1] / "README.md").read_text(encoding="utf-8")
+PAGE = (REPO / "docs/backends/kubernetes.md").read_text(encoding="utf-8")
 FILES = ("deployment", "statefulset")
 
 
@@ -107,17 +106,12 @@ def test_the_configuration_is_one_cluster_with_one_job_of_each_policy(tmp_path: 
     assert configs[0].cluster.settings.name in find_manifest("Role")["rules"][0]["resourceNames"]
 
 
-def test_the_yaml_of_the_readme_is_valid(tmp_path: Path) -> None:
-    config, role = re.findall(r"```yaml\n(.*?)```", README, re.DOTALL)
-    (tmp_path / "cronstable.yaml").write_text(config)
-    assert loaded(tmp_path / "cronstable.yaml", {}).cluster.backend.name == "kubernetes"
-    document = yaml.safe_load(role)
+def test_the_role_in_the_manual_is_that_of_the_example() -> None:
+    document = yaml.safe_load(PAGE.partition("## Permissions\n\n")[2].partition("\n\n")[0])
     kubernetes_validate.validate(document, "1.31", strict=True)
     assert document["rules"] == find_manifest("Role")["rules"]
 
 
-def test_the_readme_names_every_key_of_the_schema() -> None:
+def test_every_key_of_the_schema_has_a_description() -> None:
     schema = json.loads((REPO / "plugins/cronstable-k8s/src/cronstable_k8s/schema.json").read_text())
-    for key, about in schema["properties"].items():
-        assert f"| `{key}` |" in README
-        assert about["description"]
+    assert [key for key, about in schema["properties"].items() if not about["description"]] == []

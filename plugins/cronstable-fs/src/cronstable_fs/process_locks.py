@@ -1,8 +1,8 @@
 """Detects that a lease holder's process has ended, so that a takeover need not wait for the ttl.
 
 Each process keeps its own file locked, and the lease refers to the holder's file. The kernel drops the lock when the
-process ends, but not while it is slow or stopped. This works only on local file systems. The README lists the
-safeguards. All methods block.
+process ends, but not while it is slow or stopped. This works only on local file systems. docs/design/backends.md
+lists the safeguards. All methods block.
 """
 
 from __future__ import annotations
