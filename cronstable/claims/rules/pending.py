@@ -18,7 +18,7 @@ from cronstable.claims.rules import sweep
 from cronstable.claims.rules.gaps import Range
 from cronstable.claims.rules.handover_notes import RunResult
 from cronstable.claims.rules.memos import read_unknown
-from cronstable.claims.rules.session import SWEEP_INTERVAL, Session
+from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable
 from cronstable.claims.rules.types import (
     CLAIMS_PER_APPEND,
@@ -26,6 +26,7 @@ from cronstable.claims.rules.types import (
     Claim,
     Dropped,
     KnownSince,
+    Ledger,
     Phase,
     Skip,
     Spawned,
@@ -165,7 +166,7 @@ class PendingClaims:
         if claim_log.list_unspawned(session.state):
             return SweepResult()
         left, next_at = session.left, session.horizon.next_at
-        stale = now.boot >= session.swept_at + SWEEP_INTERVAL or (next_at is not None and next_at <= now.wall)
+        stale = now.boot >= session.swept_at + session.sweep_interval or (next_at is not None and next_at <= now.wall)
         if not (left.starts or left.skips):
             # A sweep reads all due jobs. One for each `limit` would make a long backlog take quadratic time.
             left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
@@ -176,14 +177,11 @@ class PendingClaims:
         rest = session.left = SweepResult(
             left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun, later=left.later
         )
-        waiting = [start.at for start in rest.starts if claim_log.holds_floor(session.state.ledger, start)]
-        waiting += [skip.at for skip in rest.skips]
-        oldest = min(waiting if left.waiting is None else [*waiting, left.waiting], default=None)
         wants = structs.replace(
             left,
             starts=left.starts[:CLAIMS_PER_APPEND],
             skips=left.skips[:IDS_PER_APPEND],
-            waiting=oldest,
+            waiting=_find_oldest(rest, session.state.ledger),
             durable=session.durable,
             expired=session.find_expired(now.wall),
         )
@@ -392,6 +390,16 @@ class PendingClaims:
         for job, at in covered:
             del self._due[job.name, at]
         return covered
+
+
+def _find_oldest(rest: SweepResult, ledger: Ledger) -> EpochSeconds | None:
+    """Return the oldest scheduled time that the floor must not pass, among those that wait for a later append."""
+    times = [skip.at for skip in rest.skips]
+    oldest = min(times if rest.waiting is None else [*times, rest.waiting], default=None)
+    for start in rest.starts:
+        if (oldest is None or start.at < oldest) and claim_log.holds_floor(ledger, start):
+            oldest = start.at
+    return oldest
 
 
 def should_start_unclaimed(job: Job, *, quorate: bool) -> bool:

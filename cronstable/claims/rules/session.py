@@ -44,6 +44,9 @@ from cronstable.model.lease import Appended, Full, HeldTerm
 from cronstable.model.open_run import OpenRun
 
 SWEEP_INTERVAL: Final[Seconds] = 1.0
+MAX_SWEEP_INTERVAL: Final[Seconds] = 5.0
+STARTS_PER_INTERVAL: Final = 2000
+"""The number of waiting starts that adds one ``SWEEP_INTERVAL``, because a sweep takes time for each of them."""
 STORE_RETRY_DELAY: Final[Seconds] = 0.2
 """Seconds between tries when the store does not answer or a claim record is missing."""
 SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
@@ -90,6 +93,7 @@ class Session:
         self.jobs: dict[str, Job] = {}
         self.rerun: frozenset[str] = frozenset()
         self.durable: frozenset[str] = frozenset()
+        self._has_deadlines = False
         self._trimmed_below = 0
         self._was_full = False
         self._failures = 0
@@ -150,6 +154,7 @@ class Session:
         old, sets = self.jobs, self.state.sets
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
         self.rerun = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
+        self._has_deadlines = any(job.options.starting_deadline is not None for job in self.jobs.values())
         self.left, self.swept_at = SweepResult(), float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
         if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
@@ -282,6 +287,12 @@ class Session:
 
     def _is_outdated(self, wall: float, now: Instant) -> bool:
         return self.correct(now).wall > wall + max(self.horizon.window, LATE_AFTER)
+
+    @property
+    def sweep_interval(self) -> Seconds:
+        """The time for which the rest of a sweep stays valid. Only a sweep checks ``startingDeadlineSeconds``."""
+        waiting = 0 if self._has_deadlines else len(self.left.starts) + len(self.left.later)
+        return min(MAX_SWEEP_INTERVAL, SWEEP_INTERVAL * (1 + waiting // STARTS_PER_INTERVAL))
 
     def begin_sweep(self, now: Instant) -> None:
         """Open a gap for what has left the window since the last sweep. After a long break, nothing stays picked up."""

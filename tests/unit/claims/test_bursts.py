@@ -1,6 +1,8 @@
 """Tests a burst of claimed starts in whole daemons, on virtual time."""
 
-from cronstable.claims.rules import sweep
+import pytest
+
+from cronstable.claims.rules import session, sweep
 from cronstable.model.events import RunFinished, RunStarted
 from cronstable.model.runs import Outcome
 from tests.daemons import DUE, Fleet, virtual
@@ -45,3 +47,21 @@ async def test_late_starts_do_not_cost_a_sweep_for_each_limit(monkeypatch):
         await fleet.wait_until(40)
         assert [start.job for start in fleet.starts] == [f"job{number}" for number in range(200)]
         assert sum(bool(found.starts) for found in sweeps) <= 2
+
+
+@pytest.mark.parametrize(("keys", "most"), [({}, 4), ({"startingDeadlineSeconds": 3}, None)])
+@virtual
+async def test_a_long_burst_is_swept_less_often_unless_a_job_has_a_deadline(monkeypatch, keys, most):
+    sweeps, original = [], sweep.sweep
+    monkeypatch.setattr(session, "STARTS_PER_INTERVAL", 10)
+    monkeypatch.setattr(sweep, "sweep", lambda *args: sweeps.append(found := original(*args)) or found)
+    async with make_fleet(400, defaults=keys).running() as fleet:
+        fleet.prepare = 0.3
+        node = await fleet.start()
+        await fleet.wait_until(15)
+        if most:
+            assert len(fleet.starts) == 400
+            assert sum(bool(found.starts) for found in sweeps) <= most
+        else:
+            # The last chunk that is claimed in time takes 1.2 s to start.
+            assert max(node.get_rows(start.job)[0].started_at for start in fleet.starts) < DUE + 4.5
