@@ -89,7 +89,8 @@ def early_start_on_lost_log(evidence, first, second):
 def start_was_never_stored(evidence, first, second):
     """Without a claim, only the state store remembers a start. The daemon ended before it could write there."""
     is_local = not evidence.is_claimed(first.job) and first.life is not second.life
-    return is_local and _ended_without_state(evidence, first.life, first.start)
+    is_repeat = second.catch_up or bool(evidence.find_episodes({"clock"}, first.start, second.start, first.life.node))
+    return is_local and is_repeat and _ended_without_state(evidence, first.life, first.start)
 
 
 def early_start_was_unreadable(evidence, first, second):
@@ -182,10 +183,9 @@ def node_down_without_state(track, at):
 def lost_log_without_state(track, at):
     """Without a state store, a new log and new daemons cannot know that the job existed before them."""
     losses = track.evidence.find_episodes({"new-store"}, at - 2 * TTL, track.evidence.end)
-    knows = any(
-        life.start < at and life.led(each.end + TTL, each.end + 2 * TTL) for each in losses for life in track.lives
-    )
-    return not track.evidence.has_state and track.claimed and bool(losses) and not knows
+    leaders = ([life for life in track.lives if life.led(each.end + TTL, each.end + 2 * TTL)] for each in losses)
+    is_lost = any(all(life.start >= at for life in lives) for lives in leaders)
+    return not track.evidence.has_state and track.claimed and is_lost
 
 
 def passed_by_fast_clock(track, at):
@@ -218,6 +218,7 @@ def loaded_by_fast_clock_without_state(track, at):
     loads = _list_fast_loads(track, at)
     # After a step back of up to 10 s, jobs wait for the clock. An earlier daemon may have started those times.
     is_unnoticed = any(at <= min(life.end, clock.end + 1) or clock.amount <= 10 for life, clock in loads)
+    is_unnoticed |= bool(loads) and bool(track.evidence.find_episodes({"clock"}, at - 1, at, track.node))
     return not track.evidence.has_state and not track.claimed and is_unnoticed
 
 
@@ -258,6 +259,14 @@ def edit_dated_by_wrong_clock(track, at):
             if name in jobs and any(loaded + each.amount <= at <= loaded for each in clocks):
                 return True
     return False
+
+
+def no_leader_ever_had_the_job(track, at):
+    """A new job counts from its load by the first leader that has it. Every earlier daemon with it never led."""
+    name, writers = track.job.name, {each.life for each in track.evidence.appends if not each.refused}
+    had = [life for life in track.lives if any(name in jobs for jobs in life.get_configs(0, at))]
+    has_led = any(life in writers or any(leads for _, leads, _ in life.samples) for life in had)
+    return track.claimed and bool(had) and not has_led
 
 
 def killed_between_skip_and_row(track, at):
@@ -331,6 +340,7 @@ _NEVER_KNOWN = (
     added_by_believed_clock,
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,
+    no_leader_ever_had_the_job,
 )
 for_no_fate = _any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
@@ -415,7 +425,8 @@ def result_follows_interruption(evidence, first, second):
 def repeat_after_fault(evidence, first, second):
     """Promise 4 is "at least once". The first sender died, or could not store that it had delivered."""
     troubled = evidence.find_episodes({*NO_LOG, *STATE_FAULTS}, first.at - REOPEN_TIME, second.at)
-    return bool(troubled) or first.life.end <= first.at + 2
+    is_late = first.record.interrupted and first.life.stopping <= first.at
+    return bool(troubled) or is_late or first.life.end <= first.at + 2
 
 
 for_lost_run = _any_of(died_with_the_only_copy)

@@ -13,6 +13,7 @@ RECOVERY = 25
 """The seconds after the last fault from which every job must run on time."""
 LONGEST_STOP = 60
 """The seconds after which a supervisor kills a daemon that does not exit."""
+BURST = 24
 HOUR, YEAR = 3600, 365 * 86400
 
 EDITS = ("add", "remove", "rename", "reschedule", "disable", "command")
@@ -134,6 +135,10 @@ def draw_plan(setup, seed, kinds=None):
     commands = [kind for kind in allowed if kind in ("pause", *_COMMANDS)]
     if setup != "single" and commands and seed % 2:
         faults = (*_draw_commands(random, commands, jobs, faults), *faults)
+    if seed % 10 == 7:
+        # Enough jobs at one time that a daemon postpones their ends and stores their rows in batches.
+        offset = int(faults[0].at if faults else 0) % 60
+        jobs += tuple(JobSpec(f"burst{n}", 60, offset, fails="never" if n % 8 else "always") for n in range(BURST))
     return Plan(setup, seed, machines, jobs, faults)
 
 

@@ -134,6 +134,33 @@ class _StateAccess:
         return call
 
 
+class _BatchStore(MemoryStateStore):
+    """A store that takes batches, and leaves some streams out of each."""
+
+    def __init__(self, random, *arguments):
+        super().__init__(*arguments)
+        self._chance = random.random
+
+    async def append_many(self, records):
+        return {stream: await self.append(stream, data) for stream, data in records.items() if self._chance() < 0.8}
+
+    async def trim_many(self, keep):
+        done = [stream for stream in keep if self._chance() < 0.8]
+        for stream in done:
+            await self.trim(stream, keep[stream])
+        return done
+
+
+class _BatchAccess(_StateAccess):
+    """Names the two methods, because a check for a protocol may not ask ``__getattr__``."""
+
+    async def append_many(self, records):
+        return await self.__getattr__("append_many")(records)
+
+    async def trim_many(self, keep):
+        return await self.__getattr__("trim_many")(keep)
+
+
 class Daemon(Node):
     """A node whose stores and receiver answer as the current faults dictate."""
 
@@ -158,7 +185,10 @@ class Daemon(Node):
         return LeaseBackend(_LogStore(self), context, host, timing=self.fleet.timing, capabilities=capabilities)
 
     def make_store(self, config, host):
-        return _StateAccess(self, MemoryStateStore(self.fleet.clock, self.fleet.get_contents(self.name)))
+        parts = self.fleet.clock, self.fleet.get_contents(self.name)
+        if self.fleet.plan.seed % 2:
+            return _BatchAccess(self, _BatchStore(self._random, *parts))
+        return _StateAccess(self, MemoryStateStore(*parts))
 
     async def reach_election(self, point, operation):
         if point is Point.AFTER_ANSWER:
@@ -345,13 +375,13 @@ class World(Fleet):
             return record.key.job, identify_row(record), record.outcome, record.skip_reason
 
         made, rows = {identify(row.record): row for row in reversed(self.rows)}, {}
+        exact = {(*identify(row.record), row.life.node, row.record.skipped_count): row for row in reversed(self.rows)}
         for stream in self.get_contents().streams:
             if stream.startswith("runs/"):
                 for data in self.read_stream(stream):
                     record = decode_run(stream.removeprefix("runs/"), data)
-                    origin = made.get(identify(record))
+                    key = (*identify(record), record.node, record.skipped_count)
+                    origin = (exact.get(key) if record.skipped_count else None) or made.get(identify(record))
                     life = origin.life if origin else self.current[record.node].life
-                    rows[*identify(record), record.node, record.skipped_count] = Row(
-                        record, life, origin.made if origin else self.now, not origin
-                    )
+                    rows[key] = Row(record, life, origin.made if origin else self.now, not origin)
         return list(rows.values())
