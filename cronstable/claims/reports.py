@@ -50,7 +50,7 @@ class ClaimReports:
             due = format_scheduled_at(skip.at)
             self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
         # A provisional decision adds no second history row.
-        has_row = self._abandoned.take_recorded(skip)
+        has_row = self._abandoned.take_recorded(skip) or skip.reason == Reason.RETRY_SETTLED
         self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)), provisional=has_row)
 
     def record_append(self, seconds: Seconds, result: str) -> None:

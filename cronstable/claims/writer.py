@@ -318,8 +318,8 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
-        if session.is_open and session.runs.running:
-            # A run that is logged as draining counts as finished unless a note lists it.
+        # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
+        if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()
         while session.term is not None and session.is_open:
             now = self._clock.now()
@@ -333,7 +333,7 @@ class LogWriter:
                     self._record_skips(command.skips)
             if isinstance(appended, Unknown | Full):
                 await self._clock.sleep(STORE_RETRY_DELAY)
-        if session.must_hand_over:
+        if session.must_hand_over and not is_published:
             await self.notes.publish()
 
     def give_back(self) -> int:

@@ -22,7 +22,7 @@ from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.runs.active import ActiveRuns
 from cronstable.runs.journal import Journal
 from cronstable.runs.observer import RunObserver
-from cronstable.scheduler.checkpoints import Checkpoints
+from cronstable.scheduler.checkpoints import Checkpoints, has_checkpoint
 from cronstable.scheduler.rules.missed import compute_catch_up_delay
 
 MAX_CONCURRENT_JOBS: Final = 16
@@ -133,8 +133,12 @@ class CatchUp(RunObserver):
         return delay
 
     def _drop_void(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
-        """Skip the logged times of a job that is removed, disabled or rescheduled. Return True if there are any."""
+        """Skip the logged times of a job that is off or rescheduled. Return True if there are any."""
         schedule = job.schedule if job is not None and self._claims.needs_claim(job) else None
+        if job and schedule and not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
+            # Only the backlog of `onMissed` waits for the end of a pause.
+            self.drop(job, times, Reason.PAUSED)
+            return True
         void = [at for at in times if schedule is None or schedule.next_after(at - 1) != at]
         for at in void:
             self._claims.skip_owed(name, at, Reason.DISABLED)
@@ -168,6 +172,8 @@ class CatchUp(RunObserver):
         if deadline is not None and now - at > deadline:
             self.drop(job, [each for each in times if now - each > deadline], Reason.STARTING_DEADLINE)
             return not is_claimed
+        if is_claimed and not has_checkpoint(job):
+            return await self._start_window(job, times)
         # The claim log makes an attempt wait for an active run in the same way.
         is_blocked = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(name)
         if not is_claimed and (is_blocked or not await self._checkpoints.take(job, at)):
@@ -176,6 +182,15 @@ class CatchUp(RunObserver):
         if refusal is not None and not is_claimed and refusal.verdict is not Verdict.SKIP:
             self._checkpoints.put_back(job, at)
         return at not in self.list_owed(job)
+
+    async def _start_window(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
+        """Start what a new log's window has picked for a job without ``onMissed``: together, as the sweep does."""
+        oldest = self._claims.wall - self._claims.window
+        self.drop(job, [at for at in times if at < oldest], Reason.OUTSIDE_WINDOW)
+        async with anyio.create_task_group() as tasks:
+            for at in (at for at in times if at >= oldest):
+                tasks.start_soon(self._start, job, at)
+        return False
 
     async def _start(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Start one run and wait for its end. Return the decision that refused it, if any."""

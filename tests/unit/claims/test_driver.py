@@ -651,6 +651,7 @@ async def test_a_deferred_success_stops_a_claimed_retry():
         await f.wait_until(20)
         assert [start.trigger for start in f.starts if start.job == "job"] == [Trigger.SCHEDULE, Trigger.MANUAL]
         assert f.skips() == [Reason.RETRY_SETTLED]
+        assert [row.outcome for row in node.get_rows()] == [Outcome.FAILURE, Outcome.SUCCESS]
 
 
 # -- runs that outlive their node's term ------------------------------------------------------------------------------

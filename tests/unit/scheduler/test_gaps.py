@@ -376,6 +376,19 @@ async def test_in_a_new_log_the_window_coalesces_as_the_sweep_does():
         assert list_gaps(node) == [("outside-window", 60, 120, 2), ("coalesced", 180, 180, 1)]
 
 
+@pytest.mark.parametrize(("is_paused", "starts"), [(False, [180, 240]), (True, [])])
+@virtual
+async def test_in_a_new_log_the_window_starts_its_runs_together_and_never_later(is_paused, starts):
+    async with World(job(), at=DUE - 20, state="shared", **LOGGED).running() as world:
+        await end(await world.start(wait=30), "stop")
+        world.lease, world.lasts = MemoryLease(), 500
+        async with world.life(250, 200) as node:
+            await anyio.sleep(1)
+            if is_paused:
+                await node.do(Pause("job", DUE + 400))
+    assert node.caught_up == starts
+
+
 @virtual
 async def test_a_leader_that_was_lost_after_an_orderly_stop_voids_the_proof():
     async with World(job(), state="shared", at=DUE - 30, **LOGGED).running() as world:
