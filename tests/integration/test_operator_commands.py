@@ -161,7 +161,11 @@ def test_run_wait_exits_with_the_outcome_of_the_run(cronstable: Any) -> None:
     assert code == 0
     assert "exit 3" in out.splitlines()[2]
     code, out, _ = cronstable("status")
-    assert (code, out.splitlines()[2].split()[0]) == (0, "failed")  # the failing ones come first
+    # A warning about the undelivered mail may precede the table.
+    assert (code, out.partition("\nSTATE ")[2].splitlines()[1].split()[0]) == (
+        0,
+        "failed",
+    )  # the failing ones come first
     assert cronstable("run", "nope")[0] == 1
 
 
