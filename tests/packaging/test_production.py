@@ -147,7 +147,8 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
 
     leader = reader.find_leader()
     follower = next(node for node in NODES if node != leader)
-    assert "now exporting" in reader.follow("Roll out an edit")
+    heading, change = reader.follow("Roll out an edit").splitlines()
+    assert (heading, "now exporting" in change) == ("~ export", True)
     roll_out("export", "now exporting")
     assert reader.find_leader() == leader
     assert f"now exporting {days['2026-11-30']}" in reader.follow("Rerun last night's run", on=follower)

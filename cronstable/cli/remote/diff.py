@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
@@ -104,7 +105,8 @@ def compare(
     for job, definition in definitions(job for job in wanted if job.name in before):
         old = _to_mapping(before[job.name].get("keys"))
         seals, unknown = _to_mapping(before[job.name].get("hidden")), []
-        changes = list(_find_changes(old, definition.keys))
+        old_source = str(before[job.name].get("source"))
+        changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
         for name in [name for name in definition.hidden if name in seals]:
             previous = seals[name]
             if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
@@ -144,6 +146,14 @@ def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[
         before, after = previous.get(path, get_default(path)), current.get(path, get_default(path))
         if before != after:
             yield Change(path, before, after)
+
+
+def _is_copied(change: Change, old_source: str, new_source: str) -> bool:
+    """Return True if a relative path differs only because the job's file is in another directory."""
+    if change.path[-1] not in ("fromFile", "env_file"):
+        return False
+    old, new = (os.path.join(os.path.dirname(source), "") for source in (old_source, new_source))
+    return str(change.old).startswith(old) and change.new == new + str(change.old).removeprefix(old)
 
 
 def _flatten(value: Json | Mapping[str, Json], path: _Path = ()) -> Iterator[tuple[_Path, Json]]:

@@ -28,8 +28,8 @@ FAILS = {"producesStdout": False, "producesStderr": True, "nonzeroReturn": True,
 def jobs(tmp_path: Path) -> Any:
     plugins = load_plugins({})
 
-    def load_jobs(*written: dict[str, Any], **top: Any) -> tuple[Job, ...]:
-        file = tmp_path / "cron.yaml"
+    def load_jobs(*written: dict[str, Any], folder: str = "", **top: Any) -> tuple[Job, ...]:
+        file = tmp_path / folder / "cron.yaml"
         file.write_text(yaml.safe_dump({**top, "jobs": list(written)}, sort_keys=False), encoding="utf-8")
         result = load(str(file), plugins=plugins, environ={}, hostname="node-a", now=0)
         assert result.config is not None, result.findings
@@ -60,6 +60,19 @@ def changes(found: Difference) -> dict[str, dict[str, tuple[Any, Any]]]:
 def test_equal_jobs_are_no_difference(jobs: Any) -> None:
     same = jobs(BASE)
     assert not compare(running(same), same, "old", None)
+
+
+@pytest.mark.parametrize(("name", "is_different"), [("secret", False), ("other", True), ("../etc/secret", True)])
+def test_a_relative_path_is_the_same_in_a_copy(jobs: Any, tmp_path: Path, name: str, is_different: bool) -> None:
+    def load_job(folder: str, file: str) -> tuple[Job, ...]:
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / file).write_text("A=b\n", encoding="utf-8")
+        report = {"mail": {"password": {"fromFile": file}}}
+        return jobs({**BASE, "env_file": file, "onFailure": {"report": report}}, folder=folder)
+
+    found = compare(running(load_job("etc", "secret")), load_job("copy", name), "old", None)
+    expected = {"env_file", "onFailure.report.mail.password.fromFile"} if is_different else set()
+    assert set(changes(found).get("a", ())) == expected
 
 
 def test_calendars_are_compared_up_to_the_earlier_horizon(jobs: Any) -> None:
