@@ -224,7 +224,8 @@ def loaded_by_fast_clock_without_state(track, at):
 
 def added_by_believed_clock(track, at):
     """A clock that is less than a minute ahead is believed. A new job counts from the time that it shows."""
-    name, lives = track.job.name, track.lives
+    name = track.job.name
+    lives = [life for life in track.lives if not track.claimed or any(leads for _, leads, _ in life.samples)]
     return any(
         clock.amount <= 60
         and not any(

@@ -3,6 +3,7 @@
 import logging
 import math
 
+from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, MISSED, show_time
 from tests.fates.plan import RECOVERY, TTL, WINDOW
 
@@ -144,6 +145,7 @@ def _list_idle_spells(evidence, life):
     skips = (row for track in tracks for row in track.skips if row.life is life)
     acts |= {int(row.made) for row in skips if row.reason not in {*MISSED, "log-full"}}
     waits = ((at, _find_time_of_fate(track, at)) for track in tracks for at in track.owed)
+    waits = (wait for wait in waits if wait[1] is not None)
     waiting = {second for at, until in waits for second in range(at, int(min(until, at + WINDOW)))}
     led = {int(at) for at, leads, _ in life.samples if leads and at < life.stopping}
     spells, start = [], None
@@ -160,4 +162,10 @@ def _list_idle_spells(evidence, life):
 
 def _find_time_of_fate(track, at):
     run = track.started.get(at)
-    return run.start if run else min((row.made for row in track.get_skips(at)), default=math.inf)
+    if run or (rows := track.get_skips(at)):
+        return run.start if run else min(row.made for row in rows)
+    return (
+        None
+        if excuses.for_no_fate(track, at) in ("added_by_believed_clock", "decided_early_without_the_job")
+        else math.inf
+    )
