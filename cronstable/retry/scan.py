@@ -348,7 +348,10 @@ class RetryScan(RunObserver):
         """Make an attempt this node's. ``offers`` is None if the state store does not answer."""
         retry_log, name, place = self._retry_log, job.name, action.place
         token, now = retry_log.make_token(), retry_log.read_time()
-        pending = Pending(place, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, seen.voids)
+        # A duty may be all that revokes a launch, and it ends with the takeover.
+        same = (each for each in (seen, *(offers or ())) if each.place.identity == place.identity)
+        voids = tuple(dict.fromkeys(void for each in same for void in each.voids))
+        pending = Pending(place, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, voids)
         if offers is not None:
             result = await retry_log.execute(name, take_over(seen, pending, offers), lambda _: None)
             if result is not Result.DONE or self._retries.get_first_run(name) != facts.current:

@@ -14,6 +14,7 @@ from cronstable.claims.rules.clocks import MAX_CLOCK_LEAD
 from cronstable.claims.rules.memos import ROSTER, read_memo
 from cronstable.claims.rules.types import ClaimState, JobSet, JobsLoaded, KnownJobs, KnownSince, Ledger
 from cronstable.model.clock import Instant
+from cronstable.model.job import Json
 
 REMEMBERED_SETS: Final = 8
 ROSTER_LIMIT: Final = 2000
@@ -103,6 +104,20 @@ def summarise(state: ClaimState, now: Instant) -> KnownSince:
     if known is None:
         return logged
     return KnownSince(known.since.digest, max(known.latest, min(logged.since, int(now.wall))))
+
+
+def record_refusal(known: KnownJobs) -> KnownJobs:
+    """Leave the list of jobs out of the next records, because the store has no room."""
+    if known.roster is not None:
+        return replace(known, roster=None, refused=known.roster, is_retried=False)
+    return replace(known, is_retried=True)
+
+
+def record_append(known: KnownJobs, logged: Json) -> KnownJobs:
+    """Follow a stored record that had the list ``logged``. A refused list is sent again, unless it was too large."""
+    if known.refused is not None:
+        return replace(known, roster=known.refused if known.is_retried else None, refused=None)
+    return replace(known, roster=None) if logged is not None and logged == known.roster else known
 
 
 def forget_future(state: ClaimState, now: Instant) -> ClaimState:

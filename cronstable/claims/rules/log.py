@@ -463,7 +463,7 @@ def _handle_full(state: ClaimState, pending_append: PendingAppend, now: Instant)
     if pending_append.unanswered_at is not None and now.boot < pending_append.unanswered_at + LATE_WRITE_LIMIT:
         # An earlier, unanswered try of this append may have been written before the log filled up.
         return replace(state, full=True), commands
-    known = state.known and replace(state.known, roster=None)
+    known = state.known and known_jobs.record_refusal(state.known)
     state = replace(state, pending_append=None, known=known, full=True, chunk=max(1, state.chunk // 2))
     return state, (Refused(record.starts, Reason.LOG_FULL), *commands)
 
@@ -480,12 +480,7 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
     state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk)
     changes = record.changes or RunChanges()
-    if (
-        state.known is not None
-        and state.known.roster is not None
-        and changes.memos.get(memos.ROSTER) == state.known.roster
-    ):
-        state = replace(state, known=replace(state.known, roster=None))
+    state = replace(state, known=state.known and known_jobs.record_append(state.known, changes.memos.get(memos.ROSTER)))
     if record.head.is_opening or changes.rewind:
         state = replace(state, remembered=Remembered())
     if record.head.is_opening:

@@ -218,7 +218,10 @@ class PendingClaims:
         if not self._requested:
             return wants
         claimed = {make_claim_key(claim.start) for claim in session.state.pending}
-        retries = tuple(Start(*key) for key in self._list_requested(Cause.RETRY) if key not in claimed)
+        # The claim of a retry closes that of the failed attempt, which may be all that still asks for its report.
+        unresolved = session.runs.list_unresolved(state)
+        ready = (key for key in self._list_requested(Cause.RETRY) if key not in claimed and key[:2] not in unresolved)
+        retries = tuple(Start(*key) for key in ready)
         older = (key for key in self._list_requested(Cause.MISSED) if key not in claimed and key[0] in jobs)
         overdue = (key for key in older if not (facts.held(key[0]) or is_blocked(key[0])))
         return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))

@@ -13,6 +13,7 @@ from cronstable.claims.rules.handover_notes import RunResult
 from cronstable.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
 from cronstable.claims.rules.memos import Duties
 from cronstable.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import RunKey, Trigger
 
@@ -137,6 +138,10 @@ class RunTracker:
             for run, claim in self._list_foreign(state).items()
             if run not in handover.results and _has_ended(run, claim, handover)
         ]
+
+    def list_unresolved(self, state: ClaimState) -> set[tuple[str, EpochSeconds]]:
+        """Return the occurrences whose open claim belongs to another process, and has no known fate yet."""
+        return {(claim.job, claim.at) for run, claim in self._list_foreign(state).items() if run not in self._fates}
 
     def record_fate(self, run_id: str, fate: Fate) -> None:
         """Record how an abandoned claim was resolved, so that the next append can close it."""

@@ -289,6 +289,8 @@ class KnownJobs(Struct, frozen=True):
     latest: int
     unsure: frozenset[str]  # jobs that count as changed only because the log could not remember them
     roster: Json  # the memo that lists the jobs, until it is logged
+    refused: Json = None  # that memo, after the store has refused a record with it
+    is_retried: bool = False  # a record without it was refused too, so its size is not to blame
 
 
 class Remembered(Struct, frozen=True):

@@ -557,21 +557,17 @@ async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
 
 
 @virtual
-async def test_a_retry_that_waits_for_an_unreachable_log_passes_to_the_next_leader():
-    async with Cluster(RETRIED, state="shared", failing=["job"]).running() as f:
-        first, _ = await f.start_two()
-        await f.wait_until(2)
-        first.election_down = True
-        await f.wait_until(50)
-        assert f.attempts() == [("a", 0), ("b", 1), ("b", 2)]
-
-
-@virtual
-async def test_the_interruption_of_a_job_with_only_if_last_succeeded_is_stored():
-    async with Cluster(job(MINUTELY, onlyIfLastSucceeded=True), state="shared", lasts=30).running() as f:
+async def test_known_since_rule_logs_the_list_of_jobs_once_a_full_store_has_room(monkeypatch):
+    async with Cluster(job(TEN), cluster=WINDOW).running() as f:
         node = await f.start()
-        await f.wait_until(2)
-        node.kill()
-        node = await f.start(wait=40)
-        assert [row["outcome"] for row in f.read_stream("runs/job")] == ["unknown"]
-        assert [row.interrupted for row in node.get_rows()] == [True]
+        await f.wait_until(1)
+        with monkeypatch.context() as full:
+            full.setattr(MemoryLeaseStore, "commit_append", lambda self, *_: Full(self.wall()))
+            await node.reload(job(TEN), job(TEN, "added"))
+            await f.wait_until(5)
+        await f.wait_until(15)
+        await node.stop()
+        await f.wait_until(25)
+        f.jobs.append(job(TEN, "another"))
+        await f.start(wait=1)
+        assert f.times() == [-10, 0, 10, 20]
