@@ -101,6 +101,8 @@ def _is_reason_true(evidence, track, row):
             return track.job.gated
         case "fate-unknown":
             is_new = track.claimed and row.at <= evidence.first + 2 * TTL
+            # A leader that can write nothing trims without a record, so its successor finds a hole.
+            is_new |= track.claimed and happened("no-room")
             return is_new or happened(*AMNESIA) or (not track.claimed and happened("kill", *STATE_FAULTS))
         case "disabled":
             return not track.is_deployed(row.at - 1, row.made + 1)
