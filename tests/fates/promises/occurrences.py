@@ -141,7 +141,8 @@ def _judge_new_logs(evidence, track):
         lives = [life for life in track.lives if life.start < at + TTL and life.end > begin - TTL]
         lives = [life for life in lives if life.end > begin]
         well = (evidence.is_well(life, at - 1, at + TTL, apart_from={"new-store"}) for life in lives)
-        return bool(lives) and all(well) and all(life.stopping > at + TTL for life in lives)
+        is_steady = all(life.stopping > at + TTL for life in lives) and not evidence.find_episodes({"drain"}, begin, at)
+        return bool(lives) and all(well) and is_steady
 
     for begin in (evidence.first, *(each.end for each in evidence.episodes if each.kind == "new-store")):
         for at in track.owed:
