@@ -329,6 +329,15 @@ def absence_was_never_stored(track, at):
     )
 
 
+def claimed_in_time(evidence, run):
+    """A claim that was made within the window stays good while its daemon is frozen or waits for the answer."""
+    held_up = evidence.find_episodes({"freeze", *LOG_FAULTS}, run.at, run.start, run.life.node)
+    wrote = any(
+        each.life is run.life and not each.refused and run.at <= each.at <= run.at + WINDOW for each in evidence.appends
+    )
+    return run.claimed and bool(held_up) and wrote
+
+
 _NEVER_KNOWN = (
     node_down_without_state,
     lost_log_without_state,
@@ -343,6 +352,7 @@ for_no_fate = _any_of(
 )
 for_no_catch_up = _any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = _any_of(edit_dated_by_wrong_clock, absence_was_never_stored)
+for_old_start = _any_of(claimed_in_time)
 
 # -- a lost row or report
 

@@ -68,10 +68,11 @@ def _judge_late_starts(evidence, track):
             yield "new-job-caught-up", f"{run} started, although the leader of {other} had passed that time without it"
     old = [run for run in runs if run.start - run.at > limit]
     for run in old if track.job.on_missed == "skip" else ():
-        yield "started-too-late", f"{run} has onMissed: skip"
+        yield "started-too-late", f"{run} has onMissed: skip", excuses.for_old_start(evidence, run)
     for one, two in pairwise(old if track.job.on_missed == "run-once" else ()):
         if one.life is two.life and two.start - one.start < 1:
-            yield "started-too-late", f"{one} and {two} have onMissed: run-once"
+            excuse = excuses.for_old_start(evidence, min(one, two, key=lambda run: run.at))
+            yield "started-too-late", f"{one} and {two} have onMissed: run-once", excuse
 
 
 def _find_decision_without(evidence, run):
