@@ -63,7 +63,7 @@ check: $(READY) ## run lint and the tests that need no server
 	$(MAKE) lint
 	$(BIN)/python -m pytest -m "not integration" tests/unit tests/architecture $(TESTS)
 
-bench: $(READY) ## print the tables of docs/performance.md (15 minutes); select with BENCH_ARGS="idle --jobs 1000"
+bench: $(READY) ## print the tables of docs/performance.md (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
 # How often `make endurance` repeats the live tests.

@@ -177,7 +177,7 @@ class LocalChecks(Struct, frozen=True):
 
 
 class CatchUpRules(Struct, frozen=True):
-    """The ``cluster.catchUp`` settings. ``limit`` is the maximum number of late starts per sweep, over all jobs."""
+    """The ``cluster.catchUp`` settings. ``limit`` is the number of late starts at a time, over all jobs."""
 
     mode: CatchUpMode = CatchUpMode.ALL
     limit: int = 100
