@@ -51,7 +51,7 @@ class _Context(Struct, frozen=True):
 
 
 class Calendars(Struct):
-    """Collects the calendars of all files. ``usable`` lacks those that have an error."""
+    """Collects the calendars of all files. ``usable`` holds those without an error, by name."""
 
     plugins: Plugins
     findings: Findings

@@ -37,8 +37,8 @@ class Write(Struct, eq=False):
 class WriteQueue:
     """Hands out at most one write per stream at a time, which keeps each stream in order.
 
-    A write that is taken must be passed to ``settle`` or ``put_back``. Urgent and failed writes are served first, and
-    never in a batch.
+    A write that is taken must be passed to ``settle`` or ``put_back``. Urgent and failed writes are served first, each
+    in a call of its own. All others are *ordinary*, and may share a batch.
     """
 
     def __init__(self, limit: int = LIMIT) -> None:

@@ -114,7 +114,10 @@ def record_refusal(known: KnownJobs) -> KnownJobs:
 
 
 def record_append(known: KnownJobs, logged: Json) -> KnownJobs:
-    """Follow a stored record that had the list ``logged``. A refused list is sent again, unless it was too large."""
+    """Note that the store has accepted a record. ``logged`` is its list of jobs, or None if it had none.
+
+    A list that the store refused earlier is sent again, unless its own size was the cause.
+    """
     if known.refused is not None:
         return replace(known, roster=known.refused if known.is_retried else None, refused=None)
     return replace(known, roster=None) if logged is not None and logged == known.roster else known
