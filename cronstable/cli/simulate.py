@@ -141,9 +141,10 @@ def _simulate_years(setup: Setup, years: float, backends: Sequence[str], path: s
     if as_json:
         click.echo(json.dumps(summary, indent=2))
     else:
-        click.echo(f"{years:g} cluster-years of {setup.nodes} nodes, {' and '.join(backends)}, {faults} faults")
+        size = f"{years:g} cluster-year{'' if years == 1 else 's'} of {format_count(setup.nodes, 'node')}"
+        click.echo(f"{size}, {' and '.join(backends)}, {format_count(faults, 'fault')}")
         _print_table(_format_counts(counts))
-        click.echo("every invariant held" if not broken else f"invariants did not hold {broken} times")
+        click.echo("every invariant held" if not broken else f"invariants did not hold {format_count(broken, 'time')}")
     return FAILED if broken else OK
 
 

@@ -529,7 +529,8 @@ class Retries(RunObserver):
                 level = logging.DEBUG if again else logging.INFO
                 self._log.log(level, "job %s: retry %d may not start yet and is deferred", name, wait.attempt)
             case GiveUp() if before is not None and before.attempt:
-                self._log.warning("job %s: failed for good after %d retries", name, before.attempt)
+                unit = "retry" if before.attempt == 1 else "retries"
+                self._log.warning("job %s: failed for good after %d %s", name, before.attempt, unit)
             case Abandon() | GiveUp() | Nothing() | Relaunch():
                 pass
             case _:

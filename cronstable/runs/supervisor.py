@@ -13,6 +13,7 @@ from anyio.abc import TaskGroup
 from msgspec import Struct
 
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, Runner
 from cronstable.runs.capture import LineBatch, LineSink, StreamCapture, format_prefix
@@ -161,9 +162,9 @@ class RunSupervisor:
             self._forward(stream, capture.finish())
             if capture.overlong:
                 self._log.warning(
-                    "job %s: %d lines of %s were longer than maxLineLength (%d) and are left out",
+                    "job %s: left out %s of %s for being longer than maxLineLength (%d)",
                     self._request.job.name,
-                    capture.overlong,
+                    format_count(capture.overlong, "line"),
                     stream,
                     self._options.max_line_length,
                 )

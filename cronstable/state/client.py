@@ -439,7 +439,9 @@ class StateClient:
         """Flush the queue at shutdown, and log how many writes are lost."""
         await self.flush()
         if len(self._queue):
-            self._log.warning("state: %d writes are lost: the store did not accept them in time", len(self._queue))
+            count = len(self._queue)
+            lost, them = ("1 write is", "it") if count == 1 else (f"{count} writes are", "them")
+            self._log.warning("state: %s lost: the store did not accept %s in time", lost, them)
 
     async def _serve(self, policy: StateConfig) -> None:
         store: StateStore | None = None

@@ -9,6 +9,7 @@ import threading
 from collections import deque
 
 from cronstable.model.clock import Seconds
+from cronstable.model.printable import format_count
 
 BUFFERED_BYTES = 8 * 1024 * 1024
 """The most unread bytes buffered per stream before output is dropped."""
@@ -92,7 +93,8 @@ class Console:
                 self._size = 0
                 dropped, self._dropped = self._dropped, 0
             if dropped:
-                data += b"cronstable: %d writes dropped, nobody reads this stream fast enough\n" % dropped
+                writes = format_count(dropped, "write")
+                data += f"cronstable: {writes} dropped, nobody reads this stream fast enough\n".encode()
             view = memoryview(data)
             while view:
                 try:

@@ -10,6 +10,7 @@ import anyio
 
 from cronstable.model.events import Event, RunFinished
 from cronstable.model.output import fit_into_queue
+from cronstable.model.printable import format_count
 
 SUBSCRIBER_QUEUE_LIMIT = 1_000
 
@@ -55,7 +56,9 @@ class EventBus:
                 while subscriber.queue:
                     yield subscriber.queue.popleft()
                 if subscriber.dropped:
-                    self._log.warning("an event listener is too slow: %d events dropped", subscriber.dropped)
+                    self._log.warning(
+                        "an event listener is too slow: %s dropped", format_count(subscriber.dropped, "event")
+                    )
                     subscriber.dropped = 0
                 subscriber.wake = anyio.Event()
                 if not subscriber.queue:

@@ -23,6 +23,7 @@ from cronstable.cli.remote.why_not_due import (
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 from cronstable.model.reasons import VERDICT_TEXTS, because
 from cronstable.model.runs import explain_failure
 
@@ -142,7 +143,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
     for group in groups[:MAX_TIMES_SHOWN]:
         _print_lines(_format_group(job, group, runs, answer, per_node=per_node))
     if len(groups) > MAX_TIMES_SHOWN:
-        click.echo(f"and {len(groups) - MAX_TIMES_SHOWN} earlier ones; --json shows all")
+        click.echo(f"and {format_count(len(groups) - MAX_TIMES_SHOWN, 'earlier one')}; --json shows all")
     _print_lines([*_format_unanswered(answer), *notes])
 
 

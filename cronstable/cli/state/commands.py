@@ -138,7 +138,8 @@ def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
         retention = await read_retention(store, state.gc_grace, SystemClock().now().wall)
         if not retention.covered:
             days = state.gc_grace / 86_400
-            report([], f"nothing can be deleted yet: the nodes' job lists do not cover the last {days:g} days")
+            span = "day" if days == 1 else f"{days:g} days"
+            report([], f"nothing can be deleted yet: the nodes' job lists do not cover the last {span}")
             return
         names, verb = [], "would go" if dry_run else "dropped"
         async for name in collect(store, retention, dry_run=dry_run):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from cronstable.api import (
@@ -285,9 +285,10 @@ def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]
     return entries
 
 
-def format_status(entries: Iterable[dict[str, Json]]) -> str:
-    """Format the entries of GET /status as one line per job. Line breaks in names are escaped."""
-    return "\n".join(f"{_escape_name(str(entry['job']))}: {_format_job_status(entry)}" for entry in entries)
+def format_status(snapshot: HostSnapshot, wall: float) -> str:
+    """Return the text of GET /status, with one line per job. Line breaks in names are escaped."""
+    pairs = zip(snapshot.jobs.values(), describe_status(snapshot, wall), strict=True)
+    return "\n".join(f"{_escape_name(job.name)}: {_format_job_status(job, entry)}" for job, entry in pairs)
 
 
 def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
@@ -565,7 +566,7 @@ def _escape_name(name: str) -> str:
     return name if name.isprintable() else json.dumps(name, ensure_ascii=False)[1:-1]
 
 
-def _format_job_status(entry: dict[str, Json]) -> str:
+def _format_job_status(job: Job, entry: dict[str, Json]) -> str:
     pids = entry.get("pid")
     wait = entry.get("scheduled_in")
     if isinstance(pids, list):
@@ -573,7 +574,9 @@ def _format_job_status(entry: dict[str, Json]) -> str:
     if entry["status"] == "disabled":
         return "disabled"
     if entry.get("never_fires"):
-        return "no future runs (check the schedule)"
+        # A schedule with `at` or `until` is meant to end. A plain cron line has no terms.
+        ended = job.schedule.terms and not job.schedule.never_fires
+        return "no future runs" if ended else "no future runs (check the schedule)"
     if isinstance(wait, int | float):
         return f"scheduled (in {_format_duration(wait)})"
     return f"scheduled ({wait})" if isinstance(wait, str) else "scheduled"

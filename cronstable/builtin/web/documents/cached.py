@@ -10,8 +10,8 @@ from typing import Final
 import anyio.lowlevel
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, Json, Seconds
-from cronstable.builtin.web.documents.as_json import describe_job_parts, describe_status, dumps
+from cronstable.api import HostSnapshot, Job, Seconds
+from cronstable.builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable.builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable.builtin.web.server.routes import JSON
@@ -100,7 +100,7 @@ class JobsDocument:
 class StatusDocument:
     """The body of GET /status in one format, cached until a job changes or the countdowns are too old."""
 
-    def __init__(self, encode: Callable[[list[dict[str, Json]]], bytes]) -> None:
+    def __init__(self, encode: Callable[[HostSnapshot, float], bytes]) -> None:
         self._encode = encode
         self._inputs: object = None
         self._body = b""
@@ -110,7 +110,7 @@ class StatusDocument:
         """Return the status of all jobs with countdowns from the Unix time ``wall``."""
         inputs = snapshot.jobs, _get_status_inputs(snapshot)
         if inputs != self._inputs or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
-            self._body = self._encode(describe_status(snapshot, wall))
+            self._body = self._encode(snapshot, wall)
             self._inputs, self._rendered_at = inputs, wall
         return self._body
 

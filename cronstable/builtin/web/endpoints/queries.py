@@ -52,8 +52,10 @@ class QueryEndpoints:
         self._load = load
         self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
         self._activity = ActivityDocument()
-        self._status_json = StatusDocument(lambda entries: as_json.dumps([*entries]))
-        self._status_text = StatusDocument(lambda entries: as_json.format_status(entries).encode())
+        self._status_json = StatusDocument(
+            lambda snapshot, wall: as_json.dumps([*as_json.describe_status(snapshot, wall)])
+        )
+        self._status_text = StatusDocument(lambda snapshot, wall: as_json.format_status(snapshot, wall).encode())
 
     @get("/version", "Get the daemon's version", "", media=(TEXT,))
     async def _get_version(self, request: web.Request) -> web.Response:

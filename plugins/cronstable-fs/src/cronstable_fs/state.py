@@ -121,7 +121,7 @@ class FilesystemStateStore:
         marks = {stream: f"{token}{index:02x}" for index, stream in enumerate(records)}
         try:
             names, suspects = await self._access.run_attempt(
-                f"append to {len(records)} streams",
+                f"append to {_count_streams(records)}",
                 self._layout.root,
                 lambda attempt: self._streams.append_many(attempt, records, marks),
             )
@@ -166,7 +166,7 @@ class FilesystemStateStore:
 
     async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
         """See ``HasBatches.trim_many``. It finds the streams that have nothing to drop."""
-        operation = f"trim {len(keep)} streams"
+        operation = f"trim {_count_streams(keep)}"
         return await self._run_with_recovery(operation, lambda attempt: self._streams.list_trimmed(attempt, keep))
 
     async def put_aside(self, stream: str, name: str) -> None:
@@ -312,3 +312,7 @@ class FilesystemStateStore:
 
 def _run_check(check: Check, now: float, repair: bool) -> list[Damage | DamagedRecord]:
     return list(check(now, repair))
+
+
+def _count_streams(names: Collection[str]) -> str:
+    return "1 stream" if len(names) == 1 else f"{len(names)} streams"

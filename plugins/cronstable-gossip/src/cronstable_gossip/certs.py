@@ -42,7 +42,8 @@ def certs(directory: Path, nodes: tuple[str, ...], days: int) -> None:
     except OSError as error:
         path, why = error.filename or directory, error.strerror or str(error)
         raise click.ClickException(f"{path}: {why}; name a directory that you can write to or create") from error
-    click.echo(f"{len(wanted)} certificates for {days} days in {directory}, for trying out only. For each node:\n")
+    made = f"{len(wanted)} certificate{'' if len(wanted) == 1 else 's'} for {days} day{'' if days == 1 else 's'}"
+    click.echo(f"{made} in {directory}, for trying out only. For each node:\n")
     for name, _ in wanted:
         where = directory.absolute()
         click.echo(f"  tls: {{ca: {where}/ca.pem, cert: {where}/{name}.pem, key: {where}/{name}.key}}")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import gzip
 import json
 import re
+from dataclasses import replace
+from datetime import UTC
 from typing import Any
 from urllib.parse import quote
 
@@ -31,6 +33,7 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     StartRun,
+    parse_schedule,
 )
 
 pytestmark = pytest.mark.anyio
@@ -88,6 +91,21 @@ async def test_status_lists_each_job_in_text_and_json(serve: Any, host: Any, mak
         {"job": "waits", "status": "scheduled", "scheduled_in": 90.0},
         {"job": "never", "status": "scheduled", "scheduled_in": None, "never_fires": True},
     ]
+
+
+@pytest.mark.parametrize(
+    ("schedule", "text"),
+    [
+        ({"at": "2020-03-01T10:00"}, "no future runs"),
+        ({"cron": "0 2 * * *", "until": "2020-03-01"}, "no future runs"),
+        ({"cron": "0 0 31 2 *", "until": "2020-03-01"}, "no future runs (check the schedule)"),
+        ("0 0 1 1 * 2020", "no future runs (check the schedule)"),
+    ],
+)
+async def test_status_does_not_doubt_a_schedule_that_was_meant_to_end(serve, host, make_job, schedule, text):
+    host.add(replace(make_job("a"), schedule=parse_schedule(schedule, job_name="a", zone=UTC)), due=None)
+    async with serve() as call:
+        assert (await call("GET", "/status")).body.decode() == f"a: {text}"
 
 
 async def test_a_job_name_with_a_line_break_stays_one_line_of_status(serve: Any, host: Any, make_job: Any) -> None:
