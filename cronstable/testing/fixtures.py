@@ -1,16 +1,34 @@
-"""The kit's pytest plugin, which lets a test module name its fixture ``harness`` or, as in earlier releases, ``door``.
+"""The kit's pytest plugin. It provides ``memory_path``, and the two names of a test module's harness.
 
-The suites request ``door``. Its default here returns ``harness``, and a module's own ``door`` overrides that default.
+A module names its fixture ``harness`` or, as in earlier releases, ``door``. The suites request ``door``. Its default
+here returns ``harness``, and a module's own ``door`` overrides that default.
 """
 
 from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Awaitable, Callable
+import os
+import tempfile
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
+
+_MEMORY = "/dev/shm"
+
+
+@pytest.fixture
+def memory_path() -> Iterator[Path]:
+    """Return an empty directory in memory, or in the temporary directory on a system without ``/dev/shm``.
+
+    The contract suites make a store commit about 700 times. On a busy disk, those syncs take minutes.
+    """
+    with tempfile.TemporaryDirectory(prefix="cronstable-", dir=_MEMORY if os.access(_MEMORY, os.W_OK) else None) as top:
+        # One level down, a test may rename the directory and still have it removed.
+        (path := Path(top, "test")).mkdir()
+        yield path
 
 
 @pytest.fixture

@@ -30,8 +30,8 @@ RETRY_DUE = 1798165980.84221
 
 
 @pytest.fixture(autouse=True)
-def working_copy(tmp_path, monkeypatch):
-    monkeypatch.chdir(shutil.copytree(HERE / "data", tmp_path / "data"))
+def working_copy(memory_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(HERE / "data", memory_path / "data"))
     shutil.copy(HERE / CONFIG, CONFIG)
 
 

@@ -5,11 +5,11 @@
 
 import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+
+from tests.nested import run_pytest
 
 pytestmark = pytest.mark.integration
 
@@ -31,17 +31,11 @@ def run_suite(directory, edits, *options):
             assert old in text
             text = text.replace(old, new)
         file.write_text(text, encoding="utf-8")
-    return run_pytest(directory, *options)
+    return run_pytest(directory, "--basetemp=tmp", *options)
 
 
-def run_pytest(directory, *options):
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-Werror", "--basetemp=tmp", *options]
-    # The suite of 2.0.0 needs about 7 s of CPU, but has taken 156 s next to the live and browser tests.
-    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=900, check=False)
-
-
-def test_the_released_suite_passes_unedited(tmp_path):
-    done = run_suite(tmp_path, {})
+def test_the_released_suite_passes_unedited(memory_path):
+    done = run_suite(memory_path, {})
     assert done.returncode == 0, done.stdout
     assert "skipped" not in done.stdout
 
@@ -53,8 +47,8 @@ def test_the_released_suite_passes_unedited(tmp_path):
         (EXPIRES_BY_THE_DATABASES_CLOCK, "real_time", "the store ended a lease by its own clock"),
     ],
 )
-def test_the_released_harness_catches_an_unsafe_store(tmp_path, bug, tests, promise):
-    done = run_suite(tmp_path, bug, "-x", "-k", tests)
+def test_the_released_harness_catches_an_unsafe_store(memory_path, bug, tests, promise):
+    done = run_suite(memory_path, bug, "-x", "-k", tests)
     assert done.returncode == 1, done.stdout
     assert "Broken promise" in done.stdout
     assert promise in done.stdout
@@ -69,19 +63,19 @@ def run_tests_of_2_1(export_release, monkeypatch, tmp_path):
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
     # The nested run must not select its own long tests.
     monkeypatch.delenv("CRONSTABLE_ENDURANCE_ROUNDS", raising=False)
-    return lambda *tests: run_pytest(tree, f"--basetemp={tmp_path}/t", *tests)
+    return lambda *tests, temp=tmp_path, **keys: run_pytest(tree, f"--basetemp={temp}/t", *tests, **keys)
 
 
-def test_the_example_backend_and_runner_of_2_1_pass_their_tests(run_tests_of_2_1):
+def test_the_example_backend_and_runner_of_2_1_pass_their_tests(run_tests_of_2_1, memory_path):
     runner = "tests/unit/testing/test_runner_contract.py::test_the_runner_of_the_guide_passes_in_fifty_lines"
-    done = run_tests_of_2_1("example/plugin-lease/tests", runner)
+    done = run_tests_of_2_1("example/plugin-lease/tests", runner, temp=memory_path)
     assert done.returncode == 0, done.stdout
     assert "skipped" not in done.stdout
 
 
 @pytest.mark.endurance
 def test_the_examples_of_2_1_install_and_run_in_a_daemon(run_tests_of_2_1):
-    done = run_tests_of_2_1("tests/integration/test_example_plugins.py")
+    done = run_tests_of_2_1("tests/integration/test_example_plugins.py", deadline=900)
     assert done.returncode == 0, done.stdout
     assert "skipped" not in done.stdout
 
@@ -92,5 +86,6 @@ def test_the_examples_of_2_1_install_and_run_in_a_daemon(run_tests_of_2_1):
 )
 def test_a_shipped_plugin_of_2_1_passes_its_tests(run_tests_of_2_1, plugin):
     # This test of the Celery plugin also forbids the host to import jsonschema, which is no promise to plugins.
-    done = run_tests_of_2_1(f"plugins/cronstable-{plugin}/tests", "-k", "not validates_without_importing_celery")
+    selection = ["-k", "not validates_without_importing_celery"]
+    done = run_tests_of_2_1(f"plugins/cronstable-{plugin}/tests", *selection, deadline=900)
     assert done.returncode == 0, done.stdout

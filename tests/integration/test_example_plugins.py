@@ -15,6 +15,8 @@ from typing import Any
 
 import pytest
 
+from tests.nested import run_pytest
+
 pytestmark = pytest.mark.integration
 
 REPO = Path(__file__).parents[2]
@@ -55,15 +57,7 @@ def cronstable(environ: Mapping[str, str], *arguments: str) -> subprocess.Comple
 
 
 def test_the_example_backend_passes_the_contract_kit(environ: Mapping[str, str]) -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(REPO / "example/plugin-lease/tests")],
-        env=environ,
-        cwd=REPO,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE,
-        check=False,
-    )
+    done = run_pytest(REPO, "example/plugin-lease/tests", environ=environ)
     assert done.returncode == 0, done.stdout
     assert " passed" in done.stdout
     assert "skipped" not in done.stdout

@@ -17,19 +17,19 @@ from cronstable.testing.marks_contract import RebootMarksContract
 
 
 @pytest.fixture
-def make_store(tmp_path):
-    return lambda host: SqliteStore(host, LeaseTiming.for_ttl(15), str(tmp_path / "lease.db"))
+def make_store(memory_path):
+    return lambda host: SqliteStore(host, LeaseTiming.for_ttl(15), str(memory_path / "lease.db"))
 
 
 @pytest.fixture
-def harness(make_store, tmp_path):
+def harness(make_store, memory_path):
     class Harness(CasHarness):
         @asynccontextmanager
         async def outage(self):
             """Hide the directory, as if its disk had failed."""
-            away = tmp_path.rename(tmp_path.with_suffix(".away"))
+            away = memory_path.rename(memory_path.with_suffix(".away"))
             yield
-            away.rename(tmp_path)
+            away.rename(memory_path)
 
     return Harness(make_store)
 

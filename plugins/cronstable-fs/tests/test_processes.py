@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,25 +11,14 @@ import pytest
 OPERATIONS = 2500
 
 
-@pytest.fixture
-def fast_directory(tmp_path: Path) -> Iterator[Path]:
-    """Return a directory in memory if possible, because ten thousand real syncs are slow."""
-    if not os.access("/dev/shm", os.W_OK):
-        yield tmp_path
-        return
-    directory = Path(tempfile.mkdtemp(prefix="cronstable-fs-", dir="/dev/shm"))
-    yield directory
-    shutil.rmtree(directory)
-
-
 @pytest.mark.integration
-def test_four_competing_processes_never_overlap_terms(fast_directory: Path, storm: Any) -> None:
-    held_results = storm.run_workers([fast_directory] * 4, OPERATIONS)
+def test_four_competing_processes_never_overlap_terms(memory_path: Path, storm: Any) -> None:
+    held_results = storm.run_workers([memory_path] * 4, OPERATIONS)
     storm.check_fences(held_results)
     wins = [held for held in held_results if held["kind"] == "win"]
     assert len(wins) > 100
     assert {win["who"][:2] for win in wins} == {"w0", "w1", "w2", "w3"}
-    assert os.listdir(fast_directory / "default" / "tmp") == []
+    assert os.listdir(memory_path / "default" / "tmp") == []
 
 
 @pytest.mark.parametrize(

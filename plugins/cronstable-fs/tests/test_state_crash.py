@@ -5,11 +5,8 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import subprocess
 import sys
-import tempfile
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -61,17 +58,6 @@ class Model:
                 del self.documents[args[0]]
             case "acquire":
                 self.fences.append(answer)
-
-
-@pytest.fixture
-def scratch(tmp_path: Path) -> Iterator[Path]:
-    """Return a directory in memory if possible."""
-    if not os.access("/dev/shm", os.W_OK):
-        yield tmp_path
-        return
-    directory = Path(tempfile.mkdtemp(prefix="cronstable-fs-state-", dir="/dev/shm"))
-    yield directory
-    shutil.rmtree(directory)
 
 
 class Successor:
@@ -151,14 +137,16 @@ class Successor:
 
 
 @pytest.mark.integration
-def test_a_kill_at_any_change_loses_nothing_that_was_acknowledged_and_corrupts_nothing(scratch: Path, run: Any) -> None:
+def test_a_kill_at_any_change_loses_nothing_that_was_acknowledged_and_corrupts_nothing(
+    memory_path: Path, run: Any
+) -> None:
     script = Path(__file__).with_name("state_writer.py")
-    ended = subprocess.run([sys.executable, str(script), str(scratch)], capture_output=True, text=True, timeout=300)
+    ended = subprocess.run([sys.executable, str(script), str(memory_path)], capture_output=True, text=True, timeout=300)
     assert ended.returncode == 0, ended.stderr
     processes = int(ended.stdout)
     assert processes > 100
     for number in range(1, processes + 1):
-        Successor(scratch / str(number), run).holds(scratch / f"{number}.log")
+        Successor(memory_path / str(number), run).holds(memory_path / f"{number}.log")
 
 
 class StressRun:
@@ -207,9 +195,11 @@ class StressRun:
 
 @pytest.mark.integration
 @pytest.mark.anyio
-async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_records(scratch: Path, run: Any) -> None:
+async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_records(
+    memory_path: Path, run: Any
+) -> None:
     with contextlib.ExitStack() as stack:
-        storm = StressRun(scratch, stack)
+        storm = StressRun(memory_path, stack)
         await storm.run_workers()
     acks, seen = storm.lines("acks"), storm.lines("seen")
     names = [name for name, _ in acks]
@@ -220,11 +210,11 @@ async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_reco
         assert by_writer.get(who, "") < name, "the order of one writer"
         by_writer[who] = name
     assert [name for name, _ in seen] == sorted({name for name, _ in seen}), "a follower saw a name below the last"
-    after = Successor(scratch, run)
+    after = Successor(memory_path, run)
     run(after.store.open())
     assert after.damage() == []
     current = {record.name: record.data.decode() for record in run(after.store.read("s"))}
-    aside = {path.stem for path in (scratch / "default" / "quarantine" / "records" / "s").glob("*.json")}
+    aside = {path.stem for path in (memory_path / "default" / "quarantine" / "records" / "s").glob("*.json")}
     lowest = min(current, default="9" * 20)
     assert [name for name in names if name > lowest and name not in current and name not in aside] == []
     reported = dict(acks)

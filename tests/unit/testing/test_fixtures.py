@@ -1,7 +1,10 @@
-"""The suites find a harness under both fixture names, wherever it is defined."""
+"""The fixtures of the kit's pytest plugin."""
 
-import subprocess
-import sys
+import os
+
+import pytest
+
+from tests.nested import run_pytest
 
 SUITE = """
 import pytest
@@ -33,7 +36,12 @@ def test_both_names_work_in_a_module_and_in_a_conftest(tmp_path, monkeypatch):
         (tmp_path / name).mkdir()
         (tmp_path / name / "conftest.py").write_text(fixture)
         (tmp_path / name / f"test_{name}_in_conftest.py").write_text(SUITE)
-    command = [sys.executable, "-m", "pytest", "-v", "-Werror", "--tb=short"]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
-    assert result.returncode == 0, result.stdout + result.stderr
+    result = run_pytest(tmp_path)
+    assert result.returncode == 0, result.stdout
     assert len({line.split("::")[0] for line in result.stdout.splitlines() if "[2] PASSED" in line}) == 4
+
+
+@pytest.mark.skipif(not os.access("/dev/shm", os.W_OK), reason="this system has no /dev/shm")
+def test_memory_path_is_empty_and_in_memory(memory_path):
+    assert list(memory_path.iterdir()) == []
+    assert memory_path.stat().st_dev == os.stat("/dev/shm").st_dev

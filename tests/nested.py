@@ -1,0 +1,34 @@
+"""Runs pytest inside a test."""
+
+import signal
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+
+def run_pytest(directory, *arguments, environ=None, deadline=180):
+    """Run pytest in ``directory``. The result has all its output in ``stdout``.
+
+    After ``deadline`` seconds, fail with the tests so far and the stacks of all threads. A suite that syncs often
+    should keep its files in ``memory_path``.
+    """
+    options = ["-v", "--tb=short", "-Werror", "-p", "no:cacheprovider"]
+    python = [sys.executable, "-u", "-X", "faulthandler"]
+    # SIGABRT makes the fault handler print the stacks. It must leave no core dump.
+    command = ["sh", "-c", 'ulimit -c 0; exec "$@"', "sh", *python, "-m", "pytest", *options, *arguments]
+    # A pipe would stay open as long as any process that the tests have left behind.
+    with (
+        tempfile.TemporaryFile("w+", errors="replace") as output,
+        subprocess.Popen(command, cwd=directory, env=environ, stdout=output, stderr=output) as process,
+    ):
+        try:
+            process.wait(deadline)
+        except subprocess.TimeoutExpired:
+            process.send_signal(signal.SIGABRT)
+            process.wait()
+            output.seek(0)
+            pytest.fail(f"pytest did not end within {deadline} s:\n{output.read()}", pytrace=False)
+        output.seek(0)
+        return subprocess.CompletedProcess(command, process.returncode, output.read())
