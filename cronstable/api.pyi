@@ -7,6 +7,15 @@ from cronstable.cron.expression import Schedule as Schedule
 from cronstable.cron.expression import ScheduleError as ScheduleError
 from cronstable.cron.forms import parse_schedule as parse_schedule
 from cronstable.cron.forms import parse_schedule_text as parse_schedule_text
+from cronstable.model.admission import ActiveAttempt as ActiveAttempt
+from cronstable.model.admission import Admission as Admission
+from cronstable.model.admission import AdmissionRequest as AdmissionRequest
+from cronstable.model.admission import AdmissionRule as AdmissionRule
+from cronstable.model.admission import AdmissionView as AdmissionView
+from cronstable.model.admission import OccurrenceStatus as OccurrenceStatus
+from cronstable.model.admission import PoolUse as PoolUse
+from cronstable.model.admission import RuleScope as RuleScope
+from cronstable.model.admission import WaitingAttempt as WaitingAttempt
 from cronstable.model.clock import Clock as Clock
 from cronstable.model.clock import EpochSeconds as EpochSeconds
 from cronstable.model.clock import Instant as Instant
@@ -27,6 +36,7 @@ from cronstable.model.decision import Decision as Decision
 from cronstable.model.decision import DecisionRecord as DecisionRecord
 from cronstable.model.decision import Reason as Reason
 from cronstable.model.decision import Verdict as Verdict
+from cronstable.model.decision import because as because
 from cronstable.model.definition import Definition as Definition
 from cronstable.model.definition import define_calendars as define_calendars
 from cronstable.model.definition import definitions as definitions
@@ -83,7 +93,6 @@ from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.quorum import elect_leader as elect_leader
 from cronstable.model.quorum import hrw_owner as hrw_owner
 from cronstable.model.quorum import quorum_size as quorum_size
-from cronstable.model.reasons import because as because
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
 from cronstable.model.runs import Line as Line

@@ -10,6 +10,7 @@ from msgspec import Struct, field
 
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
@@ -67,6 +68,7 @@ class Config(Struct, frozen=True):
     watched: tuple[str, ...]
     state: StateConfig | None = None
     calendars: tuple[NamedCalendar, ...] = ()
+    rules: JobRules = NO_RULES
 
 
 class LoadResult(Struct):

@@ -19,10 +19,9 @@ from cronstable.idempotency.starts import IdempotentStarts
 from cronstable.launch.gate import Gate
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
-from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
+from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
 from cronstable.model.job import Job
 from cronstable.model.occurrence import format_scheduled_at
-from cronstable.model.reasons import because
 from cronstable.model.runs import MAX_LABEL, Params
 from cronstable.plugin.contract.commands import (
     Actor,

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from types import MappingProxyType
-from typing import Self, TypeAlias
+from typing import Final, Self, TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
 
@@ -90,10 +90,33 @@ class Reason(StrEnum):
     STARTING_DEADLINE = "starting-deadline", "it was later than startingDeadlineSeconds allows"
     STORE_UNAVAILABLE = "store-unavailable", "the store did not answer, so it could not be claimed or looked up"
     LAST_NOT_SUCCEEDED = "last-not-succeeded", "its last run did not succeed, and onlyIfLastSucceeded is set"
+    WAITING = "waiting", "an admission rule holds it back"
+    NOT_ADMITTED = "not-admitted", "an admission rule refused it"
+    MISSED_BY_RULE = "missed-by-rule", "an admission rule could not let it start"
+    WAIT_EXPIRED = "wait-expired", "it waited for longer than allowed"
+    TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
+    RULE_ERROR = "rule-error", "an admission rule failed; see the log"
 
 
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
 """The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
+
+RULE_MISSES = frozenset({Reason.MISSED_BY_RULE, Reason.WAIT_EXPIRED, Reason.TOO_MANY_WAITING, Reason.RULE_ERROR})
+"""The skips of admission rules that count as missed."""
+RULE_SKIPS = RULE_MISSES | {Reason.NOT_ADMITTED}
+"""All skips of admission rules. Their evidence has the rule's words as ``detail``."""
+
+VERDICT_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
+    {Verdict.RUN.value: "ran", Verdict.SKIP.value: "skipped", Verdict.DEFER.value: "waits"}
+)
+
+REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.clause for reason in Reason})
+"""The clause of each reason code. Keys are strings, because a newer node may send unknown codes."""
+
+
+def because(reason: str) -> str:
+    """Return the clause that explains a reason code, or a generic one if the code is unknown."""
+    return REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,6 +124,7 @@ class RunRecord:
     ``skipped_until``, ``skipped_count``: the last time and the number of the occurrences that a gap row stands for.
     ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
     ``cancelled_by``: the label of the caller who cancelled the run.
+    ``skip_detail``: an admission rule's reason for the skip, in words.
     """
 
     key: RunKey
@@ -144,6 +145,7 @@ class RunRecord:
     skipped_count: int | None = None
     sorts_at: float | None = field(default=None, compare=False, repr=False)
     cancelled_by: str | None = None
+    skip_detail: str | None = None
 
     @property
     def order(self) -> float:

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
-from cronstable.model.reasons import because
 from cronstable.model.runs import Outcome, RunRecord, explain_failure
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from dataclasses import replace
 from types import MappingProxyType
 
 from cronstable.config.current import Current
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
+from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.runs.observer import Observers, RunObserver
@@ -50,7 +51,9 @@ class Journal:
             detail = ", ".join(f"{k}={v}" for k, v in decision.evidence.items())
             self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
             key = RunKey("", job.name, scheduled_at)
-            self.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value))
+            words = str(decision.evidence.get("detail", "")) if decision.reason in RULE_SKIPS else ""
+            row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
+            self.add_row(replace(row, skip_detail=words) if words else row)
 
     def record_gap(self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason) -> RunRecord:
         """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""

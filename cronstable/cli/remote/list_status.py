@@ -33,9 +33,9 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
+from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable.model.reasons import because
 from cronstable.model.runs import explain_failure
 
 Row = Mapping[str, Json]

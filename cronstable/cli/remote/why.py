@@ -22,9 +22,9 @@ from cronstable.cli.remote.why_not_due import (
 )
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
+from cronstable.model.decision import VERDICT_TEXTS, because
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable.model.reasons import VERDICT_TEXTS, because
 from cronstable.model.runs import explain_failure
 
 FULL_LIMIT: Final = 10_000

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias
 
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.admission import PoolUse, RuleScope, WaitingAttempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView, JobDifference
 from cronstable.model.daily_counts import Day
@@ -157,6 +158,12 @@ class HostSnapshot:
     """The nodes whose jobs have differed from this node's for at least 30 seconds."""
     undelivered: tuple[UndeliveredReport, ...] = ()
     """The reports that this node could not deliver in the last 24 hours or is still trying, latest first."""
+    scopes: Mapping[str, tuple[RuleScope, ...]] = field(default_factory=lambda: MappingProxyType({}))
+    """The parents and pools of each job that has an admission rule."""
+    waiting: Mapping[str, tuple[WaitingAttempt, ...]] = field(default_factory=lambda: MappingProxyType({}))
+    """The attempts that admission rules hold back on this node, by job, oldest first."""
+    pools: Mapping[str, PoolUse] = field(default_factory=lambda: MappingProxyType({}))
+    """The use of each pool. Only the leader sees the runs of other nodes."""
 
 
 class Host(Protocol):

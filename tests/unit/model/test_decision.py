@@ -9,8 +9,15 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.decision import Decision, DecisionRecord, DecisionRing, Reason, Verdict, finalise_old_skip
-from cronstable.model.reasons import because
+from cronstable.model.decision import (
+    Decision,
+    DecisionRecord,
+    DecisionRing,
+    Reason,
+    Verdict,
+    because,
+    finalise_old_skip,
+)
 
 RUN = Decision(Verdict.RUN, Reason.LEADER)
 SKIP = Decision(Verdict.SKIP, Reason.NOT_LEADER)

@@ -62,7 +62,7 @@ export class Drawer {
     this.#tab = validTab;
     this.#fixedRun = run;
     this.#renderedKey = null;
-    this.#renderedReasons = this.#model.reasons;
+    this.#renderedReasons = this.#model.decision;
     this.#element.hidden = false;
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
@@ -96,7 +96,7 @@ export class Drawer {
   /** Update the job's state and buttons from the model. */
   refresh() {
     if (this.#name === null) return;
-    if (this.#tab !== "log" && this.#renderedReasons !== this.#model.reasons) this.#loadTab();
+    if (this.#tab !== "log" && this.#renderedReasons !== this.#model.decision) this.#loadTab();
     const job = this.#model.jobs.get(this.#name);
     if (!job) {
       setChildren(this.state, renderDim(this.#model.jobs.size ? "not configured on this node" : ""));
@@ -231,7 +231,7 @@ export class Drawer {
       setChildren(panel, this.#log.open());
       return;
     }
-    this.#renderedReasons = this.#model.reasons;
+    this.#renderedReasons = this.#model.decision;
     const load = ++this.#loads.started;
     const content = await this.#fetchTab(name, tab).catch((error) => h("p", { class: "error" }, error.message));
     if (this.panel !== panel || load < this.#loads.shown) return; // answers can arrive out of order

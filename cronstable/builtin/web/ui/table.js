@@ -317,7 +317,7 @@ export class JobsView {
   #fill(element, job) {
     element.renderedJob = job;
     element.refused = this.#model.refused;
-    element.reasons = this.#model.reasons;
+    element.reasons = this.#model.decision;
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${STATES[job.state].tone}`;
     element.classList.toggle("dimmed", job.state === "off");

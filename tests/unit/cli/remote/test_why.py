@@ -20,8 +20,7 @@ from cronstable.cli.main import run as run_cli
 from cronstable.cli.remote.client import create_client
 from cronstable.cli.remote.why import why_command
 from cronstable.model.clock import Instant
-from cronstable.model.decision import Reason
-from cronstable.model.reasons import REASON_TEXTS
+from cronstable.model.decision import REASON_TEXTS, Reason
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 

@@ -1,0 +1,193 @@
+"""The values that admission rules see and return. See docs/design/admission.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Final, Protocol
+
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Verdict
+from cronstable.model.job import Job
+
+if TYPE_CHECKING:
+    from cronstable.model.runs import Trigger
+
+MAX_WAITING: Final = 2000
+"""The most attempts that may wait on one node. Further ones are missed."""
+MAX_REASON_LENGTH: Final = 300
+"""The most characters of a rule's reason that the host keeps."""
+
+
+class OccurrenceStatus(StrEnum):
+    """How an occurrence has ended, after all its retries."""
+
+    PENDING = "pending"
+    """It has not ended: it is not due yet, waits, runs or will be retried. The host may also be looking it up."""
+    SUCCESS = "success"
+    FAILURE = "failure"
+    CANCELLED = "cancelled"
+    INTERRUPTED = "interrupted"
+    SKIPPED = "skipped"
+    UNKNOWN = "unknown"
+    """It will not start any more, and no store knows how it ended."""
+
+
+@dataclass(frozen=True, slots=True)
+class AdmissionRequest:
+    """An attempt that is about to start. ``attempt`` counts from 0.
+
+    ``scheduled_at`` is None for an @reboot run, and for a manual start whose caller gave no time.
+    """
+
+    job: Job
+    scheduled_at: EpochSeconds | None
+    attempt: int
+    trigger: Trigger
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """A rule's answer. Create it with ``start``, ``wait`` or ``skip``. ``reason`` is shown to people as it is."""
+
+    verdict: Verdict
+    reason: str = ""
+    pool: str | None = None
+    timeout: Seconds | None = None
+    ask_at: float | None = None
+    missed: bool = False
+
+    @classmethod
+    def start(cls) -> Admission:
+        """Let the attempt start, unless another rule objects."""
+        return cls(Verdict.RUN)
+
+    @classmethod
+    def wait(
+        cls, reason: str, *, pool: str | None = None, timeout: Seconds | None = None, ask_at: float | None = None
+    ) -> Admission:
+        """Let the attempt wait. The host asks again when an answer of the view changes, and at Unix time ``ask_at``.
+
+        ``pool``: it waits for room in that pool. Only the oldest attempt in a pool's queue is asked again.
+        ``timeout``: it is missed after so many seconds. They count from the first answer that had a timeout.
+        """
+        return cls(Verdict.DEFER, reason, pool, timeout, ask_at)
+
+    @classmethod
+    def skip(cls, reason: str, *, missed: bool = False) -> Admission:
+        """Skip the attempt. Only a ``missed`` one is a warning, and a failure under ``alert.onMissed``."""
+        return cls(Verdict.SKIP, reason, missed=missed)
+
+
+@dataclass(frozen=True, slots=True)
+class RuleScope:
+    """What a rule needs to know for one job. The host tracks it across a failover, and shows it to people.
+
+    ``parents``: the jobs whose runs and statuses the rule reads.
+    ``pool``: the name under which the job's runs are counted. ``limit`` is shown beside that count.
+    """
+
+    parents: tuple[str, ...] = ()
+    pool: str | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveAttempt:
+    """An attempt that runs, or that has been admitted and is about to."""
+
+    job: str
+    scheduled_at: EpochSeconds | None = None
+    attempt: int = 0
+
+
+class AdmissionView(Protocol):
+    """What a rule may read. For an ``EveryNode`` job it covers this node, and otherwise the cluster."""
+
+    @property
+    def now(self) -> float:
+        """The Unix time."""
+        ...
+
+    def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
+        """Return the attempts that take room in a pool. Runs of one job that cannot overlap count as one."""
+        ...
+
+    def list_active(self, job: str) -> Sequence[ActiveAttempt]:
+        """Return the active attempts of one of the scope's ``parents``."""
+        ...
+
+    def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
+        """Return the status of an occurrence of one of the scope's ``parents``."""
+        ...
+
+
+class AdmissionRule(Protocol):
+    """Decides whether attempts may start. Both methods are pure: no I/O, no clock, and no memory of earlier calls."""
+
+    def get_scope(self, job: Job) -> RuleScope | None:
+        """Return None if the rule does not apply to the job. The host asks once for each load of the configuration."""
+        ...
+
+    def decide(self, request: AdmissionRequest, view: AdmissionView) -> Admission:
+        """Answer for an attempt of a job in the rule's scope. A manual start that would have to wait is refused."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class WaitingAttempt:
+    """An attempt that a rule holds back since Unix time ``since``. It is missed at ``deadline``, if there is one."""
+
+    job: str
+    scheduled_at: EpochSeconds | None
+    attempt: int
+    since: float
+    reason: str
+    pool: str | None = None
+    deadline: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PoolUse:
+    """The use of a pool, as one node sees it. ``active`` names the job of each run that takes room.
+
+    ``waits`` counts the attempts that have left the pool's queue on this node, and ``waited`` their seconds in it.
+    """
+
+    limit: int | None
+    active: tuple[str, ...] = ()
+    waiting: int = 0
+    waits: int = 0
+    waited: Seconds = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class AppliedRule:
+    """The rule called ``name``, with its scope for one job."""
+
+    name: str
+    rule: AdmissionRule
+    scope: RuleScope
+
+
+class JobRules:
+    """The admission rules of one configuration, by job. Jobs without a rule are absent."""
+
+    def __init__(self, applied: Mapping[str, Iterable[AppliedRule]]) -> None:
+        self.by_job: Mapping[str, tuple[AppliedRule, ...]] = {job: tuple(rules) for job, rules in applied.items()}
+        self.scopes: Mapping[str, tuple[RuleScope, ...]] = MappingProxyType(
+            {job: tuple(each.scope for each in rules) for job, rules in self.by_job.items()}
+        )
+        scopes = [scope for each in self.scopes.values() for scope in each]
+        self.parents = frozenset(parent for scope in scopes for parent in scope.parents)
+        self.limits: Mapping[str, int | None] = {scope.pool: scope.limit for scope in scopes if scope.pool is not None}
+        """The limit of each pool."""
+
+    def list_pools(self, job: str) -> tuple[str, ...]:
+        """Return the pools in which the job's runs are counted."""
+        return tuple(scope.pool for scope in self.scopes.get(job, ()) if scope.pool is not None)
+
+
+NO_RULES: Final = JobRules({})
