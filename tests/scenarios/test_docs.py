@@ -93,7 +93,7 @@ def test_the_plugin_reference_shows_the_current_docstrings(render: Callable[[str
 
 
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
-    text = read_page("backends/gossip.md")
+    text = read_page("design/gossip.md")
     assert "<!-- how often a majority is up -->" in text
     assert text == render(text), "run: make docs"
 
