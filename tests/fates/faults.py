@@ -29,6 +29,8 @@ async def _wait_for_thaw(node):
 class Saboteur:
     """Has one method for each kind of fault that does more than change how a store or the receiver answers."""
 
+    apply_edit = staticmethod(apply_edit)
+
     def __init__(self, world):
         self.world, self.machines = world, world.plan.machines
         self._holds, self._deploying = Counter(), anyio.Lock()
@@ -267,7 +269,7 @@ class Saboteur:
         """Roll out an edit. One that takes a job away, and some of the others, are undone after a while."""
         async with self._deploying:
             before = self.world.specs
-            editions = [apply_edit(before, fault.edit, fault.job)]
+            editions = [self.apply_edit(before, fault.edit, fault.job)]
             if fault.edit in ("disable", "remove") or fault.variant:
                 editions.append(before)
             for self.world.specs in editions:

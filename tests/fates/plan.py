@@ -67,6 +67,9 @@ class JobSpec:
     enabled: bool = True
     revision: int = 0
 
+    own_reasons = frozenset()
+    """The reasons of skips that ``flow`` judges. It also judges when a job that has any starts."""
+
     def is_due(self, at):
         return self.enabled and at % self.period == self.offset
 

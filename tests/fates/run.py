@@ -21,7 +21,7 @@ SETTLE = 22
 PATIENCE = (60, 300, 600)
 """The further waits while a message is owed. An undelivered one is sent again after minutes."""
 MAY_STILL_COME = frozenset(
-    {"failure-untold", "interruption-untold", "retry-untold", "alert-untold", "missed-unalerted"}
+    {"failure-untold", "interruption-untold", "retry-untold", "alert-untold", "missed-unalerted", "still-waiting"}
 )
 
 
@@ -46,10 +46,10 @@ def _receive_no_signals(*_):
         yield receive
 
 
-def run_plan(plan):
+def run_plan(plan, parts=(World, Saboteur, judge)):
     """Return the evidence and the findings of a plan. Excused findings are included."""
     with patch.object(CancelScope, "__init__", _init_scope), patch("anyio.open_signal_receiver", _receive_no_signals):
-        return run_virtual(lambda: _run(plan))
+        return run_virtual(lambda: _run(plan, *parts))
 
 
 def check_seed(setup, seed):
@@ -58,15 +58,15 @@ def check_seed(setup, seed):
     assert not findings, "\n".join([*findings[:10], f"python -m tests.fates --setup {setup} --seed {seed} --verbose"])
 
 
-async def _run(plan):
-    async with World(plan).running() as world, anyio.create_task_group() as tasks:
+async def _run(plan, make_world, make_saboteur, judge):
+    async with make_world(plan).running() as world, anyio.create_task_group() as tasks:
         for name in plan.machines:
             await world.boot(name)
         tasks.start_soon(world.take_samples)
         if plan.faults and plan.faults[-1].variant:
             begins = world.now + plan.faults[-1].at
             world.gate_fails.append((begins, begins + 6))
-        saboteur = Saboteur(world)
+        saboteur = make_saboteur(world)
         async with anyio.create_task_group() as faults:
             for fault in plan.faults:
                 faults.start_soon(saboteur.inflict, fault)

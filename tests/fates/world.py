@@ -239,6 +239,7 @@ class Daemon(Node):
         self.life.samples.append((self.fleet.now, leads, getattr(snapshot, "blocked", None)))
         for name, metrics in snapshot.tally.jobs.items():
             self.life.missed[name] = max(self.life.missed[name], metrics.missed)
+        return snapshot
 
     def kill(self, *, with_jobs=True):
         self.life.end, self.life.killed = self.fleet.now, True
@@ -305,7 +306,7 @@ class World(Fleet):
 
     async def boot(self, name):
         clock = VirtualClock.of_loop(wall=self.now + self.get_clock_error(name))
-        self.current[name] = node = Daemon(self, name, clock)
+        self.current[name] = node = self.node_class(self, name, clock)
         self.nodes.append(node)
         self.context.run(self.tasks.start_soon, node.run)
         await anyio.sleep(0.013)

@@ -66,7 +66,7 @@ def _judge_late_starts(evidence, track):
             )
         elif other := _find_decision_without(evidence, run):
             yield "new-job-caught-up", f"{run} started, although the leader of {other} had passed that time without it"
-    old = [run for run in runs if run.start - run.at > limit]
+    old = [run for run in runs if run.start - run.at > limit and not track.job.own_reasons]
     for run in old if track.job.on_missed == "skip" else ():
         yield "started-too-late", f"{run} has onMissed: skip", excuses.for_old_start(evidence, run)
     for one, two in pairwise(old if track.job.on_missed == "run-once" else ()):
@@ -89,13 +89,13 @@ def _find_decision_without(evidence, run):
     return None
 
 
-def judge_missed_runs(evidence):
+def judge_missed_runs(evidence, reasons=MISSED):
     """Promise 3: a missed run is a warning, a metric, and an alert if the job asks. Other reporters hear nothing."""
     for track in evidence.tracks:
         job, counts = track.job, Counter()
         for row in track.skips:
             # A fast clock may skip times that are still to come. They are not missed.
-            if row.reason not in MISSED or row.made > evidence.last or row.is_inherited or row.at > row.made:
+            if row.reason not in reasons or row.made > evidence.last or row.is_inherited or row.at > row.made:
                 continue
             # After ten warnings in a minute, one line sums up the other jobs.
             warnings = row.life.list_lines(logging.WARNING, row.made - 2, row.made + 2)

@@ -89,6 +89,8 @@ def _is_reason_true(evidence, track, row):
         return bool(evidence.find_episodes(kinds, row.at - WINDOW, row.made))
 
     match row.reason:
+        case reason if reason in track.job.own_reasons:
+            return True
         case "paused":
             # A pause also stops a late start of an earlier occurrence.
             is_stopped = row.count == 1 and track.may_be_paused(row.made)

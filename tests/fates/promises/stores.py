@@ -41,7 +41,7 @@ def judge_clocks(evidence):
 
 def _judge_recovery(evidence, track):
     for at in track.owed:
-        if at < evidence.healed + RECOVERY:
+        if at < evidence.healed + RECOVERY or track.job.own_reasons:
             continue
         if run := track.started.get(at):
             if run.start > at + 2:
@@ -144,7 +144,7 @@ def _list_idle_spells(evidence, life):
     acts = {int(run.start) for run in evidence.runs if run.life is life and run.claimed}
     skips = (row for track in tracks for row in track.skips if row.life is life)
     acts |= {int(row.made) for row in skips if row.reason not in {*MISSED, "log-full"}}
-    waits = ((at, _find_time_of_fate(track, at)) for track in tracks for at in track.owed)
+    waits = ((at, _find_time_of_fate(track, at)) for track in tracks if not track.job.own_reasons for at in track.owed)
     waits = (wait for wait in waits if wait[1] is not None)
     waiting = {second for at, until in waits for second in range(at, int(min(until, at + WINDOW)))}
     led = {int(at) for at, leads, _ in life.samples if leads and at < life.stopping}
