@@ -50,7 +50,8 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                         "type": ["number", "string"],
                         "pattern": "^auto$",
                         "exclusiveMinimum": 0,
-                        "description": "Maximum delay in seconds. `auto` is three worst-case handovers, at least 60.",
+                        "description": "Maximum delay in seconds. `auto` is three worst-case handovers and at least "
+                        "60, which is 108 with the default ttl, or 99 on Kubernetes.",
                     },
                     "mode": {
                         "type": "string",

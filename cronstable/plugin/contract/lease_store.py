@@ -108,7 +108,7 @@ class Claims(Protocol):
 
     @property
     def ttl(self) -> Seconds:
-        """The time after which a process whose entry has not changed counts as dead."""
+        """The time after which a process whose handover note has not changed counts as dead."""
         ...
 
     @property

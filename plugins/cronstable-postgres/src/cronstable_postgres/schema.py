@@ -58,7 +58,7 @@ CLUSTER_SCHEMA: Final = _build_section(
         "type": "number",
         "minimum": 3,
         "default": DEFAULT_TTL,
-        "description": "Seconds until a lease expires unless it is renewed, at least 3; renewed every ttl / 3.",
+        "description": "The lease duration in seconds, at least 3; renewed every ttl / 3, 5 by default.",
     },
 )
 STATE_SCHEMA: Final = _build_section(
