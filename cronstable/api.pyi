@@ -214,6 +214,7 @@ from cronstable.plugin.descriptors import ElectionBackend as ElectionBackend
 from cronstable.plugin.descriptors import JsonSchema as JsonSchema
 from cronstable.plugin.descriptors import NotifierBackend as NotifierBackend
 from cronstable.plugin.descriptors import ObserverProvider as ObserverProvider
+from cronstable.plugin.descriptors import RuleProvider as RuleProvider
 from cronstable.plugin.descriptors import RunnerBackend as RunnerBackend
 from cronstable.plugin.descriptors import Section as Section
 from cronstable.plugin.descriptors import ServiceProvider as ServiceProvider
@@ -225,6 +226,7 @@ from cronstable.plugin.expanded_text import ExpandedText as ExpandedText
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.reloading import Reloading as Reloading
 from cronstable.plugin.retry_after import parse_retry_after as parse_retry_after
+from cronstable.plugin.rule_context import RuleContext as RuleContext
 from cronstable.plugin.secret import SecretSource as SecretSource
 from cronstable.plugin.text_files import read_text_file as read_text_file
 from cronstable.plugin.tls import TlsLoader as TlsLoader

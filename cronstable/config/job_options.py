@@ -86,6 +86,10 @@ class OptionsBuilder(Struct):
         """False if a plugin owns the job key ``except``."""
         return "jobs[].except" not in self.plugins.overridden
 
+    def is_used(self, key: str) -> bool:
+        """Return True if a job has this key of a plugin, itself or from its defaults."""
+        return any(key in raw for raw, _ in self._raw_cache.values())
+
     def prepare(self, keys: Mapping[str, Json], defaults: FileDefaults) -> JobSettings:
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
         key = defaults.key + digest(keys)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Any, Final, overload
 
 from msgspec import Struct, field
@@ -28,12 +29,16 @@ _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 
 
 class JobSet(Struct):
-    """Collects the jobs of all files."""
+    """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule."""
 
     options: OptionsBuilder
     composed: ComposedSchema
     findings: Findings
     now: int
+    calendars: Calendars
+    unscheduled: dict[str, None] = field(default_factory=dict)
+    _files: list[tuple[Document, FileDefaults]] = field(default_factory=list)
+    _origins: dict[str, tuple[Map, tuple[Layer, ...]]] | None = None
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
@@ -44,12 +49,61 @@ class JobSet(Struct):
         """The usable jobs, in file order."""
         return self._jobs.values()
 
+    @property
+    def by_name(self) -> Mapping[str, Job]:
+        """A live view of the usable jobs."""
+        return MappingProxyType(self._jobs)
+
+    def replace(self, job: Job) -> None:
+        """Put ``job`` in place of the job of its name."""
+        self._jobs[job.name] = job
+
+    def supply_schedule(self, job: Job) -> None:
+        """Replace one of the ``unscheduled`` jobs. Its ``except`` is added to its schedule, which is then checked."""
+        schedule, usable, problems = job.schedule, self.calendars.usable, []
+        calendars = [usable[name] for name in job.options.calendars if name in usable]
+        if len(calendars) > len(schedule.calendars):
+            schedule = schedule.with_calendars(calendars)
+            problems += _to_problems(schedule.review_calendars(self.now))
+        if "onFailure" in job.options.raw:
+            from cronstable.config.validation.retries import check_retries
+
+            problems += check_retries(job.name, schedule.without_calendars, job.options.raw)
+        del self.unscheduled[job.name]
+        self.replace(replace(job, schedule=schedule))
+        for problem in problems if job.options.enabled else ():
+            self.report_at(job.name, problem, "cronstable")
+
+    def list_written_keys(self, name: str) -> Iterable[str]:
+        """Return the keys that a YAML job has itself."""
+        origin = self._find_origin(name)
+        return () if origin is None else origin[0].keys()
+
+    def report_at(self, name: str, problem: Problem, owner: str) -> None:
+        """Report a problem of a usable job. The problem's path starts at the job."""
+        job, origin = self._jobs[name], self._find_origin(name)
+        problem = problem if job.options.enabled else excuse_disabled(problem)
+        if origin is None:
+            file, _, line = job.source.rpartition(":")
+            self.findings.add_problem(replace(problem, path=()), file, int(line), 1, owner)
+        else:
+            self._report(origin[1], problem, owner)
+
+    def _find_origin(self, name: str) -> tuple[Map, tuple[Layer, ...]] | None:
+        """Return a YAML job as it is written, with its layers. The index is built late, because few loads need it."""
+        if self._origins is None:
+            self._origins = {}
+            for document, defaults in self._files:
+                for i, keys in _enumerate_jobs(document):
+                    job = self._jobs.get(str(keys.get("name")))
+                    if job is not None and job.source == f"{document.file}:{document.locate(('jobs', i))[0]}":
+                        self._origins.setdefault(job.name, (keys, (Layer(document, ("jobs", i)), *defaults.layers)))
+        return self._origins.get(name)
+
     def add_file(self, document: Document, checked: Validation, defaults: FileDefaults) -> None:
         """Add the jobs of a YAML file and report their problems. A disabled job is added without its invalid keys."""
-        jobs = document.root.get("jobs") if document.root is not None else None
-        for i, job in enumerate(jobs if isinstance(jobs, list) else ()):
-            if not isinstance(job, Map):
-                continue
+        self._files.append((document, defaults))
+        for i, job in _enumerate_jobs(document):
             invalid_keys = checked.invalid_keys.get(i, ())
             usable: Mapping[str, Json] = (
                 {k: v for k, v in job.items() if k not in invalid_keys} if invalid_keys else job
@@ -68,8 +122,9 @@ class JobSet(Struct):
             if names := prepared.options.calendars:
                 self._calendar_uses.setdefault(names, []).append((str(job.get("name")), prepared.options, layers))
 
-    def apply_calendars(self, calendars: Calendars) -> None:
+    def apply_calendars(self) -> None:
         """Give the jobs the calendars that they name. Call this last, because any file can define a calendar."""
+        calendars = self.calendars
         for names, uses in self._calendar_uses.items():
             usable = tuple(calendars.usable[name] for name in names if name in calendars.usable)
             unknown = {name: problem for name in names if (problem := calendars.check_reference(name)) is not None}
@@ -119,7 +174,11 @@ class JobSet(Struct):
         if isinstance(name, str):
             complete &= self._reserve_name(document, i, name, line, enabled=prepared.options.enabled)
         parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
-        if parsed is not None:
+        if schedule is None and not self.composed.schedule_keys.isdisjoint(job):
+            parsed = Schedule.parse("@manual", job_name="", zone=prepared.zone)
+            if complete and isinstance(name, str):
+                self.unscheduled[name] = None
+        elif parsed is not None:
             problems += _to_problems(parsed.review(self.now if prepared.options.enabled else None, thorough=False))
         if "onFailure" in prepared.options.raw and prepared.options.enabled and parsed is not None and complete:
             # Imported late, because most configurations have no retries.
@@ -168,12 +227,18 @@ class JobSet(Struct):
             self._report([layer], excuse_disabled(_describe_duplicate(name, layer.document.file, place)))
             del self._places[name]
             self._jobs.pop(name, None)
+            self.unscheduled.pop(name, None)
 
-    def _report(self, layers: Sequence[Layer], problem: Problem) -> None:
+    def _report(self, layers: Sequence[Layer], problem: Problem, owner: str | None = None) -> None:
         layer, line, column = locate(layers, problem.path)
         path = (*layer.prefix, *problem.path)
-        owner = self.composed.find_owner(path)
+        owner = owner or self.composed.find_owner(path)
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
+
+
+def _enumerate_jobs(document: Document) -> Iterator[tuple[int, Map]]:
+    jobs = document.root.get("jobs") if document.root is not None else None
+    return ((i, job) for i, job in enumerate(jobs if isinstance(jobs, list) else ()) if isinstance(job, Map))
 
 
 def _name_job(problem: Problem, job: Mapping[str, Json]) -> Problem:

@@ -13,7 +13,7 @@ from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
 from cronstable.config.crontab_jobs import CrontabJobs
-from cronstable.config.document import Map
+from cronstable.config.document import Document, Map
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
@@ -37,12 +37,13 @@ from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.messages import UNKNOWN_KEY
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
+from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import JOB_KEYS, ClusterPolicy, Job, Json
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.hints import CALENDAR_SOURCE
+from cronstable.plugin.hints import CALENDAR_SOURCE, YIELDING_KEYS
 from cronstable.plugin.manager import KEY, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
@@ -64,14 +65,14 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
     validator = Validator(composed)
     options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins)
     calendars = Calendars(plugins, findings, reader.watched, now)
-    job_set = JobSet(options, composed, findings, int(now))
+    job_set = JobSet(options, composed, findings, int(now), calendars)
     loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars)
     try:
         for entry in reader.list_files(path):
             source = reader.read(entry)
             if source is not None:
                 loader.load_file(source, ())
-        return loader.finish()
+        return loader.finish(path)
     except LoadAborted:
         return LoadResult(None, findings.sorted(), tuple(reader.watched))
 
@@ -93,12 +94,14 @@ class _Loader(Struct):
     sections: dict[str, Section] = field(default_factory=dict)
     settings: dict[str, object] = field(default_factory=dict)
     _section_places: dict[str, tuple[str, int]] = field(default_factory=dict)
+    _section_documents: dict[str, Document] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _job_count: int = 0
 
-    def finish(self) -> LoadResult:
+    def finish(self, path: str) -> LoadResult:
         """Run the checks that span all files and return the result."""
-        self.job_set.apply_calendars(self.calendars)
+        self.job_set.apply_calendars()
+        rules = self._build_rules(path)
         if "state" not in self._section_places:
             self._check_jobs_without_state()
         findings = self.findings.sorted()
@@ -117,8 +120,29 @@ class _Loader(Struct):
             watched=watched,
             state=self.state,
             calendars=tuple(self.calendars.usable.values()),
+            rules=rules,
         )
         return LoadResult(config, findings, watched)
+
+    def _build_rules(self, path: str) -> JobRules:
+        """Build the admission rules that the configuration uses. After an error they would miss jobs or sections."""
+        providers = [
+            provided
+            for provided in self.plugins.rules.values()
+            if not (keys := provided.descriptor.keys)
+            or not keys.isdisjoint(self.sections)
+            or any(map(self.options.is_used, provided.descriptor.job_keys))
+        ]
+        if not providers or self.findings.has_errors:
+            return NO_RULES
+        # Imported late, because most configurations have no rules.
+        from cronstable.config.validation.admission import RuleBuilder
+
+        cluster, has_state = self.cluster, self.state is not None
+        election = cluster.backend.capabilities if cluster is not None and cluster.elect_leader else None
+        return RuleBuilder(self.job_set, path, self.sections, self._section_documents, election, has_state).build(
+            providers
+        )
 
     def _check_jobs_without_state(self) -> None:
         """Report the jobs that use features which need a state store."""
@@ -214,10 +238,16 @@ class _Loader(Struct):
             name = str(problem.path[2]) if self.plugins.calendar_sources else "dates"
             if missing := self.plugins.explain_missing(CALENDAR_SOURCE, name):
                 return replace(problem, allowed=(), hint=missing)
+        if (dotted := to_dotted_path(problem.path)) in self.validator.composed.owners and dotted in YIELDING_KEYS:
+            return Problem(
+                problem.path, f"`{problem.path[-1]}` cannot be set in `defaults`", hint="move it into each job"
+            )
+        if dotted in YIELDING_KEYS:
+            return replace(problem, allowed=(), hint=self.plugins.explain_missing(KEY, dotted))
         foreign = explain_foreign_key(problem.path)
         if foreign is None and problem.hint is not None:
             return problem
-        missing = self.plugins.explain_missing(KEY, to_dotted_path(problem.path))
+        missing = self.plugins.explain_missing(KEY, dotted)
         if foreign is None:
             return replace(problem, hint=missing)
         return replace(problem, allowed=(), hint=f"{missing}; otherwise, {foreign}" if missing else foreign)
@@ -306,6 +336,7 @@ class _Loader(Struct):
                 message = f"`{key}` is configured in {first[0]}:{first[1]} already; it can be given once"
                 self._report(source, [Problem((key,), message)])
                 continue
+            self._section_documents[key] = source.document
             selection = selections.get(key)
             if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
                 self._report(source, backends.check_election_mode(value, selection.backend))

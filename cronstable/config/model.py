@@ -89,6 +89,11 @@ class Findings(Struct):
     _found: dict[Finding, None] = field(default_factory=dict)
     _counts: Counter[Severity] = field(default_factory=Counter)
 
+    @property
+    def has_errors(self) -> bool:
+        """True if a finding is an error."""
+        return self._counts[Severity.ERROR] > 0
+
     def add(self, finding: Finding) -> None:
         """Record a finding unless it is a duplicate. Raise ``LoadAborted`` if there are too many errors."""
         severity = finding.severity

@@ -19,7 +19,6 @@ from cronstable.plugin.manager import Plugins
 
 JOB: Final = "jobs[]"
 JOB_REQUIRED: Final = ("name", "command", "schedule")
-RUNNER_JOB_REQUIRED: Final = ("name", "schedule")
 REPORT_PATHS: Final = (
     "jobs[].onFailure.report",
     "jobs[].onPermanentFailure.report",
@@ -47,12 +46,14 @@ class ComposedSchema(Struct, frozen=True):
 
     ``owners`` maps dotted key paths to distributions. ``conflicts`` has a message for each path with two owners. A
     schema with conflicts is unusable. ``schema`` requires ``command``; a key in ``runners`` lifts that requirement.
+    A key in ``schedule_keys`` does the same for ``schedule``.
     """
 
     schema: Schema
     owners: Mapping[str, str]
     conflicts: tuple[str, ...] = ()
     runners: frozenset[str] = frozenset()
+    schedule_keys: frozenset[str] = frozenset()
 
     def find_owner(self, path: KeyPath) -> str:
         """Return the distribution that owns ``path`` or its nearest parent."""
@@ -105,7 +106,8 @@ def compose(plugins: Plugins) -> ComposedSchema:
         "properties": properties,
         "additionalProperties": False,
     }
-    return ComposedSchema(root, owners, tuple(conflicts), frozenset(plugins.runners))
+    schedule_keys = {rule.descriptor.schedule_key.removeprefix(f"{JOB}.") for rule in plugins.rules.values()} - {""}
+    return ComposedSchema(root, owners, tuple(conflicts), frozenset(plugins.runners), frozenset(schedule_keys))
 
 
 def to_dotted_path(path: KeyPath) -> str:
@@ -123,9 +125,12 @@ def to_dotted_path(path: KeyPath) -> str:
 
 def compose_schema(plugins: Plugins) -> dict[str, Json]:
     """Return the JSON Schema (draft 2020-12) of this installation, for use in editors."""
-    schema = compose(plugins).schema
-    one_of = [{"required": [key]} for key in ("command", *plugins.runners)]
-    schema["properties"]["jobs"]["items"] |= {"required": list(RUNNER_JOB_REQUIRED), "oneOf": one_of}
+    composed = compose(plugins)
+    schema, job = composed.schema, composed.schema["properties"]["jobs"]["items"]
+    job |= {"required": ["name", "schedule"], "oneOf": [{"required": [key]} for key in ("command", *plugins.runners)]}
+    if composed.schedule_keys:
+        any_of = [{"required": [key]} for key in ("schedule", *sorted(composed.schedule_keys))]
+        job |= {"required": ["name"], "anyOf": any_of}
     _list_backends(schema, "cluster", [name for name in plugins.election_backends if name != "none"])
     _list_backends(schema, "state", list(plugins.state_stores))
     return schema

@@ -124,7 +124,7 @@ def _define_options(options: JobOptions) -> Definition:
     if options.environment:
         keys["environment"] = dict.fromkeys(sorted(name for name, _ in options.environment), REDACTED)
         hidden["environment"] = dump_canonical(sorted(options.environment)).encode()
-    for key, value in options.raw.items():
+    for key, value in {**options.raw, **options.rule_keys}.items():
         explicit = _drop_hook_defaults(value) if key in _HOOKS and isinstance(value, Mapping) else value
         if explicit in (None, {}, []):
             continue

@@ -49,8 +49,11 @@ _UNLESS_DEFAULT = tuple(key for key in JOB_KEYS.values() if key.in_id is InId.UN
 
 
 def hash_job(job: Job, env_names: EnvNames | None = None) -> str:
-    """Return the SHA-256 of a job's definition in hex. Stored records use it to detect that the job has changed."""
-    return _hash_document(job, _dump_options(job.options, _list_env_names(job, env_names)))
+    """Return the SHA-256 of a job's definition in hex. Stored records use it to detect that the job has changed.
+
+    It leaves out the settings of admission rules, so that a pending retry survives a new limit of its pool.
+    """
+    return _hash_document(job, _dump_options(job.options, _list_env_names(job, env_names), {}))
 
 
 def compute_job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -> str:
@@ -60,18 +63,22 @@ def compute_job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -
 
 
 def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list[str]:
-    """Return ``hash_job`` of each job. This is faster for jobs that share their options."""
+    """Return each job's part in the ID. It equals ``hash_job`` unless the job has an admission rule."""
     cache: dict[int, tuple[JobOptions, str]] = {}
     digests = []
     for job in jobs:
         options = job.options
         if env_names is not None and options.env_file is not None:
-            digests.append(hash_job(job, env_names))
+            dumped = _dump_options(options, _list_env_names(job, env_names), options.rule_keys)
+            digests.append(_hash_document(job, dumped))
             continue
         # Keep a reference to the options, so that their id is not reused.
         entry = cache.get(id(options))
         if entry is None:
-            entry = cache[id(options)] = (options, _dump_options(options, _list_env_names(job, None)))
+            entry = cache[id(options)] = (
+                options,
+                _dump_options(options, _list_env_names(job, None), options.rule_keys),
+            )
         digests.append(_hash_document(job, entry[1]))
     return digests
 
@@ -106,7 +113,7 @@ def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
     return sorted(names)
 
 
-def _dump_options(options: JobOptions, env: list[str]) -> str:
+def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, Json]) -> str:
     document: dict[str, Json] = {key.name: key.read(options) for key in _ALWAYS}
     document |= {key.name: value for key in _UNLESS_DEFAULT if (value := key.read(options)) != key.default}
     fails: dict[str, Json] = {key: getattr(options.fails_when, name) for key, name in FAILS_WHEN_FIELDS.items()}
@@ -118,6 +125,8 @@ def _dump_options(options: JobOptions, env: list[str]) -> str:
     document["environment"] = list(env)
     if calendars := options.calendars:
         document["except"] = list(calendars)
+    if rule_keys:
+        document["rules"] = _redact_sources(dict(rule_keys))
     if params := options.params:
         document["params"] = {name: [each.get("default"), each.get("choices")] for name, each in params.items()}
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):

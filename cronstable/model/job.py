@@ -24,6 +24,8 @@ Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json
 SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 
+_NO_KEYS: Final[Mapping[str, Json]] = MappingProxyType({})
+
 
 class ClusterPolicy(StrEnum):
     """Selects the nodes that run a job when an election is configured."""
@@ -75,6 +77,7 @@ class JobOptions:
     Durations are in seconds. ``raw`` holds the validated keys that have no field here, under their YAML names. Secrets
     in it are still references, such as ``{"fromEnvVar": ...}``. ``from_crontab``: the job is a line of a crontab.
     ``overridden``: the built-in keys whose names an installed plugin owns. Their values in ``raw`` are that plugin's.
+    ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
 
     The properties read ``raw``. They return the key's default if it is missing there or overridden.
     """
@@ -102,6 +105,7 @@ class JobOptions:
     raw: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))
     from_crontab: bool = False
     overridden: frozenset[str] = frozenset()
+    rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
 
     @property
     def archive_output(self) -> bool:

@@ -188,6 +188,29 @@ class CalendarSource:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RuleProvider:
+    """An admission rule, which lets attempts start, wait or be skipped.
+
+    ``factory(context)`` receives a ``RuleContext`` and returns an ``AdmissionRule``. The host calls it for each load of
+    a configuration that uses one of ``keys``, or of every configuration if there are none. It may block.
+    ``keys``: the job keys and top-level sections that configure it, such as ``jobs[].pool`` and ``pools``. A
+    ``ConfigFragment`` declares them.
+    ``schedule_key``: one of ``keys``. A job that has it may leave out ``schedule``, and the factory supplies one.
+    """
+
+    name: str
+    factory: str
+    keys: frozenset[str] = frozenset()
+    schedule_key: str = ""
+    api: tuple[int, int] = API_VERSION
+
+    @property
+    def job_keys(self) -> tuple[str, ...]:
+        """The names of the job keys among ``keys``, sorted."""
+        return tuple(sorted(key.removeprefix("jobs[].") for key in self.keys if key.startswith("jobs[].")))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CliCommand:
     """A subcommand. ``target`` names a ``click.Command`` as ``"module:command"``, which is imported on use.
 
@@ -210,4 +233,5 @@ Descriptor: TypeAlias = (
     | RunnerBackend
     | ObserverProvider
     | CalendarSource
+    | RuleProvider
 )

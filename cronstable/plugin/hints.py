@@ -19,6 +19,7 @@ _WEBHOOK: Final = "cronstable-notify-webhook"
 _APPRISE: Final = "cronstable-notify-apprise"
 _FS: Final = "cronstable-fs"
 _CALENDARS: Final = "cronstable-calendars"
+_FLOW: Final = "cronstable-flow"
 
 PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
     {
@@ -45,6 +46,9 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
 YIELDING_NAMES: Final = frozenset({(NOTIFIER, "apprise"), (STATE_STORE, "redis")})
 """The entries of ``PROVIDERS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""
 
+YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after")
+"""The entries of ``PATHS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""
+
 GOSSIP_KEYS: Final = ("listen", "tls", "peers", "interval", "driftAfter")
 """The keys of ``cluster`` that only the gossip backend uses."""
 
@@ -65,6 +69,7 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
         **{f"{section}.report.apprise": _APPRISE for section in _REPORTING},
         "jobs[].kubernetesJob": "cronstable-k8s",
         "jobs[].celery": "cronstable-celery",
+        **dict.fromkeys(YIELDING_KEYS, _FLOW),
     }
 )
 """The distribution that owns each dotted key path."""

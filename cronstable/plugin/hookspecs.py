@@ -18,6 +18,7 @@ from cronstable.plugin.descriptors import (
     ElectionBackend,
     NotifierBackend,
     ObserverProvider,
+    RuleProvider,
     RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
@@ -133,6 +134,33 @@ def cronstable_calendar_sources() -> Iterable[CalendarSource]:
         def cronstable_calendar_sources():
             schema = {"$id": "https://example.org/cronstable/year", "type": "integer", "examples": [2030]}
             yield CalendarSource(name="year", factory=f"{__name__}:read", schema=schema)
+    """
+
+
+@hookspec
+def cronstable_admission_rules() -> Iterable[RuleProvider]:
+    """Yield admission rules, which let attempts start, wait or be skipped.
+
+    The example lets at most ten runs be active.
+
+    A whole plugin::
+
+        from cronstable.api import Admission, RuleProvider, RuleScope, hookimpl
+
+        class AtMostTen:
+            def __init__(self, context):
+                pass
+
+            def get_scope(self, job):
+                return RuleScope(pool="all", limit=10)
+
+            def decide(self, request, view):
+                is_full = len(view.list_pool("all")) >= 10
+                return Admission.wait("ten runs are active", pool="all") if is_full else Admission.start()
+
+        @hookimpl
+        def cronstable_admission_rules():
+            yield RuleProvider(name="ten", factory=f"{__name__}:AtMostTen")
     """
 
 

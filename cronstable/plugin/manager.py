@@ -32,6 +32,7 @@ from cronstable.plugin.descriptors import (
     ElectionBackend,
     NotifierBackend,
     ObserverProvider,
+    RuleProvider,
     RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
@@ -61,6 +62,7 @@ _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_runners": ("runner", RunnerBackend),
         "cronstable_run_observers": ("observer", ObserverProvider),
         "cronstable_calendar_sources": (hints.CALENDAR_SOURCE, CalendarSource),
+        "cronstable_admission_rules": ("admission rule", RuleProvider),
     }
 )
 """The display name and type of the descriptors that each hook yields."""
@@ -113,6 +115,7 @@ class Plugins(Struct, frozen=True):
     observers: Mapping[str, Provided[ObserverProvider]] = msgspec.field(default_factory=dict)
     calendar_sources: Mapping[str, Provided[CalendarSource]] = msgspec.field(default_factory=dict)
     overridden: frozenset[str] = frozenset()
+    rules: Mapping[str, Provided[RuleProvider]] = msgspec.field(default_factory=dict)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
         """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.
@@ -188,6 +191,7 @@ def load_plugins(
     loaded += [_load(catalogue, entry) for entry in third_parties]
     overridden = _withdraw_overridden(loaded)
     _withdraw_yielding_names(loaded)
+    _withdraw_yielding_keys(loaded)
     _refuse_duplicates(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
@@ -351,8 +355,7 @@ def _withdraw_overridden(loaded: list[_LoadedPlugin]) -> frozenset[str]:
         for item in entry.descriptors:
             keys = OVERRIDABLE_KEYS.intersection(list_key_paths(item))
             if isinstance(item, ConfigFragment):
-                schemas = {key: part for key, part in item.schemas.items() if key not in taken}
-                kept.append(replace(item, schemas=schemas, not_in_defaults=item.not_in_defaults - taken))
+                kept.append(_omit_keys(item, taken))
             elif not keys or not (keys & taken or _identify(item) in names):
                 kept.append(item)
         entry.descriptors = kept
@@ -373,6 +376,26 @@ def _withdraw_yielding_names(loaded: list[_LoadedPlugin]) -> None:
         for entry in claimants:
             if len(claimants) > 1 and entry.plugin.distribution == hints.PROVIDERS[name]:
                 entry.descriptors = [item for item in entry.descriptors if _identify(item) != name]
+
+
+def _withdraw_yielding_keys(loaded: list[_LoadedPlugin]) -> None:
+    """Remove each of ``hints.YIELDING_KEYS`` from its first-party plugin if another provides it or a key below it."""
+    for key in hints.YIELDING_KEYS:
+        others = [entry for entry in loaded if entry.usable and entry.plugin.distribution != hints.PATHS[key]]
+        paths = (path for entry in others for item in entry.descriptors for path in list_key_paths(item))
+        if any(path == key or path.startswith((f"{key}.", f"{key}[]")) for path in paths):
+            for entry in loaded:
+                if entry.plugin.distribution == hints.PATHS[key]:
+                    entry.descriptors = [_omit_keys(item, frozenset({key})) for item in entry.descriptors]
+
+
+def _omit_keys(item: Descriptor, keys: frozenset[str]) -> Descriptor:
+    if isinstance(item, ConfigFragment):
+        schemas = {key: part for key, part in item.schemas.items() if key not in keys}
+        return replace(item, schemas=schemas, not_in_defaults=item.not_in_defaults - keys)
+    if isinstance(item, RuleProvider):
+        return replace(item, keys=item.keys - keys, schedule_key="" if item.schedule_key in keys else item.schedule_key)
+    return item
 
 
 def _refuse_duplicates(loaded: list[_LoadedPlugin]) -> None:
@@ -417,6 +440,7 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
         runners=_index_by_name(usable, RunnerBackend),
         observers=_index_by_name(usable, ObserverProvider),
         calendar_sources=_index_by_name(usable, CalendarSource),
+        rules=_index_by_name(usable, RuleProvider),
         services=_index_by_name(usable, ServiceProvider),
         cli_commands=_index_by_name(usable, CliCommand),
         fragments=tuple(_index_by_name(usable, ConfigFragment).values()),

@@ -24,6 +24,7 @@ from cronstable.plugin.descriptors import (
     ElectionBackend,
     JsonSchema,
     ObserverProvider,
+    RuleProvider,
     RunnerBackend,
     ServiceProvider,
     StateStoreBackend,
@@ -33,6 +34,7 @@ from cronstable.plugin.errors import PluginError
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 _TARGET = re.compile(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*:[A-Za-z_]\w*(\.[A-Za-z_]\w*)*")
 _KEY_PATH = re.compile(r"[A-Za-z_$][\w$-]*(\[\])?(\.[A-Za-z_$][\w$-]*(\[\])?)*")
+_RULE_KEY = re.compile(r"(jobs\[\]\.)?[A-Za-z_][\w-]*")
 
 _FIRST_PARTY = "https://cronstable.dev/schema/"
 """The start of the ``$id`` of this project's schemas.
@@ -58,6 +60,8 @@ def check(descriptor: Descriptor) -> None:
             _check_target("target", descriptor.target)
         case ObserverProvider():
             _check_observer(descriptor)
+        case RuleProvider():
+            _check_rule(descriptor)
         case CalendarSource():
             _check_name(descriptor.name)
             _check_target("factory", descriptor.factory)
@@ -96,7 +100,7 @@ def list_schemas(descriptor: Descriptor) -> Iterator[tuple[str, JsonSchema]]:
         case ConfigFragment():
             for path, schema in descriptor.schemas.items():
                 yield f"the schema of {path}", schema
-        case CliCommand() | ObserverProvider():
+        case CliCommand() | ObserverProvider() | RuleProvider():
             return
         case _:
             if descriptor.schema is not None:
@@ -143,6 +147,16 @@ def _check_observer(provider: ObserverProvider) -> None:
         _check_name(provider.key)
     if provider.check is not None and not (callable(provider.check) and provider.key):
         raise PluginError("check must be a callable, and key must name the job key that it checks")
+
+
+def _check_rule(provider: RuleProvider) -> None:
+    _check_name(provider.name)
+    _check_target("factory", provider.factory)
+    keys: object = provider.keys
+    if not (isinstance(keys, frozenset) and all(_RULE_KEY.fullmatch(str(key)) for key in keys)):
+        raise PluginError(f"keys is {keys!r}; it must be a frozenset of keys such as 'pools' or 'jobs[].pool'")
+    if provider.schedule_key and not (provider.schedule_key in keys and provider.schedule_key.startswith("jobs[].")):
+        raise PluginError(f"schedule_key is {provider.schedule_key!r}; it must be one of the job keys in keys")
 
 
 def _check_name(name: object) -> None:

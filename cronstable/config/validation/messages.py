@@ -57,6 +57,7 @@ _SYNONYMS: Final = {
     "until": "end ends endat enddate to till before notafter",
     "every": "interval period",
     "except": "exclude skip calendar calendars holidays",
+    "after": "dependson depends dependencies needs requires parent parents parentjob upstream",
     "user": "runas runasuser uid",
     "enabled: false": "disabled disable suspend paused",
     "concurrencyPolicy: Forbid": "nooverlap singleton",

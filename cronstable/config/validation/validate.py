@@ -16,7 +16,7 @@ from msgspec import Struct, field
 from cronstable.config.document import Document, Map, Seq
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.config.model import prefix_paths
-from cronstable.config.schema import RUNNER_JOB_REQUIRED, ComposedSchema, Schema
+from cronstable.config.schema import JOB_REQUIRED, ComposedSchema, Schema
 from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
 from cronstable.config.validation.messages import explain_error
 from cronstable.cron.forms import MAX_ITEMS
@@ -48,15 +48,15 @@ class Validator:
     def __init__(self, composed: ComposedSchema) -> None:
         self.composed = composed
         self.schema = schema = composed.schema
-        job_schema: Schema = schema["properties"]["jobs"]["items"]
-        self._command_jobs = Draft202012Validator(job_schema)
-        self._runner_jobs = Draft202012Validator(job_schema | {"required": list(RUNNER_JOB_REQUIRED)})
+        self._job_schema: Schema = schema["properties"]["jobs"]["items"]
+        self._job_validators: dict[tuple[str, ...], Draft202012Validator] = {}
         self.rule = Rule(schema, schema, True)
         jobs = self.rule.props["jobs"].items
         assert jobs is not None
         self.job_rule = jobs
         own = (key for key in ("schedule", "except") if composed.owners.get(f"jobs[].{key}") == "cronstable")
-        self._bounded_lists = tuple(own)
+        limits = {key: self._job_schema["properties"].get(key, {}).get("maxItems") for key in composed.schedule_keys}
+        self._bounded_lists = (*((key, MAX_ITEMS) for key in own), *(each for each in limits.items() if each[1]))
         self._valid_shapes: set[JobShape] = set()
 
     def check(self, document: Document, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
@@ -94,18 +94,22 @@ class Validator:
     def validate_job(self, job: object) -> Iterator[ValidationError]:
         """Validate one converted job, even if its shape is known.
 
-        Jobs with a runner have their own schema. A ``oneOf`` would make all of a job's text part of its shape.
+        Each set of required keys has its own schema. A ``oneOf`` would make all of a job's text part of its shape.
         """
-        has_runner = isinstance(job, dict) and not self.composed.runners.isdisjoint(job)
-        return iter((self._runner_jobs if has_runner else self._command_jobs).iter_errors(job))
+        keys = job if isinstance(job, dict) else ()
+        lifted_by = {"command": self.composed.runners, "schedule": self.composed.schedule_keys}
+        required = tuple(key for key in JOB_REQUIRED if key not in lifted_by or lifted_by[key].isdisjoint(keys))
+        if required not in self._job_validators:
+            self._job_validators[required] = Draft202012Validator(self._job_schema | {"required": list(required)})
+        return iter(self._job_validators[required].iter_errors(job))
 
     def _check_jobs(self, jobs: Seq, converter: Converter, checked: Validation) -> None:
         rule, valid_shapes, disabled = self.job_rule, self._valid_shapes, 0
         for i, job in enumerate(jobs):
             if type(job) is Map:
-                for key in self._bounded_lists:
+                for key, limit in self._bounded_lists:
                     if type(items := job.get(key)) is Seq:
-                        del items[MAX_ITEMS + 1 :]  # One item too many is enough for the error.
+                        del items[limit + 1 :]  # One item too many is enough for the error.
                 converter.needs_interpolation = False
                 shape = converter.convert_mapping(job, rule)
                 if converter.needs_interpolation:
