@@ -17,7 +17,7 @@ SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-alert.enabled alert.onMissed alert.repeatAfter
+after after.job after.when alert.enabled alert.onMissed alert.repeatAfter
 archiveOutput captureStderr captureStdout catchupJitterSeconds celery.app celery.args
 celery.broker celery.broker.fromEnvVar celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend
 celery.resultBackend.fromEnvVar celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy
@@ -33,7 +33,7 @@ monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.ur
 monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
 onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
 onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded
-params.*.choices params.*.default params.*.description priority redactArchivedSecrets
+params.*.choices params.*.default params.*.description pool priority redactArchivedSecrets
 report.apprise.timeout report.apprise.url.fromEnvVar report.apprise.url.fromFile
 report.mail.from report.mail.html report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost
 report.mail.smtpPort report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username

@@ -23,8 +23,15 @@ def define(command: str | tuple[str, ...] = "true", schedule: Schedule = SCHEDUL
 
 def test_every_option_has_its_key() -> None:
     fields = {field.name for field in dataclasses.fields(JobOptions)}
-    assert fields - {key.field for key in JOB_KEYS.values()} == {"raw", "from_crontab", "overridden"}
-    assert fields - KEY_OF_FIELD.keys() == {"fails_when", "environment", "raw", "from_crontab", "overridden"}
+    assert fields - {key.field for key in JOB_KEYS.values()} == {"raw", "from_crontab", "overridden", "rule_keys"}
+    assert fields - KEY_OF_FIELD.keys() == {
+        "fails_when",
+        "environment",
+        "raw",
+        "rule_keys",
+        "from_crontab",
+        "overridden",
+    }
 
 
 def test_defaults_are_omitted() -> None:
