@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from cronstable.admission.admissions import Admissions
 from cronstable.claims.local import LocalClaims
 from cronstable.launch.gate import Gate, make_final
 from cronstable.launch.launcher import Launcher
@@ -29,6 +30,7 @@ class Dispatcher:
         self,
         *,
         gate: Gate,
+        admissions: Admissions,
         claims: LocalClaims,
         overlap: RemoteOverlap,
         launcher: Launcher,
@@ -36,6 +38,7 @@ class Dispatcher:
         journal: Journal,
     ) -> None:
         self._gate = gate
+        self._admissions = admissions
         self._claims = claims
         self._overlap = overlap
         self._launcher = launcher
@@ -55,8 +58,14 @@ class Dispatcher:
         if decision.verdict is not Verdict.RUN:
             return self._refuse(attempt, make_final(decision) if is_last_try else decision)
 
+        # With a claim log, the sweep passes a due occurrence to the admission rules, and then claims it.
+        if attempt.cause is Cause.DUE and self._claims.offer(attempt):
+            return decision
+        return self._admissions.admit(attempt, decision, self._claim_or_launch)
+
+    def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
         # Claimed: with a claim log, the claims driver calls the launcher once the log has accepted the claim.
-        if self._claims.offer(attempt):
+        if attempt.cause is not Cause.DUE and self._claims.offer(attempt):
             return decision
 
         # Started and ended in `Launcher._run`. Stored and reported by the observers of `Launcher._finish`.

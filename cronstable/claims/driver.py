@@ -20,7 +20,7 @@ from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.claims.rules.sweep import CatchUpMode, compute_auto_window
 from cronstable.claims.rules.types import Phase, Spawned
-from cronstable.claims.writer import LogWriter
+from cronstable.claims.writer import Admitter, LogWriter
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.launch.gate import Gate
@@ -55,6 +55,7 @@ class ClaimsDriver:
         claims: LocalClaims,
         launch: ClaimLauncher,
         abandoned: AbandonedClaims,
+        admissions: Admitter,
         take_over: Callable[[Session], frozenset[str]],
         gate: Gate,
         pauses: Pauses,
@@ -72,6 +73,7 @@ class ClaimsDriver:
         self._claims = claims
         self._launch = launch
         self._abandoned = abandoned
+        self._admissions = admissions
         self._take_over = take_over
         self._gate = gate
         self._pauses = pauses
@@ -188,6 +190,7 @@ class ClaimsDriver:
             claims=self._claims,
             launch=self._launch,
             runs=self._runs,
+            admissions=self._admissions,
             is_paused=self._pauses.covers,
             sync_pauses=self._sync_pauses,
             take_over=self._take_over,

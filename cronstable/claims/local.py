@@ -116,7 +116,7 @@ class LocalClaims(RunObserver):
     def may_work(self, session: Session) -> bool:
         """Return True if ``session`` may claim and start runs now."""
         view = self._cluster.view()
-        leads = view is not None and view.is_leader and (view.deadline is None or self._boot() < view.deadline)
+        leads = view is not None and view.is_leader and (view.deadline is None or self.boot < view.deadline)
         # A node that was frozen can win the lease again before the driver has seen the old term end.
         term = None if self.log is None else self.log.term
         is_current = term is not None and session.term is not None and term.fence == session.term.fence
@@ -139,7 +139,7 @@ class LocalClaims(RunObserver):
     @property
     def blocked(self) -> Blocked | None:
         """Why this node cannot start jobs, while it leads or has just given way."""
-        return None if self.session is None else self.session.health.get_problem(self._boot())
+        return None if self.session is None else self.session.health.get_problem(self.boot)
 
     @property
     def clock_ahead(self) -> Seconds | None:
@@ -164,6 +164,10 @@ class LocalClaims(RunObserver):
         """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
         job = self._current.jobs.get(name)
         return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
+
+    def is_settled(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if this node leads, and knows that the first attempt of an occurrence needs no more decision."""
+        return (session := self.open_session) is not None and session.is_settled(job, at)
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
 
@@ -193,7 +197,8 @@ class LocalClaims(RunObserver):
         session = self.session
         if session is None or job not in session.jobs or gap not in session.gaps.open:
             return []
-        return session.gaps.list_ranges(gap, job, session.state, self.pending.list_unclaimed(job))
+        waiting = ((at - 1, at) for at in session.waits.list_times(job))
+        return session.gaps.list_ranges(gap, job, session.state, (*self.pending.list_unclaimed(job), *waiting))
 
     def close_gap(self, gap: Gap) -> None:
         """Log that each occurrence in ``gap`` has a row or is in the backlog. Call it only if it was open all along."""
@@ -222,10 +227,10 @@ class LocalClaims(RunObserver):
         self.wake()
         return session.gaps.owe(job, times, session.state.ledger)
 
-    def skip_owed(self, job: str, at: EpochSeconds, reason: Reason) -> None:
+    def skip_owed(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""
         if (session := self.open_session) is not None:
-            session.gaps.skip(job, at, reason)
+            session.gaps.skip(job, at, reason, detail)
             self.wake()
 
     # -- duties -------------------------------------------------------------------------------------------------------
@@ -262,7 +267,7 @@ class LocalClaims(RunObserver):
 
     def confirm(self, run_id: str) -> None:
         """Log that an engine has confirmed the start of a claimed run."""
-        self.runs.confirmed[run_id] = self._boot()
+        self.runs.confirmed[run_id] = self.boot
         if len(self.runs.confirmed) == 1:
             self.wake()
 
@@ -283,5 +288,7 @@ class LocalClaims(RunObserver):
         self.runs.running.pop(key.run_id, None)
         self.wake()
 
-    def _boot(self) -> float:
+    @property
+    def boot(self) -> float:
+        """The time on the boot clock."""
         return self._clock.now().boot

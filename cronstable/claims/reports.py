@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from types import MappingProxyType
 from typing import Final
 
 from cronstable.claims.abandoned import AbandonedClaims
@@ -51,7 +52,8 @@ class ClaimReports:
             self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
         # A provisional decision adds no second history row.
         has_row = self._abandoned.take_recorded(skip) or skip.reason == Reason.RETRY_SETTLED
-        self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason)), provisional=has_row)
+        evidence = MappingProxyType({"detail": skip.detail} if skip.detail else {})
+        self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason), evidence), provisional=has_row)
 
     def record_append(self, seconds: Seconds, result: str) -> None:
         self._on_append(seconds, result)

@@ -66,6 +66,13 @@ class Reports(Protocol):
         """Tell the operator about a problem."""
 
 
+class Admitter(Protocol):
+    """The part of ``Admissions`` that the sweep needs."""
+
+    def covers(self, job: str) -> bool: ...
+    def update(self) -> None: ...
+
+
 class LogWriter:
     """Writes one election's claim log in rounds, and launches the claims that this node wins.
 
@@ -83,6 +90,7 @@ class LogWriter:
         claims: LocalClaims,
         launch: ClaimLauncher,
         runs: LocalRuns,
+        admissions: Admitter,
         is_paused: Callable[[Job, EpochSeconds], bool],
         sync_pauses: Callable[[Session], Mapping[str, Json]],
         take_over: Callable[[Session], frozenset[str]],
@@ -100,13 +108,16 @@ class LogWriter:
         self._sync_pauses = sync_pauses
         self._take_over = take_over
         self._check_abandoned = check_abandoned
+        self._admissions = admissions
         self._reports = reports
         self._clock = clock
         self._ids = ids
         self._clock_read_at: Instant | None = None
         self._behind_at: Instant | None = None  # when this node stood down because of its clock
         self._held: frozenset[str] = frozenset()
-        self._local_facts = LocalFacts(runs.is_active, is_paused, lambda job: job in self._held)
+        self._local_facts = LocalFacts(
+            runs.is_active, is_paused, lambda job: job in self._held, admissions.covers, admissions.update
+        )
 
     # -- a round ------------------------------------------------------------------------------------------------------
 
@@ -118,6 +129,7 @@ class LogWriter:
         if self._claims.may_work(session):
             return await self._lead()
         session.health.stop_leading()
+        self._admissions.update()
         if self._claims.has_lost_store:
             # The term ends only when the store answers again. A retry must be free for the next leader before that.
             self._claims.defer_requested()

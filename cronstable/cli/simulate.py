@@ -173,6 +173,7 @@ def _build_setup(config: Config, backend: str | None) -> Setup:
     limit, window = given.get("limit"), given.get("window")
     return Setup(
         jobs=config.jobs,
+        rules=config.rules,
         backend=chosen,
         ttl=_get_ttl(section, chosen if configured in BACKENDS else configured),
         renew_deadline=_get_setting(section, chosen, "renewDeadlineSeconds") if chosen == "kubernetes" else None,
@@ -232,6 +233,7 @@ def _summarize(counts: Counts) -> dict[str, object]:
         "starts": counts.starts,
         "late": counts.late,
         "retries": counts.retries,
+        "waited": counts.waited,
         "duplicates": counts.duplicates,
         "misses": counts.misses,
         "skips": dict(sorted(counts.skips.items())),
@@ -254,7 +256,9 @@ def _print(result: Result, shrunk: Result | None, path: str) -> None:
         style="bold",
     )
     rows = _format_counts(result.counts)
-    _print_table(rows if setup.backend != NONE else [row for row in rows if row[0] in ("starts", "  retries")])
+    _print_table(
+        rows if setup.backend != NONE else [row for row in rows if row[0] in ("starts", "  retries", "waited")]
+    )
     for violation in result.violations[:MAX_VIOLATIONS_SHOWN]:
         console.print(Text(str(violation), style="red"))
     if len(result.violations) > MAX_VIOLATIONS_SHOWN:
@@ -285,6 +289,7 @@ def _format_counts(counts: Counts) -> Sequence[tuple[str, str]]:
         ("starts", str(counts.starts)),
         ("  late", str(counts.late)),
         ("  retries", str(counts.retries)),
+        *([("waited", str(counts.waited))] if counts.waited else []),
         ("duplicates", str(counts.duplicates)),
         ("misses", str(counts.misses)),
         *((f"skipped {reason}", str(number)) for reason, number in sorted(counts.skips.items())),

@@ -322,6 +322,7 @@ class Daemon:
         layers, base = self._layers, self._layers.base
         recent, scheduling, monitoring = base.journal.recent, layers.scheduling, layers.monitoring
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
+        waiting, pools = layers.dispatching.admissions.describe()
         return HostSnapshot(
             version=__version__,
             node_name=self._current.node,
@@ -360,4 +361,7 @@ class Daemon:
             different_jobs=layers.control.differences.lasting,
             certificates=self.host.expiries,
             undelivered=monitoring.reports.undelivered,
+            scopes=layers.dispatching.admissions.line.rules.scopes,
+            waiting=waiting,
+            pools=pools,
         )

@@ -11,6 +11,7 @@ from cronstable.claims.local import LocalClaims
 from cronstable.claims.rules.memos import DONE, DUTY
 from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.rules.types import OccurrenceState
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import Params
@@ -83,6 +84,14 @@ class RetryDuties:
     def finish(self, key: str) -> None:
         """End the duty with this key, if this process has it."""
         self._claims.finish_duty(key)
+
+    def is_offered(self, name: str, at: EpochSeconds) -> bool:
+        """Return True if the claim log or a handover note has a retry of the occurrence, or will."""
+        if (session := self._claims.session) is None:
+            return False
+        duties = session.runs.duties.list_open(session.state.ledger, session.handover, PREFIX)
+        found = (decode_duty(duty) for duty in duties if isinstance(duty, dict))
+        return any((job, offer.place.scheduled_at) == (name, at) for job, offer in filter(None, found))
 
     def find_fence(self, record: OpenRecord) -> int | None:
         """Return the log's fence if it had the attempt's duty when this node last led, or else None."""

@@ -23,6 +23,7 @@ from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
 from cronstable.retry.ends import END_MESSAGES, STOPPING, RetryEnds
 from cronstable.retry.persistence import Report, SavedRetries
+from cronstable.retry.reservations import Reservations
 from cronstable.retry.rules.decisions import CLOCK_TOLERANCE, has_newer_occurrence, is_failure
 from cronstable.retry.rules.ownership import LaunchVerdict
 from cronstable.retry.rules.policy import (
@@ -79,6 +80,7 @@ class Retries(RunObserver):
         dispatcher: Dispatcher,
         claims: LocalClaims,
         saved: SavedRetries,
+        reservations: Reservations,
         active: ActiveRuns,
         journal: Journal,
         ends: RetryEnds,
@@ -91,6 +93,7 @@ class Retries(RunObserver):
         self._dispatcher = dispatcher
         self._claims = claims
         self._saved = saved
+        self._reservations = reservations
         self._active = active
         self._journal = journal
         self._ends = ends
@@ -293,9 +296,9 @@ class Retries(RunObserver):
         self._saved.hand_over(job.name, self._make_report(job.name))
         self._step(job.name, Settled())
 
-    def _abandon(self, name: str, why: str) -> None:
+    def _abandon(self, name: str, why: str, reason: SettleReason = SettleReason.OWNER_MOVED) -> None:
         self._ends.abandon(name, self._sequences[name].first.scheduled_at, self._get_next_attempt(name), why)
-        self._close(name, SettleReason.OWNER_MOVED)
+        self._close(name, reason)
 
     def _end_sequence(self, name: str, why: SettleReason) -> None:
         if name in self._pending:
@@ -400,13 +403,13 @@ class Retries(RunObserver):
         return (
             sequence is not None
             and sequence.waiting is not None
-            and sequence.waiting.due <= now
+            and max(sequence.waiting.due, self._reservations.get_hold(name)) <= now
             and not self._saved.is_taking(name)
         )
 
     def _compute_delay(self) -> Seconds:
         dues = [
-            sequence.waiting.due
+            max(sequence.waiting.due, self._reservations.get_hold(name))
             for name, sequence in self._sequences.items()
             if sequence.waiting is not None and not self._saved.is_taking(name)
         ]
@@ -423,28 +426,37 @@ class Retries(RunObserver):
         if answer is Answer.MOVED:
             self._give_way(job)
             return
-        if answer is Answer.GO and self._saved.enabled:
-            # Check for overlap first, to avoid taking the attempt from the store only to put it back.
-            if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(name):
-                answer = Answer.NOT_NOW
-            elif not self._saved.may_start(name, partial(self._handle_take, name)):
-                return
-        action = self._step(name, Due(answer))
-        if isinstance(action, Relaunch):
-            first, on_over = sequence.first, partial(self._handle_refusal, sequence.first)
-            self._dispatcher.start(
-                Attempt(
-                    job,
-                    Cause.RETRY,
-                    first.scheduled_at,
-                    action.attempt,
-                    first.run_id,
-                    first.requested_for,
-                    on_over=on_over,
-                    params=first.params,
-                    started_by=first.started_by,
-                )
-            )
+        # Overlap and admission come first, to avoid taking the attempt from the store only to put it back.
+        is_forbidden = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(name)
+        if answer is Answer.GO and self._saved.enabled and is_forbidden:
+            answer = Answer.NOT_NOW
+        attempt = self._make_attempt(job, sequence.first)
+        if answer is Answer.GO and not (
+            self._reservations.reserve(attempt, partial(self._handle_admission, name))
+            and self._saved.may_start(name, partial(self._handle_take, name))
+        ):
+            return
+        if isinstance(self._step(name, Due(answer)), Relaunch):
+            self._dispatcher.start(attempt)
+
+    def _make_attempt(self, job: Job, first: RunKey) -> Attempt:
+        return Attempt(
+            job,
+            Cause.RETRY,
+            first.scheduled_at,
+            self._get_next_attempt(job.name),
+            first.run_id,
+            first.requested_for,
+            on_over=partial(self._handle_refusal, first),
+            params=first.params,
+            started_by=first.started_by,
+        )
+
+    def _handle_admission(self, name: str, answer: Decision) -> None:
+        """Look at a retry again once the admission rules have answered, or give it up if they skip it."""
+        if answer.verdict is Verdict.SKIP and name in self._sequences:
+            self._abandon(name, str(answer.evidence.get("detail") or answer.reason.clause), SettleReason.EXHAUSTED)
+        self._sleep.cancel()
 
     def _handle_refusal(self, first: RunKey, refusal: Decision | None) -> None:
         """Postpone an attempt that was refused, or move past one that an earlier leader has already claimed.
@@ -491,6 +503,8 @@ class Retries(RunObserver):
     def _step(self, name: str, event: RetryEvent) -> Action:
         before = self._sequences.get(name)
         sequence, action = step(before, event, self._clock.now().boot)
+        if not isinstance(action, Relaunch) and self._reservations.cancel(name):
+            self._sleep.cancel()
         if sequence is not None:
             self._sequences[name] = sequence
             if sequence.waiting is not None:

@@ -101,6 +101,10 @@ class ActiveRuns:
         """Return the runs of ``job``, oldest first."""
         return self._runs.get(job, ())
 
+    def list_all(self) -> list[ActiveRun]:
+        """Return the runs of all jobs."""
+        return [run for runs in self._runs.values() for run in runs]
+
     def find(self, job: str, run_id: str) -> ActiveRun | None:
         """Return a run of ``job``, or None if it is not active."""
         return next((active for active in reversed(self.list_runs(job)) if active.key.run_id == run_id), None)

@@ -6,11 +6,13 @@ import logging
 import math
 from collections import deque
 from collections.abc import Sequence
+from itertools import filterfalse
 from types import MappingProxyType
 from typing import Final
 
 import anyio
 
+from cronstable.admission.admissions import Admissions
 from cronstable.claims.local import LocalClaims
 from cronstable.claims.wakeup import Wakeup
 from cronstable.dispatcher import Dispatcher
@@ -41,6 +43,7 @@ class CatchUp(RunObserver):
         gate: Gate,
         claims: LocalClaims,
         checkpoints: Checkpoints,
+        admissions: Admissions,
         dispatcher: Dispatcher,
         active: ActiveRuns,
         journal: Journal,
@@ -51,6 +54,7 @@ class CatchUp(RunObserver):
         self._gate = gate
         self._claims = claims
         self._checkpoints = checkpoints
+        self._admissions = admissions
         self._dispatcher = dispatcher
         self._active = active
         self._journal = journal
@@ -60,6 +64,7 @@ class CatchUp(RunObserver):
         self._ready_at: dict[str, float] = {}  # boot time, by job
         self._ready: deque[str] = deque()
         self._busy: set[str] = set()  # the jobs that are in `_ready` or catching up
+        self._taken: dict[str, EpochSeconds] = {}  # by job: the occurrence that is being started
         self._workers = 0
 
     # -- the backlog --------------------------------------------------------------------------------------------------
@@ -67,6 +72,10 @@ class CatchUp(RunObserver):
     def list_owed(self, job: Job) -> Sequence[EpochSeconds]:
         """Return the job's backlog, oldest first."""
         return (self._claims.backlog if self._claims.needs_claim(job) else self._checkpoints.owed).get(job.name, ())
+
+    def may_start(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if an occurrence is in the backlog, or has just been taken from it."""
+        return self._taken.get(job.name) == at or at in self.list_owed(job)
 
     def owe(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Add to the job's backlog. Return False if the claim log has no room."""
@@ -106,6 +115,10 @@ class CatchUp(RunObserver):
             while True:
                 self._woken.clear()
                 delay = self._select_ready()
+                # A job with admission rules takes no worker, because it may wait for a job that needs one.
+                for name in filter(self._admissions.covers, self._ready):
+                    tasks.start_soon(self._catch_up, name)
+                self._ready = deque(filterfalse(self._admissions.covers, self._ready))
                 for _ in range(min(len(self._ready), MAX_CONCURRENT_JOBS - self._workers)):
                     self._workers += 1
                     tasks.start_soon(self._work)
@@ -147,18 +160,21 @@ class CatchUp(RunObserver):
     async def _work(self) -> None:
         try:
             while self._ready:
-                name = self._ready.popleft()
-                try:
-                    while await self._start_next(name):
-                        pass
-                except Exception:  # noqa: BLE001 - a bug delays this job's catch-up, but must not stop the daemon
-                    self._log.exception("job %s: catching up missed runs failed", name)
-                self._ready_at[name] = self._clock.now().boot + RETRY_DELAY
-                self._busy.discard(name)
-                if not self._ready:
-                    self.wake()
+                await self._catch_up(self._ready.popleft())
         finally:
             self._workers -= 1
+
+    async def _catch_up(self, name: str) -> None:
+        try:
+            while await self._start_next(name):
+                pass
+        except Exception:  # noqa: BLE001 - a bug delays this job's catch-up, but must not stop the daemon
+            self._log.exception("job %s: catching up missed runs failed", name)
+        self._ready_at[name] = self._clock.now().boot + RETRY_DELAY
+        self._busy.discard(name)
+        self._taken.pop(name, None)
+        if not self._ready:
+            self.wake()
 
     async def _start_next(self, name: str) -> bool:
         """Run the job's oldest owed occurrence to its end. Return False if there is none, or it cannot start now."""
@@ -176,6 +192,7 @@ class CatchUp(RunObserver):
             return await self._start_window(job, times)
         # The claim log makes an attempt wait for an active run in the same way.
         is_blocked = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(name)
+        self._taken[name] = at
         if not is_claimed and (is_blocked or not await self._checkpoints.take(job, at)):
             return False
         refusal = await self._start(job, at)

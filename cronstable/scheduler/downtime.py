@@ -99,6 +99,10 @@ class Downtime:
                 if not self._claims.needs_claim(job) and has_occurrence(job.schedule, Gap(added_at, int(wall))):
                     self.add_late(Missed(job, added_at + 1, int(wall)))
 
+    def is_settled(self, name: str) -> bool:
+        """Return True if the job has no gap that is still to be settled."""
+        return self._down is not None and name not in self._down and name not in self._late
+
     def wake(self) -> None:
         """Check now which jobs this node has and owns."""
         self._woken.set()

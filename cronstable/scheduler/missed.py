@@ -13,7 +13,7 @@ from typing import Final
 from cronstable.launch.gate import Gate
 from cronstable.launch.pauses import Pauses
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Reason
+from cronstable.model.decision import RULE_MISSES, Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.printable import format_count
@@ -39,7 +39,7 @@ WARNINGS_PER_PERIOD: Final = 10
 MAX_QUEUED_WRITES: Final = 512
 """Settling waits while this many writes are queued, which leaves room for the rows of runs."""
 QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
-MISSED_SKIPS: Final = frozenset(
+MISSED_SKIPS: Final = RULE_MISSES.union(
     {Reason.STARTING_DEADLINE, Reason.CATCH_UP_OFF, Reason.OUTSIDE_WINDOW, Reason.LATE_RESYNC, Reason.DOWNTIME}
 )
 """The reasons for which the skip of a single occurrence counts as missed."""
@@ -123,7 +123,8 @@ class MissedRuns(RunObserver):
         self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
 
     def _tell(self, job: Job, row: RunRecord) -> None:
-        if not self._warn("job %s: missed %s (%s)", job.name, _describe(row), row.skip_reason):
+        why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason
+        if not self._warn("job %s: missed %s (%s)", job.name, _describe(row), why):
             self._unnamed[job.name] = self._unnamed.get(job.name, 0) + row.occurrences
         self._observers.notify(RunObserver.on_missed, job, row)
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.claims.rules import clocks
-from cronstable.claims.rules.memos import BACKLOG, IDLE, UNKNOWN, list_owed, measure, read_unknown
+from cronstable.claims.rules.memos import BACKLOG, IDLE, UNKNOWN, list_owed, list_waits, measure, read_unknown
 from cronstable.claims.rules.types import ClaimState, Ledger, Skip
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
@@ -62,7 +62,7 @@ class Gaps:
         self._calm_until: EpochSeconds | None = 0  # nothing is due between the last sweep and this time
         self._found_at: dict[EpochSeconds, int] = {}  # by the beginning of a gap: the last record before it was found
         self._owed: dict[str, set[EpochSeconds]] = {}
-        self._skips: dict[tuple[str, EpochSeconds], str] = {}
+        self._skips: dict[tuple[str, EpochSeconds], Skip] = {}
         self._memos: dict[str, Json] = {}
         self._listed: tuple[Gap, int, dict[str, list[EpochSeconds]]] | None = None
 
@@ -137,6 +137,7 @@ class Gaps:
     def list_undecided(self, gap: Gap, job: str, part: Range, ledger: Ledger, ran: Iterable[Range]) -> list[Range]:
         """Return the times in a ``part`` of ``gap`` at which ``job`` has no decision, no backlog and has not run."""
         times = (*self._index(gap, ledger).get(job, ()), *list_owed(ledger, job), *self._owed.get(job, ()))
+        times += tuple(wait.at for wait in list_waits(ledger, job))
         early = ((each.after, each.until) for each in ledger.early if each.job in (None, job))
         return subtract(part, (*((at - 1, at) for at in times), *early, *ran))
 
@@ -188,9 +189,14 @@ class Gaps:
         self._owed[job] = owed
         return True
 
-    def skip(self, job: str, at: EpochSeconds, reason: str) -> None:
+    def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip."""
-        self._skips[job, at] = reason
+        self._skips[job, at] = Skip(job, at, reason, detail)
+
+    def covers(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
+        """Return True if an occurrence is in the backlog, or has no decision and lies in an open gap."""
+        is_in_gap = any(gap.after < at <= gap.until for gap in self.open) and ledger.get_decision(job, at) is None
+        return is_in_gap or at in self._list_all(job, ledger)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the memos and the skips that are not logged yet."""
@@ -206,10 +212,10 @@ class Gaps:
             for job, times in self._owed.items()
         )
         self._owed = {job: times for job, times in unlogged if times}
-        self._skips = {(job, at): why for (job, at), why in self._skips.items() if at in self._list_all(job, ledger)}
+        self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
         backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._owed}
         # A gap counts as closed only together with the backlog that it leaves.
-        return backlog | memos, tuple(Skip(job, at, why) for (job, at), why in self._skips.items())
+        return backlog | memos, tuple(self._skips.values())
 
     def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
         return {*list_owed(ledger, job), *self._owed.get(job, ())}

@@ -62,7 +62,8 @@ class Handover:
     def _is_handover_active(self, boot: float) -> bool:
         return bool(self._cancel) or any(boot < observed.since + self.ttl for observed in self._notes.values())
 
-    def _find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
+    def find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
+        """Return the run ids that live notes list, by job."""
         return find_active_runs(self._notes, self.ttl, boot)
 
     # -- as leader
@@ -110,7 +111,7 @@ class Handover:
         self._active = {run for observed in self._notes.values() for run in observed.note.active}
         for observed in sorted(self._notes.values(), key=lambda observed: observed.since):
             self._listed_at.update(dict.fromkeys(observed.note.active, observed.since))
-        remote_runs = self._find_remote_runs(boot)
+        remote_runs = self.find_remote_runs(boot)
         to_cancel = tuple(sorted(run for job in self._cancel_requested_at for run in remote_runs.get(job, ())))
         # A note left from before this term must be removed, because the leader knows its own runs.
         if to_cancel == self._cancel and (to_cancel or not self._has_note):
@@ -141,7 +142,7 @@ class Handover:
 
     def runs_elsewhere(self, job: str, boot: float) -> bool:
         """Return True if a live note lists a run of this Forbid or Replace job."""
-        return job in self._find_remote_runs(boot)
+        return job in self.find_remote_runs(boot)
 
     def is_blocked(self, job: Job, boot: float) -> bool:
         """Return True if a run on another node forces the current occurrence of ``job`` to be skipped."""
@@ -158,7 +159,7 @@ class Handover:
 
     def is_awaiting_cancel(self, job: Job, boot: float) -> bool:
         """Return True while a Replace job waits for its run on another node to end. The first call requests the end."""
-        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self._find_remote_runs(
+        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self.find_remote_runs(
             boot
         ):
             self._cancel_requested_at.pop(job.name, None)
@@ -198,6 +199,9 @@ class Handover:
         return [(job, run) for run, job in running.items() if run in cancelled]
 
 
-def runs_to_announce(running: Mapping[str, Job], unspawned: Collection[str] = ()) -> dict[str, str]:
-    """Return the job name by run id for the runs of Forbid and Replace jobs, except those in ``unspawned``."""
-    return {run: job.name for run, job in running.items() if is_exclusive(job) and run not in unspawned}
+def runs_to_announce(
+    running: Mapping[str, Job], unspawned: Collection[str] = (), pooled: Collection[str] = ()
+) -> dict[str, str]:
+    """Return the job name by run id for the runs of Forbid, Replace and ``pooled`` jobs, except the ``unspawned``."""
+    wanted = ((run, job) for run, job in running.items() if is_exclusive(job) or job.name in pooled)
+    return {run: job.name for run, job in wanted if run not in unspawned}

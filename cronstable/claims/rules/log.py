@@ -381,7 +381,7 @@ def _list_new_skips(ledger: Ledger, skips: tuple[Skip, ...], starts: tuple[Start
 
 
 def _is_undecided(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
-    return not ledger.is_claimed(job, at) or at in memos.list_owed(ledger, job)
+    return not ledger.is_claimed(job, at) or memos.is_set_aside(ledger, job, at)
 
 
 def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tuple[tuple[Start, ...], tuple[Skip, ...]]:
@@ -410,8 +410,8 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
 
 
 def holds_floor(ledger: Ledger, start: Start) -> bool:
-    """Return True if the floor must stay below a start that waits for its claim. The backlog needs no such care."""
-    return start.attempt == 0 and not (ledger.memos and start.at in memos.list_owed(ledger, start.job))
+    """Return True if the floor must stay below a start that waits for its claim. One that is set aside does not."""
+    return start.attempt == 0 and not memos.is_set_aside(ledger, start.job, start.at)
 
 
 def _find_oldest_waiting(

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Final, TypeVar
 
-from msgspec import ValidationError, convert
+from msgspec import Struct, ValidationError, convert
 
 from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.types import Ledger, Memo
@@ -30,12 +30,24 @@ EARLY: Final = "early"
 """The key of the ranges of future times that a fast clock has already decided."""
 BACKLOG: Final = "owed/"
 """Begins the key of the times that ``onMissed`` is still to catch up for one job."""
+WAIT: Final = "wait/"
+"""Begins the key of the occurrences of one job that admission rules hold back."""
+RESULT: Final = "result/"
+"""Begins the key of the last results of a job that an admission rule reads."""
 DUTY: Final = "duty/"
 """Begins the key of a memo that stands for a duty."""
 DONE: Final = False
 """The value of a finished duty that a handover note still offers. It keeps leaders from copying the duty again."""
 
 T = TypeVar("T")
+
+
+class LoggedWait(Struct, frozen=True, array_like=True):
+    """A waiting occurrence in a memo. It is missed ``ends_after`` seconds after ``at``, unless that is 0."""
+
+    at: EpochSeconds
+    ends_after: int = 0
+    attempt: int = 0
 
 
 def read_memo(ledger: Ledger, key: str, kind: type[T]) -> T | None:
@@ -56,19 +68,41 @@ def list_owed(ledger: Ledger, job: str) -> tuple[EpochSeconds, ...]:
     return read_memo(ledger, BACKLOG + job, tuple[EpochSeconds, ...]) or ()
 
 
-def remove_from_backlog(memos: Mapping[str, Memo], decided: Iterable[tuple[str, EpochSeconds]]) -> Mapping[str, Memo]:
-    """Return ``memos`` without the ``decided`` occurrences in the backlog."""
+def list_waits(ledger: Ledger, job: str) -> tuple[LoggedWait, ...]:
+    """Return the logged waiting occurrences of a job, oldest first."""
+    return read_memo(ledger, WAIT + job, tuple[LoggedWait, ...]) or ()
+
+
+def is_waiting(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+    """Return True if the log has the occurrence as waiting."""
+    return at in _list_times(ledger.memos.get(WAIT + job))
+
+
+def is_set_aside(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+    """Return True if the occurrence waits or is in the backlog. It can then be decided although the floor covers it."""
+    return is_waiting(ledger, job, at) or at in _list_times(ledger.memos.get(BACKLOG + job))
+
+
+def _list_times(memo: Memo | None) -> list[Json]:
+    """Return the scheduled time of each entry of a backlog or a list of waits."""
+    entries = memo.value if memo is not None and isinstance(memo.value, list) else ()
+    return [entry[0] if isinstance(entry, list) and entry else entry for entry in entries]
+
+
+def remove_decided(memos: Mapping[str, Memo], decided: Iterable[tuple[str, EpochSeconds]]) -> Mapping[str, Memo]:
+    """Return ``memos`` without the ``decided`` occurrences in the backlog and among the waits."""
     for job, at in decided:
-        memo = memos.get(BACKLOG + job)
-        if memo is not None and isinstance(memo.value, list) and at in memo.value:
-            rest: Json = [owed for owed in memo.value if owed != at] or None
-            memos = apply_changes(memos, {BACKLOG + job: rest}, memo.number)
+        for key in (BACKLOG + job, WAIT + job):
+            memo = memos.get(key)
+            if memo is not None and isinstance(memo.value, list) and at in (times := _list_times(memo)):
+                rest: Json = [entry for entry, time in zip(memo.value, times, strict=True) if time != at] or None
+                memos = apply_changes(memos, {key: rest}, memo.number)
     return memos
 
 
 def keep_harmless(memos: Mapping[str, Memo]) -> Mapping[str, Memo]:
     """Return the memos that cannot cause a second start if the record that removed them is lost."""
-    return {key: memo for key, memo in memos.items() if not key.startswith((BACKLOG, DUTY, IDLE))}
+    return {key: memo for key, memo in memos.items() if not key.startswith((BACKLOG, WAIT, DUTY, IDLE))}
 
 
 def measure(key: str, value: Json) -> int:
@@ -191,6 +225,13 @@ class Duties:
         self._own |= found
         self._shared.update(found)
         return {key.removeprefix(DUTY): value for key, value in found.items()}
+
+    def list_open(self, ledger: Ledger, handover: Handover, prefix: str) -> list[Json]:
+        """Return the unfinished duties of all processes whose keys begin with ``prefix``."""
+        logged = {key: memo.value for key, memo in ledger.memos.items() if key.startswith(DUTY + prefix)}
+        done = {key for key, value in logged.items() if value is DONE}
+        duties = {**logged, **handover.duties, **self._ended, **self._own}
+        return [value for key, value in duties.items() if value and key.startswith(DUTY + prefix) and key not in done]
 
     # -- as former leader
 

@@ -61,6 +61,8 @@ class LocalFacts(Struct, frozen=True):
     occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
     paused: Callable[[Job, EpochSeconds], bool]  # whether the scheduled time is in a pause
     held: Callable[[str], bool]  # whether the job waits for the takeover of its last run
+    has_rules: Callable[[str], bool]  # whether an admission rule applies to the job
+    admit: Callable[[], None]  # lets those rules decide on the session's `waits`
 
 
 class PendingClaims:
@@ -208,6 +210,8 @@ class PendingClaims:
             blocked=lambda name: not facts.held(name) and is_blocked(name),
             waits=lambda name: facts.held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=lambda name, at: self._has_run_unclaimed(name, at),
+            has_rules=facts.has_rules,
+            is_waiting=session.waits.has,
         )
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
         state, horizon = session.state, session.horizon
@@ -215,6 +219,11 @@ class PendingClaims:
         session.begin_sweep(now)
         wants = sweep.sweep(horizon, state.ledger, known, rules, local, now.wall, opened_at)
         session.gaps.end_sweep(now.wall, horizon.oldest_kept, horizon.next_at)
+        for start in wants.ruled:
+            session.waits.add(start)
+        facts.admit()
+        if admitted := [start for start in session.waits.released if start.job in jobs and not local.waits(start.job)]:
+            wants = structs.replace(wants, starts=(*wants.starts, *admitted))
         if not self._requested:
             return wants
         claimed = {make_claim_key(claim.start) for claim in session.state.pending}

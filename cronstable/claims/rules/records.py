@@ -148,7 +148,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         returned=ledger.returned.union(record.returned).intersection(unstarted),
         low=head.low,
         open=MappingProxyType(open_claims.apply_record(ledger.open, number, record)),
-        memos=memos.remove_from_backlog(memos.apply_changes(ledger.memos, changes.memos, number), decided),
+        memos=memos.remove_decided(memos.apply_changes(ledger.memos, changes.memos, number), decided),
         through=max(ledger.through, changes.through),
         early=ledger.early,
         written_at=head.at,

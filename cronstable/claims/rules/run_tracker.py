@@ -12,6 +12,7 @@ from cronstable.claims.rules.handover import Handover
 from cronstable.claims.rules.handover_notes import RunResult
 from cronstable.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
 from cronstable.claims.rules.memos import Duties
+from cronstable.claims.rules.results import Results
 from cronstable.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
@@ -30,6 +31,8 @@ class RunTracker:
         self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
         self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
         self.duties = Duties()
+        self.outcomes = Results()
+        self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
         self._is_urgent = False
         self._announced: dict[str, int] = {}
@@ -57,6 +60,10 @@ class RunTracker:
     def knows(self, run_id: str) -> bool:
         """Return True if this process answers for a claimed run whose end is not logged."""
         return run_id in self.running or run_id in self.results
+
+    def has_ended(self, run_id: str) -> bool:
+        """Return True if this process has the result of a claimed run, although its end may not be logged."""
+        return run_id in self.results or run_id in self._held
 
     def hold(self, run_id: str) -> bool:
         """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it is held."""

@@ -36,8 +36,9 @@ from cronstable.claims.rules.types import (
     TermBegan,
     TermEnded,
 )
+from cronstable.claims.rules.waits import Waits
 from cronstable.claims.rules.withdrawn import Withdrawn
-from cronstable.model.clock import Instant, Seconds
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
@@ -82,6 +83,7 @@ class Session:
         self.limit = limit
         self.horizon = DueOccurrences(window)
         self.gaps = Gaps()
+        self.waits = Waits()
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -107,7 +109,7 @@ class Session:
         if was_open and (not self.is_open or self.state.ledger.decided < decided):
             # The term has ended, or the log was rewound.
             self._forget_sweep()
-            self.gaps = Gaps()
+            self.gaps, self.waits = Gaps(), Waits()
             if self.is_open:
                 self.horizon.look_again()
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
@@ -138,13 +140,20 @@ class Session:
         return clocks.correct(self.state, now)
 
     def add_progress(self, wants: SweepResult, now: Instant) -> SweepResult:
-        """Add to the next append how far everything is decided, and the changes to the backlog."""
-        memos, skips = self.gaps.plan_changes(self.state.ledger)
+        """Add to the next append how far everything is decided, and the changes to the backlog, waits and results."""
+        ledger = self.state.ledger
+        memos, skips = self.gaps.plan_changes(ledger)
+        waits, refused = self.waits.plan_changes(ledger)
+        through = self.gaps.compute_through(clocks.estimate_store_time(self.state, now))
+        if not self.state.full:
+            # A full log needs small records to make room.
+            memos |= self.runs.outcomes.plan_changes(ledger) | waits
+        unlogged = self.waits.find_oldest_unlogged(memos)
         return replace(
             wants,
-            skips=(*wants.skips, *skips),
+            skips=(*wants.skips, *skips, *refused),
             memos=memos,
-            through=self.gaps.compute_through(clocks.estimate_store_time(self.state, now)),
+            through=through if unlogged is None else min(through, unlogged - 1),
             settled_until=self.gaps.settled_until,
         )
 
@@ -197,7 +206,10 @@ class Session:
 
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
-        blocking, spawned = runs_to_announce(active, self.unspawned), self.list_unlogged_starts(boot)
+        blocking, spawned = (
+            runs_to_announce(active, self.unspawned, self.runs.announced),
+            self.list_unlogged_starts(boot),
+        )
         duties, kept = self.runs.duties.announce(self.state.ledger)
         return self.handover.encode_note(
             nonce, blocking, (), spawned, (*self.runs.running, *kept), self.runs.results, duties
@@ -206,7 +218,8 @@ class Session:
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
         unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
-        return self.handover.begin_refresh_if_due(active, unlogged, boot)
+        is_counted = any(job.name in self.runs.announced for job in active.values())
+        return self.handover.begin_refresh_if_due(active, unlogged or is_counted, boot)
 
     @property
     def must_hand_over(self) -> bool:
@@ -299,6 +312,15 @@ class Session:
         if self.gaps.swept is not None and self._is_outdated(self.gaps.swept, now):
             self._forget_sweep()
         self.gaps.begin_sweep(self.state, now.wall)
+        self.waits.follow(self.state.ledger)
+
+    def is_settled(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the first attempt of an occurrence is claimed or skipped, or never will be."""
+        ledger, swept = self.state.ledger, self.gaps.swept
+        is_unswept = swept is None or at > swept or self.horizon.is_kept(job, at)
+        if swept is None or (is_unswept and not ledger.is_claimed(job, at)):
+            return False
+        return not (self.waits.has(job, at) or self.gaps.covers(job, at, ledger))
 
     def compute_sleep(self, now: Instant, *, may_work: bool, longest: Seconds = SWEEP_INTERVAL) -> Seconds:
         """Return the seconds that the driver may sleep unless it is woken. ``longest`` applies when nothing is due."""

@@ -162,6 +162,10 @@ class DueOccurrences:
             if ready:
                 yield self._jobs[name], ready
 
+    def is_kept(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the last sweep has picked up the occurrence."""
+        return (job, at) in self._kept
+
     def keep(self, occurrences: Iterable[tuple[str, EpochSeconds]]) -> None:
         """Protect exactly these occurrences from expiring while they wait for an append."""
         self._kept = set(occurrences)
@@ -174,6 +178,8 @@ class LocalChecks(Struct, frozen=True):
     blocked: Callable[[str], bool] = lambda job: False  # an active run forbids another
     waits: Callable[[str], bool] = lambda job: False  # another node is ending the run to be replaced
     started: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already started here without a claim
+    has_rules: Callable[[str], bool] = lambda job: False  # admission rules decide when its occurrences start
+    is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
 
 
 class CatchUpRules(Struct, frozen=True):
@@ -200,10 +206,15 @@ def sweep(
     horizon.advance(wall)
     starts: list[Start] = []
     skips: list[Skip] = []
+    ruled: list[Start] = []
     order: dict[str, int] = {}
     for job, due in horizon.find_undecided(ledger, known, wall):
-        job_starts, job_skips = _decide_job(job, due, rules, local, wall, opened_at)
-        starts += job_starts
+        undecided = [at for at in due if not local.is_waiting(job.name, at)]
+        job_starts, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
+        if job_starts and local.has_rules(job.name) and not local.waits(job.name):
+            ruled += job_starts
+        else:
+            starts += job_starts
         skips += job_skips
         order[job.name] = job.order
     horizon.keep([(start.job, start.at) for start in starts] + [(skip.job, skip.at) for skip in skips])
@@ -213,7 +224,8 @@ def sweep(
     count = sum(not start.late for start in starts) + rules.limit
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
-    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=tuple(starts[count:]))
+    later = tuple(starts[count:])
+    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=later, ruled=tuple(ruled))
 
 
 def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:

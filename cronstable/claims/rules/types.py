@@ -51,6 +51,7 @@ class Skip(Struct, frozen=True):
     job: str
     at: EpochSeconds
     reason: str
+    detail: str = ""  # an admission rule's words, which are not stored in the log
 
 
 class Head(Struct, frozen=True):
@@ -369,6 +370,7 @@ class SweepResult(Struct, frozen=True):
     settled_until: EpochSeconds = 0  # reaching this with `through` is worth an append of its own
     later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
     expired: Mapping[str, str] = field(default_factory=dict)  # by run id: why a returned claim is too late to start
+    ruled: tuple[Start, ...] = ()  # the starts that admission rules must decide on
 
 
 class Ready(Struct, frozen=True):

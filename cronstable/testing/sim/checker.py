@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.claims.rules import records as claim_records
+from cronstable.claims.rules.memos import WAIT
 from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.rules.types import Head, Record
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -21,6 +22,7 @@ from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.lease import Grant, Holder
 from cronstable.model.runs import RunKey, Trigger
 from cronstable.testing.sim.node import Node, Process
+from cronstable.testing.sim.order import OrderChecker
 from cronstable.testing.sim.types import Counts, Violation
 from cronstable.testing.sim.world import World
 
@@ -79,6 +81,9 @@ class Checker:
         self._open_runs: dict[str, tuple[Process, RunKey]] = {}  # claimed runs with neither result nor interruption
         self._interrupted: set[str] = set()
         self._died_at: dict[int, float] = {}  # by process number
+        self._order = OrderChecker(world)
+        self._waited: set[tuple[str, EpochSeconds]] = set()
+        self._logged_waits: set[tuple[str, EpochSeconds]] = set()
 
     def _report(self, invariant: str, text: str) -> None:
         self._world.log("!!", f"{invariant} {text}")
@@ -199,6 +204,9 @@ class Checker:
                 claim = _Claim(start.job, start.at, start.attempt, head, process.number, landed, fence)
                 self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
+        for key, waits in record.changes.memos.items() if record.changes is not None else ():
+            if key.startswith(WAIT):
+                self._logged_waits.update((key.removeprefix(WAIT), wait[0]) for wait in waits or ())
         for skip in record.skips:
             self._check_skip(node, head, skip.job, skip.at, skip.reason, self._last_claim.get((skip.job, skip.at)))
 
@@ -222,6 +230,7 @@ class Checker:
     def record_log_deleted(self) -> None:
         """Record that the claim log was deleted. Occurrences up to the next log's floor then count as claimed."""
         self._open_runs.clear()
+        self._order.forget_claimed()
         self._last_deletion = self._world.engine.at
         if self._log_deleted_at is None:
             self._log_deleted_at = self._world.wall
@@ -242,7 +251,8 @@ class Checker:
         claimed = fence is not None
         before = self._starts.setdefault((job.name, at), [])
         lateness = world.wall - at
-        late = lateness > LATE_AFTER and key.attempt == 0
+        has_waited = (job.name, at) in self._waited
+        late = lateness > LATE_AFTER and key.attempt == 0 and not has_waited
         self.counts.starts += 1
         self.counts.late += late
         self.counts.retries += key.attempt > 0
@@ -256,6 +266,9 @@ class Checker:
             self._check_claimed_start(process, job, key, before)
         elif world.elects and job.options.cluster_policy is ClusterPolicy.LEADER:
             self._report("S2", f"{node.name} started {job.name} {self._format_time(at)} without a claim")
+        for invariant, text in self._order.check_start(process, job, key, is_claimed=claimed):
+            if not self._allows_two_leaders():
+                self._report(invariant, f"{node.name} at {self._format_time(at)}: {text}")
         before.append((key.attempt if claimed else -1, node.name))
 
     def _check_run_fence(self, process: Process, label: str, fence: int) -> None:
@@ -289,6 +302,11 @@ class Checker:
         if node.now().boot >= deadline:
             self._report("S5", f"{node.name} started {label} {node.now().boot - deadline:.3f} s after its deadline")
 
+    def record_wait(self, job: str, at: EpochSeconds) -> None:
+        """Count an occurrence that an admission rule holds back."""
+        self._waited.add((job, at))
+        self.counts.waited = len(self._waited)
+
     def check_decision(self, node: Node, job: Job, at: EpochSeconds, decision: Decision) -> None:
         """Check that a process records at most one final decision for an occurrence (O1), and count skips."""
         if node.process is None:
@@ -313,11 +331,13 @@ class Checker:
 
     def record_result(self, key: RunKey) -> None:
         self._open_runs.pop(key.run_id, None)
+        self._order.forget(key.run_id)
 
     def record_interruption(self, node: Node, key: RunKey) -> None:
         self._world.log(node.name, f"records {key.job} {self._format_time(key.scheduled_at or 0)} as interrupted")
         self._interrupted.add(key.run_id)
         self._open_runs.pop(key.run_id, None)
+        self._order.forget(key.run_id)
 
     def record_death(self, process: Process) -> None:
         self._died_at[process.number] = self._world.engine.at
@@ -374,7 +394,7 @@ class Checker:
         for name, fires in due.items():
             for at in fires:
                 self.counts.due += 1
-                if (name, at) in self._decided:
+                if (name, at) in self._decided or (name, at) in self._logged_waits:
                     continue
                 self.counts.misses += 1
                 first, last = at - start, min(at - start + window - 5.0, end)

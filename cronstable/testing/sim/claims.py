@@ -13,6 +13,7 @@ from cronstable.claims.writer import LogWriter
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.open_run import Fate
+from cronstable.model.runs import Outcome, RunRecord
 from cronstable.testing.sim.claim_log_access import SimClaimLog
 from cronstable.testing.sim.engine import FiberClock, FiberWakeup, Steps, follow, limit_time
 from cronstable.testing.sim.faults import Moment
@@ -68,9 +69,10 @@ class SimClaims:
             session=session,
             claims=claims,
             launch=ClaimLauncher(
-                claims=claims, gate=runs, launcher=runs, active=runs, progress=FiberWakeup(node), clock=clock
+                claims=claims, gate=runs, launcher=runs.launcher, active=runs, progress=FiberWakeup(node), clock=clock
             ),
             runs=runs,
+            admissions=runs.admissions.door,
             # Pauses and durable runs are not simulated.
             is_paused=lambda job, at: False,
             sync_pauses=lambda session: {},
@@ -116,6 +118,8 @@ class SimClaims:
             self._checker.record_interruption(self._node, run.key)
             fate = Fate.MAY_HAVE_STARTED if run.started_at is None else Fate.INTERRUPTED
             session.runs.record_fate(run.key.run_id, fate)
+            row = RunRecord(run.key, Outcome.UNKNOWN, None, None, self._process.now().wall, None)
+            self._runs.admissions.door.on_recorded(row)
 
     # -- stopping -----------------------------------------------------------------------------------------------------
 
@@ -210,6 +214,7 @@ class SimClaims:
             self.can_claim()
             and not (state.pending or state.spawned or state.ledger.unstarted or state.ledger.open)
             and session.gaps.is_idle
+            and session.waits.is_idle
             and not (left.starts or left.skips or left.waiting)
             and (ahead is None or ahead > now.wall)
             and not session.handover.has_changed(self._peek_notes(), now.boot)

@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec import Struct, field
 
+from cronstable.admission.admissions import AdmittingLauncher
 from cronstable.claims.local import LocalClaims
 from cronstable.election.rules import gate
 from cronstable.launch.gate import CHECKS, make_final
@@ -17,12 +18,14 @@ from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
+from cronstable.retry.reservations import Reservations
 from cronstable.retry.rules import policy
 from cronstable.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySequence
 from cronstable.runs.deferred_ends import DeferredEnds
 from cronstable.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Replace, Skip, decide_overlap
 from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 from cronstable.scheduler.scheduler import MAX_SLEEP
+from cronstable.testing.sim.admission import SimAdmissions, SimSurroundings
 from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import FiberClock, Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
@@ -70,10 +73,22 @@ class SimScheduler:
         self.jobs = world.jobs
         self.ends = DeferredEnds(FiberClock(process.node))  # nothing is submitted
         self.decisions = DecisionRing()
+        self.admissions = SimAdmissions(
+            process, claims, SimSurroundings(world, self.decisions, self._runs, self.record)
+        )
+        self._door = self.admissions.door
+        self.launcher = AdmittingLauncher(self._door, self)
+        self._reservations = Reservations(self._door, FiberClock(process.node))
+        self._passed_until = process.now().wall
 
     @property
     def is_idle(self) -> bool:
-        return not (self._runs or self._sequences)
+        return not (self._runs or self._sequences or self._door.line.waiters)
+
+    def is_open(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the scheduler has not passed an occurrence yet, or it has a retry here."""
+        sequence = self._sequences.get(job)
+        return at > self._passed_until or (sequence is not None and sequence.first.scheduled_at == at)
 
     @property
     def next_due(self) -> EpochSeconds | None:
@@ -104,8 +119,12 @@ class SimScheduler:
         provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
         now = self._process.now().wall
         record = DecisionRecord(self._node.name, job.name, at, now, decision, None, provisional)
+        if decision.reason is Reason.WAITING and at is not None:
+            self._checker.record_wait(job.name, at)
         if self.decisions.add(record) and not provisional and at is not None:
             self._checker.check_decision(self._node, job, at, decision)
+            if decision.verdict is Verdict.SKIP and decision.reason is not Reason.CLAIMED_NOT_STARTED:
+                self._door.on_recorded(RunRecord(RunKey("", job.name, at), Outcome.SKIPPED, None, None, now, None))
 
     # -- the scheduler ------------------------------------------------------------------------------------------------
 
@@ -119,7 +138,7 @@ class SimScheduler:
             for due in batch.rounds:
                 for occurrence in due:
                     self._launch_due(occurrence)
-            ahead = self._due_queue.next_at
+            ahead, self._passed_until = self._due_queue.next_at, now.wall
             wall = self._process.now().wall
             delay = MAX_SLEEP if ahead is None else min(ahead - wall, MAX_SLEEP)
             yield from pause(self._node, max(0.001, delay))
@@ -133,8 +152,12 @@ class SimScheduler:
         self._dispatch(Attempt(job, Cause.DUE, at), decision)
 
     def _dispatch(self, attempt: Attempt, decision: Decision) -> None:
-        if not self._claims.offer(attempt):
-            self.launch(attempt, decision, None)
+        if not (attempt.cause is Cause.DUE and self._claims.offer(attempt)):
+            self._door.admit(attempt, decision, self._claim_or_launch)
+
+    def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
+        is_offered = attempt.cause is not Cause.DUE and self._claims.offer(attempt)
+        return decision if is_offered else self.launch(attempt, decision, None)
 
     def _decide(self, job: Job, at: EpochSeconds | None) -> Decision:
         if self._process.stopping:
@@ -179,6 +202,7 @@ class SimScheduler:
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued)
         self._runs.setdefault(job.name, []).append(run)
         self._step_retries(job.name, policy.Admitted(key, policy.read_retry_policy(job.options.raw)))
+        self._door.on_admitted(job, key)
         self._process.start(self._run(run, attempt, decision, claim))
         return decision
 
@@ -211,10 +235,13 @@ class SimScheduler:
         is_over = claim is None or claim.release(refusal)
         if refusal is None:
             self._checker.record_result(run.key)
-            self._claims.on_recorded(RunRecord(run.key, Outcome.SUCCESS, None, None, self._process.now().wall, None))
-            self._on_run_ended(run)
+            row = RunRecord(run.key, self._draw_outcome(run), None, None, self._process.now().wall, None)
+            self._claims.on_recorded(row)
+            self._door.on_recorded(row)
+            self._on_run_ended(row)
         else:
             self._on_run_refused(run, refusal)
+        self._door.on_ended(run.job, run.key, None)
         if is_over:
             attempt.finish(refusal)
 
@@ -241,6 +268,11 @@ class SimScheduler:
         while not run.cancelled and self._process.now().boot < until:
             yield Sleep(until, run.changed)
 
+    def _draw_outcome(self, run: _ActiveRun) -> Outcome:
+        if run.cancelled:
+            return Outcome.CANCELLED
+        return Outcome.FAILURE if self._rng.chance(self._world.setup.failing) else Outcome.SUCCESS
+
     def _remove(self, run: _ActiveRun) -> None:
         runs = self._runs[run.job.name]
         runs.remove(run)
@@ -255,13 +287,13 @@ class SimScheduler:
         for name in tuple(self._sequences):
             self._step_retries(name, policy.Settled())
 
-    def _on_run_ended(self, run: _ActiveRun) -> None:
-        name, key = run.job.name, run.key
+    def _on_run_ended(self, row: RunRecord) -> None:
+        name, key = row.key.job, row.key
         if self._process.stopping and name in self._sequences:
             self._step_retries(name, policy.Settled())
-        if run.cancelled:
+        if row.outcome is Outcome.CANCELLED:
             self._step_retries(name, policy.Dropped(key))
-        elif self._rng.chance(self._world.setup.failing):
+        elif row.outcome is Outcome.FAILURE:
             self._step_retries(name, policy.Failed(key))
         else:
             self._step_retries(name, policy.Succeeded(key))
@@ -280,20 +312,28 @@ class SimScheduler:
         while True:
             now = self._process.now().boot
             for name, sequence in tuple(self._sequences.items()):
-                if sequence.waiting is not None and sequence.waiting.due <= now:
-                    self._start_retry(name, sequence)
-            dues = [sequence.waiting.due for sequence in self._sequences.values() if sequence.waiting is not None]
+                if sequence.waiting is not None and self._find_due(name) <= now:
+                    self._start_retry(name, sequence.first, sequence.waiting.attempt)
+            dues = [due for due in map(self._find_due, self._sequences) if due < math.inf]
             yield Sleep(max(now + 0.001, min(dues, default=now + RETRY_IDLE_SLEEP)), self._retry_wake)
 
-    def _start_retry(self, name: str, sequence: RetrySequence) -> None:
-        job = self._world.jobs[name]
+    def _find_due(self, name: str) -> float:
+        waiting = self._sequences[name].waiting
+        return math.inf if waiting is None else max(waiting.due, self._reservations.get_hold(name))
+
+    def _start_retry(self, name: str, first: RunKey, number: int) -> None:
+        job, on_over = self._world.jobs[name], partial(self._on_retry_over, first)
         answer, decision = self._decide_retry(job)
-        action = self._step_retries(name, policy.Due(answer))
-        at = sequence.first.scheduled_at
-        if not isinstance(action, Relaunch) or at is None:
+        attempt = Attempt(job, Cause.RETRY, first.scheduled_at, number, first.run_id, on_over=on_over)
+        if answer is Answer.GO and not self._reservations.reserve(attempt, partial(self._on_admission, name)):
             return
-        on_over = partial(self._on_retry_over, sequence.first)
-        self._dispatch(Attempt(job, Cause.RETRY, at, action.attempt, sequence.first.run_id, on_over=on_over), decision)
+        if isinstance(self._step_retries(name, policy.Due(answer)), Relaunch):
+            self._dispatch(attempt, decision)
+
+    def _on_admission(self, name: str, answer: Decision) -> None:
+        if answer.verdict is Verdict.SKIP:
+            self._step_retries(name, policy.Settled())
+        self._retry_wake.set()
 
     def _on_retry_over(self, first: RunKey, refusal: Decision | None) -> None:
         sequence = self._sequences.get(first.job)
@@ -311,6 +351,8 @@ class SimScheduler:
     def _step_retries(self, name: str, event: RetryEvent) -> policy.Action:
         before = self._sequences.get(name)
         sequence, action = policy.step(before, event, self._process.now().boot)
+        if not isinstance(action, Relaunch):
+            self._reservations.cancel(name)
         if sequence is None:
             self._sequences.pop(name, None)
             if before is not None:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cronstable.claims.rules.sweep import CatchUpMode
+from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.testing.memory import MemoryLeaseStore
@@ -42,6 +43,7 @@ class Setup:
     start: float = 1_767_225_600.0  # Unix time at which the simulation begins
     store: type[MemoryLeaseStore] = MemoryLeaseStore
     plan: tuple[Fault, ...] | None = None  # exact faults, instead of random ones
+    rules: JobRules = NO_RULES  # the admission rules of the jobs
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,7 @@ class Counts:
     skips: dict[str, int] = field(default_factory=dict)
     alarms: dict[str, int] = field(default_factory=dict)
     moments: dict[str, int] = field(default_factory=dict)
+    waited: int = 0
 
 
 @dataclass(frozen=True, slots=True)

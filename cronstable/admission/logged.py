@@ -1,0 +1,173 @@
+"""Connects the waiting line to the claim log: its waiting occurrences, its open claims and its results."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import Final
+
+from cronstable.admission.rules.line import Line, Waiter, explain_overflow
+from cronstable.admission.rules.statuses import Statuses
+from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
+from cronstable.claims.local import NOT_NOW, LocalClaims
+from cronstable.claims.rules.session import Session
+from cronstable.claims.rules.types import Skip, Start
+from cronstable.claims.rules.waits import WAIT_BYTES, Wait, Waits
+from cronstable.model.admission import ActiveAttempt, AdmissionRequest
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy
+from cronstable.model.runs import Trigger
+
+RECENT: Final[Seconds] = 60.0
+"""Without a claim log, how late an occurrence may ask for its parents and still find them in memory."""
+
+
+class LoggedWaits:
+    """Puts the waiting occurrences of the current term into the line, and the line's answers into the log."""
+
+    def __init__(self, *, line: Line, statuses: Statuses, claims: LocalClaims, daemon: Surroundings) -> None:
+        self._line = line
+        self._statuses = statuses
+        self._claims = claims
+        self._daemon = daemon
+        self._waits: Waits | None = None  # of the term that is followed
+        self._own: dict[ActiveAttempt, None] = {}  # the attempts in the line that stand for `_waits`
+        self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this node has read the log and the handover notes of its term, as of the last ``follow``."""
+        return self._waits is not None
+
+    def needs_log(self, attempt: Attempt) -> bool:
+        """Return True for a retry or a missed occurrence that will be claimed once it is admitted."""
+        job = attempt.job
+        if attempt.scheduled_at is None or not self._claims.needs_claim(job):
+            return False
+        is_unclaimed = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
+        return attempt.cause is Cause.MISSED or (attempt.cause is Cause.RETRY and not is_unclaimed)
+
+    def bind(self, waiter: Waiter) -> None:
+        """Send an attempt back when the term ends, because another leader may then fill its room."""
+        self._bound = {key: each for key, each in self._bound.items() if self._line.has(key)}
+        self._bound[waiter.key] = waiter
+
+    def find_horizon(self, job: str) -> EpochSeconds:
+        """Return the time after which occurrences may not have asked for the results of ``job`` yet."""
+        session, recent = self._claims.session, int(self._claims.wall - RECENT)
+        if session is None or self._waits is None or job not in session.jobs:
+            return recent
+        return session.state.ledger.decided
+
+    def load(self) -> None:
+        """Skip the waiting occurrences of jobs that a reload has taken out of the log."""
+        for key in tuple(self._own) if self._waits is not None else ():
+            job = self._daemon.jobs.get(key.job)
+            if job is None or not self._claims.needs_claim(job):
+                self._line.withdraw(key)
+                self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.DISABLED))
+
+    # -- from the log -------------------------------------------------------------------------------------------------
+
+    def follow(self) -> None:
+        """Bring the line up to date with the log."""
+        session = self._claims.session
+        if session is None or not (session.is_open and session.handover.has_read_notes):
+            self._switch(None)
+            return
+        self._switch(session.waits)
+        ledger = session.state.ledger
+        session.waits.follow(ledger)
+        for job, at in self._statuses.results.follow(ledger, session.handover.results):
+            self._statuses.reopen(job, at)
+            self._line.touch(job, at)
+        if not self._line.rules.by_job and session.waits.is_idle:
+            return
+        self._set_logged(self._list_active(session))
+        for start in session.waits.take_done():
+            if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:
+                del self._own[key]
+                self._line.withdraw(key)
+        for wait in session.waits.take_new():
+            self._enter(session, wait)
+        self._line.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
+
+    def _switch(self, waits: Waits | None) -> None:
+        if waits is self._waits:
+            return
+        self._waits, own, bound = waits, self._own, self._bound
+        self._own, self._bound = {}, {}
+        for key in own:
+            self._line.withdraw(key)
+        for key, waiter in bound.items():
+            self._line.dismiss(waiter, NOT_NOW)
+            self._line.withdraw(key)
+        self._set_logged({})
+        self._line.occupancy.counts_admitted = True
+        for job, at in self._statuses.list_known():
+            self._statuses.forget(job, at)
+            self._line.touch(job, at)
+
+    def _list_active(self, session: Session) -> dict[str, ActiveAttempt]:
+        """Return the open claims without a known result, and the other runs that handover notes list."""
+        claims, notes = session.state.ledger.open, session.handover
+        listed = notes.find_remote_runs(self._claims.boot)
+        active = {run: ActiveAttempt(job) for job, runs in listed.items() for run in runs}
+        active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in claims.items()}
+        return {run: each for run, each in active.items() if not (run in notes.results or session.runs.has_ended(run))}
+
+    def _set_logged(self, runs: dict[str, ActiveAttempt]) -> None:
+        for attempt in self._line.occupancy.set_logged(runs):
+            self._line.touch(attempt.job, attempt.scheduled_at)
+
+    def _enter(self, session: Session, wait: Wait) -> None:
+        start = wait.start
+        key, job = ActiveAttempt(start.job, start.at, start.attempt), session.jobs.get(start.job)
+        if job is None:
+            self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
+        elif self._line.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
+            # It started while the store was away, or the store has forgotten its claim.
+            self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
+        else:
+            request = AdmissionRequest(
+                job, start.at, start.attempt, Trigger.CATCHUP if start.late else Trigger.SCHEDULE
+            )
+            since = self._claims.wall if start.late or not wait.is_kept else start.at
+            answer = partial(self._answer, session, start)
+            self._own[key] = None
+            self._statuses.reopen(start.job, start.at)
+            self._line.enter(Waiter(key, request, answer, False, since, wait.deadline, not_before=start.at))
+
+    # -- into the log -------------------------------------------------------------------------------------------------
+
+    def _answer(self, session: Session, start: Start, waiter: Waiter, answer: Decision) -> None:
+        if self._waits is not session.waits:
+            return
+        job = waiter.request.job
+        if answer.verdict is Verdict.SKIP:
+            self._skip(start, excuse_pause(self._daemon, job, answer))
+        elif answer.verdict is Verdict.DEFER:
+            if session.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
+                self._daemon.record(job, start.at, answer)
+            else:
+                self._line.dismiss(
+                    waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")
+                )
+        elif self._is_forbidden(session, waiter):
+            self._line.withdraw(waiter.key)
+            self._skip(start, Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID))
+        else:
+            session.waits.release(start.job, start.at)
+        self._claims.wake()
+
+    def _is_forbidden(self, session: Session, waiter: Waiter) -> bool:
+        job = waiter.request.job
+        forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._daemon.is_active(job.name)
+        return forbids or session.handover.is_blocked(job, self._claims.boot)
+
+    def _skip(self, start: Start, decision: Decision) -> None:
+        if self._waits is not None and self._waits.has(start.job, start.at):
+            self._waits.skip(Skip(start.job, start.at, decision.reason, get_detail(decision)))
+            self._claims.wake()

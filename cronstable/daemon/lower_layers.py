@@ -1,0 +1,293 @@
+"""The layers of a daemon up to the dispatcher: what an attempt passes on its way to a run. See ``layers.py``."""
+
+from __future__ import annotations
+
+import anyio
+
+from cronstable.admission.admissions import Admissions, AdmittingLauncher
+from cronstable.admission.surroundings import DaemonSurroundings
+from cronstable.claims.abandoned import AbandonedClaims
+from cronstable.claims.driver import ClaimsDriver
+from cronstable.claims.launch import ClaimLauncher
+from cronstable.claims.local import LocalClaims
+from cronstable.claims.wakeup import EventWakeup
+from cronstable.config import Config
+from cronstable.config.current import Current
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.host import DaemonHost
+from cronstable.daemon.runners import Runners
+from cronstable.dispatcher import Dispatcher
+from cronstable.election.manager import ClusterManager
+from cronstable.launch.gate import Gate
+from cronstable.launch.launcher import Launcher
+from cronstable.launch.lease_guard import LeaseGuard
+from cronstable.launch.pauses import Pauses
+from cronstable.model.open_run import DaemonId
+from cronstable.monitoring.metrics import MetricsCollector
+from cronstable.recovery.interruptions import Interruptions
+from cronstable.recovery.old_streams import OldStreams
+from cronstable.recovery.once import OncePerCluster
+from cronstable.recovery.skips import LoggedSkips
+from cronstable.recovery.survivors import Survivors
+from cronstable.runs.active import ActiveRuns
+from cronstable.runs.command import RunTools
+from cronstable.runs.deferred_ends import DeferredEnds
+from cronstable.runs.journal import Journal
+from cronstable.runs.lost_runs import LostRuns
+from cronstable.runs.observer import Observers
+from cronstable.runs.output_sink import OutputSink
+from cronstable.runs.recent_output import RecentOutput
+from cronstable.runs.remote_run import RemoteRuns
+from cronstable.runs.runner_factories import RunnerFactories
+from cronstable.state.client import StateClient
+from cronstable.state.garbage_collection import GarbageCollector
+from cronstable.state.history import RunHistory
+from cronstable.state.locks import StoreLeases
+from cronstable.state.node_records import Counters, Manifests
+from cronstable.state.output_archive import Archive
+from cronstable.state.run_lists import RunLists
+from cronstable.state.slots import Slots
+from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.event_bus import EventBus
+from cronstable.takeover.claimed import ClaimedRuns
+from cronstable.takeover.durable_runs import DurableRuns
+from cronstable.takeover.listed import ListedRuns
+from cronstable.takeover.overlap import ListedOverlap
+
+
+class Base:
+    """The configuration, the two stores, and what this node knows of its runs."""
+
+    def __init__(self, config: Config, deps: Dependencies) -> None:
+        clock, log = self.clock, self.log = deps.seams.clock, deps.log
+        self.ids = deps.seams.ids
+        self.tasks = anyio.create_task_group()
+        """The task group for work that outlasts the last run. The daemon enters it."""
+        self.background = BackgroundTasks(self.tasks)
+        current = self.current = Current(config, deps.hostname)
+        self.bus, self.output = EventBus(log), RecentOutput()
+        self.host = DaemonHost(seams=deps.seams, log=log, bus=self.bus, hub=self.output)
+        self.state = StateClient(make=deps.make_store, host=self.host, clock=clock, rng=deps.seams.rng, log=log)
+        self.cluster = ClusterManager(
+            current=current, make=deps.make_election, host=self.host, bus=self.bus, clock=clock, log=log
+        )
+        self.observers = Observers(log)
+        self.active = ActiveRuns(self.observers, DeferredEnds(clock))
+        self.journal = Journal(current=current, observers=self.observers, clock=clock, log=log)
+        self.metrics = MetricsCollector(current=current, recent=self.journal.recent, clock=clock)
+        self.claims = LocalClaims(current=current, cluster=self.cluster, woken=EventWakeup(), clock=clock)
+
+
+class Storage:
+    """What the state store keeps about jobs and runs."""
+
+    def __init__(self, deps: Dependencies, base: Base) -> None:
+        current, state, clock, log = base.current, base.state, base.clock, base.log
+        self.history = RunHistory(current=current, state=state, journal=base.journal, clock=clock, log=log)
+        self.pauses = Pauses(current=current, state=state, clock=clock)
+        self.archive = Archive(
+            tasks=base.tasks, current=current, state=state, host=base.host, output=base.output, environ=deps.environ
+        )
+        me = DaemonId(base.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
+        self.lists = RunLists(
+            current=current,
+            state=state,
+            me=me,
+            table=deps.table,
+            archive=self.archive,
+            is_claimed=base.claims.is_claimed,
+            ends=base.active.ends,
+            clock=clock,
+        )
+        self.once = OncePerCluster(state, me.token)
+        self.slots = Slots(
+            tasks=base.tasks,
+            current=current,
+            state=state,
+            leases=StoreLeases(find=state.lease, current=current, clock=clock, ids=base.ids, log=log),
+            runs=base.active,
+            observers=base.observers,
+            background=base.background,
+            clock=clock,
+            log=log,
+        )
+        self.counters = Counters(current=current, state=state, counts=base.metrics, clock=clock)
+        self.manifests = Manifests(current=current, state=state, clock=clock)
+        self.collector = GarbageCollector(state=state, clock=clock, rng=deps.seams.rng, log=log)
+
+
+class Launching:
+    """The gate, the runners and the launcher."""
+
+    def __init__(self, deps: Dependencies, base: Base, storage: Storage) -> None:
+        current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
+        self.tasks = anyio.create_task_group()
+        """The task group of the runs. The daemon enters it."""
+        self.gate = Gate(
+            current=current, cluster=cluster, pauses=storage.pauses, history=storage.history, clock=clock, log=log
+        )
+        self.guard = LeaseGuard(gate=self.gate, cluster=cluster, active=base.active, clock=clock, log=log)
+        self.sink = OutputSink(deps.stdout, base.output, clock, deps.render_output)
+        self.factories = RunnerFactories(tasks=base.tasks, backends=deps.plugins.runners, host=base.host)
+        self.lost = LostRuns(tasks=base.tasks, journal=base.journal, clock=clock)
+        remote = RemoteRuns(
+            factories=self.factories, active=base.active, lost=self.lost, host=base.host, sink=self.sink
+        )
+        self.durable = DurableRuns(
+            current=current,
+            remote=remote,
+            lists=storage.lists,
+            history=storage.history,
+            guard=self.guard,
+            journal=base.journal,
+            clock=clock,
+            log=log,
+        )
+        tools = RunTools(deps.spawner, clock, deps.seams.threads, self.sink, log, deps.environ)
+        runners = Runners(tools=tools, factories=self.factories, remote=remote, durable=self.durable)
+        self.launcher = Launcher(
+            tasks=self.tasks,
+            current=current,
+            gate=self.gate,
+            active=base.active,
+            slots=storage.slots,
+            execute=runners.execute,
+            journal=base.journal,
+            observers=base.observers,
+            output=base.output,
+            clock=clock,
+            ids=base.ids,
+            log=log,
+        )
+
+
+class Recovery:
+    """What becomes of the runs of other daemons: they are adopted, or recorded as interrupted."""
+
+    def __init__(self, deps: Dependencies, base: Base, storage: Storage, launching: Launching) -> None:
+        current, state, clock, lists = base.current, base.state, base.clock, storage.lists
+        self.survivors = Survivors(
+            current=current,
+            launcher=launching.launcher,
+            guard=launching.guard,
+            lists=lists,
+            table=deps.table,
+            sink=launching.sink,
+            threads=deps.seams.threads,
+            clock=clock,
+            log=base.log,
+        )
+        self.interruptions = Interruptions(
+            current=current,
+            state=state,
+            lists=lists,
+            history=storage.history,
+            survivors=self.survivors,
+            once=storage.once,
+            claims=base.claims,
+            journal=base.journal,
+            observers=base.observers,
+            clock=clock,
+            log=base.log,
+        )
+        self.skips = LoggedSkips(
+            tasks=base.tasks,
+            current=current,
+            state=state,
+            history=storage.history,
+            journal=base.journal,
+            clock=clock,
+            log=base.log,
+        )
+        self.old_streams = OldStreams(
+            tasks=base.tasks, current=current, state=state, lists=lists, interruptions=self.interruptions, clock=clock
+        )
+        self.claimed = ClaimedRuns(
+            current=current,
+            runs=launching.durable,
+            launcher=launching.launcher,
+            claims=base.claims,
+            cluster=base.cluster,
+            gate=launching.gate,
+            runners=launching.factories,
+            clock=clock,
+        )
+        self.listed = ListedRuns(
+            runs=launching.durable,
+            launcher=launching.launcher,
+            state=state,
+            lists=lists,
+            once=storage.once,
+            claims=base.claims,
+            cluster=base.cluster,
+            gate=launching.gate,
+            runners=launching.factories,
+            clock=clock,
+        )
+
+
+class Dispatching:
+    """The entrance for attempts, and the claims driver between it and the launcher."""
+
+    def __init__(self, base: Base, storage: Storage, launching: Launching, recovery: Recovery) -> None:
+        claims, gate, launcher, clock = base.claims, launching.gate, launching.launcher, base.clock
+        daemon = DaemonSurroundings(
+            current=base.current, gate=gate, pauses=storage.pauses, active=base.active, journal=base.journal
+        )
+        admissions = self.admissions = Admissions(
+            daemon=daemon, claims=claims, woken=EventWakeup(), curious=EventWakeup(), log=base.log
+        )
+        abandoned = AbandonedClaims(
+            resolver=recovery.interruptions,
+            check_skips=recovery.skips.check,
+            claims=claims,
+            journal=base.journal,
+            clock=clock,
+            log=base.log,
+        )
+        self.driver = ClaimsDriver(
+            current=base.current,
+            cluster=base.cluster,
+            claims=claims,
+            launch=ClaimLauncher(
+                claims=claims,
+                gate=gate,
+                launcher=AdmittingLauncher(admissions, launcher),
+                active=base.active,
+                progress=EventWakeup(),
+                clock=clock,
+            ),
+            abandoned=abandoned,
+            admissions=admissions,
+            take_over=recovery.claimed.sync,
+            gate=gate,
+            pauses=storage.pauses,
+            runners=launching.factories,
+            runs=base.active,
+            journal=base.journal,
+            observers=base.observers,
+            on_append=base.metrics.record_append,
+            clock=clock,
+            ids=base.ids,
+            log=base.log,
+        )
+        overlap = ListedOverlap(
+            tasks=base.tasks,
+            current=base.current,
+            state=base.state,
+            cluster=base.cluster,
+            lists=storage.lists,
+            listed=recovery.listed,
+            runners=launching.factories,
+            journal=base.journal,
+            clock=clock,
+        )
+        self.dispatcher = Dispatcher(
+            gate=gate,
+            admissions=admissions,
+            claims=claims,
+            overlap=overlap,
+            launcher=launcher,
+            active=base.active,
+            journal=base.journal,
+        )

@@ -1,0 +1,92 @@
+"""Runs the daemon's waiting line in a simulated process, and checks the limits and the order that it keeps."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Protocol
+
+from cronstable.admission.admissions import Admissions
+from cronstable.admission.lookups import POLL_INTERVAL
+from cronstable.admission.rules.statuses import STATUSES
+from cronstable.claims.local import LocalClaims
+from cronstable.model.admission import JobRules, OccurrenceStatus
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Decision, DecisionRing, Verdict
+from cronstable.model.job import Job
+from cronstable.model.runs import RunKey
+from cronstable.testing.sim.engine import FiberWakeup, Steps, follow
+from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.world import World
+
+IDLE_SLEEP = 3600.0
+
+
+class SimSurroundings:
+    """Implements ``Surroundings``. Pauses are not simulated."""
+
+    def __init__(
+        self,
+        world: World,
+        decisions: DecisionRing,
+        runs: Mapping[str, Sequence[HasKey]],
+        record: Callable[[Job, EpochSeconds | None, Decision], None],
+    ) -> None:
+        self.jobs: Mapping[str, Job] = world.jobs
+        self.rules: JobRules = world.setup.rules
+        self._decisions = decisions
+        self._runs = runs
+        self._record = record
+
+    def list_runs(self) -> Iterable[RunKey]:
+        return (run.key for runs in self._runs.values() for run in runs)
+
+    def is_active(self, job: str) -> bool:
+        return job in self._runs
+
+    def is_paused(self, job: Job) -> bool:
+        return False
+
+    def has_started(self, job: str, at: EpochSeconds) -> bool:
+        record = self._decisions.get(job, at)
+        return record is not None and record.decision.verdict is Verdict.RUN
+
+    def record(self, job: Job, at: EpochSeconds | None, decision: Decision) -> None:
+        self._record(job, at, decision)
+
+
+class HasKey(Protocol):
+    """An active run."""
+
+    key: RunKey
+
+
+class SimAdmissions:
+    """The counterpart of the daemon's admission loop and lookups. There is no state store to ask."""
+
+    def __init__(self, process: Process, claims: LocalClaims, daemon: SimSurroundings) -> None:
+        self._process = process
+        self._claims = claims
+        self._jobs = daemon.jobs
+        self._woken = FiberWakeup(process.node)
+        log = logging.getLogger("cronstable.simulate")
+        self.door = Admissions(daemon=daemon, claims=claims, woken=self._woken, curious=self._woken, log=log)
+
+    def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:
+        """Decide until cancelled. ``is_open`` tells if this process will start or retry an occurrence."""
+        line, statuses = self.door.line, self.door.statuses
+        while True:
+            self.door.update()
+            for name, at in tuple(statuses.wanted):
+                is_claimed = name in self._jobs and self._claims.needs_claim(self._jobs[name])
+                if not line.is_read(name, at):
+                    statuses.forget(name, at)
+                elif not (is_open(name, at) or line.has_attempt(name, at)) and (
+                    not is_claimed or self._claims.is_settled(name, at)
+                ):
+                    result = statuses.results.get(name, at)
+                    statuses.conclude(name, at, STATUSES[result.outcome] if result else OccurrenceStatus.UNKNOWN)
+                    line.touch(name, at)
+            self._woken.clear()
+            longest = POLL_INTERVAL if statuses.wanted else IDLE_SLEEP
+            yield from follow(self._woken.wait(min(longest, line.compute_delay(self._claims.wall))))
