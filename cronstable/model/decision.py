@@ -114,9 +114,15 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 """The clause of each reason code. Keys are strings, because a newer node may send unknown codes."""
 
 
-def because(reason: str) -> str:
-    """Return the clause that explains a reason code, or a generic one if the code is unknown."""
-    return REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
+def because(reason: str, detail: str | None = None) -> str:
+    """Return the clause that explains a reason code, or a generic one if the code is unknown.
+
+    ``detail`` holds an admission rule's words. They replace a clause that says no more than that a rule has decided.
+    """
+    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE):
+        return detail
+    clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
+    return f"{clause}: {detail}" if detail else clause
 
 
 @dataclass(frozen=True, slots=True)

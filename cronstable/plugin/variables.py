@@ -163,7 +163,7 @@ def _count_runs(record: RunRecord) -> str:
 def _describe_missed(record: RunRecord) -> str:
     first, last, reason = _format_time(record.key.scheduled_at), _format_time(record.skipped_until), record.skip_reason
     due = f"at {first}" if last in (None, first) else f"from {first} to {last}"
-    return f"missed {_count_runs(record)}, due {due}: {because(reason or '')} ({reason})"
+    return f"missed {_count_runs(record)}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
 
 
 def _format_subject(report: Report) -> str:

@@ -116,6 +116,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "duration": record.duration,
         "failReason": record.fail_reason,
         "skipReason": record.skip_reason,
+        "skipDetail": record.skip_detail,
         "skippedUntil": record.skipped_until,
         "skippedCount": record.skipped_count,
         "handle": record.handle,
@@ -165,9 +166,12 @@ class _StoredRun(Struct, rename="camel"):
     params: dict[str, str] | None = None
     started_by: str | None = None
     cancelled_by: str | None = None
+    skip_detail: str | None = None
 
 
-_LENIENT: Final = ("runId", "failReason", "skipReason", "resources", "node", "handle", "startedBy", "cancelledBy")
+_LENIENT: Final = (
+    "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
+)  # fmt: skip
 
 
 def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
@@ -201,6 +205,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         skipped_until=run.skipped_until,
         skipped_count=run.skipped_count,
         cancelled_by=run.cancelled_by,
+        skip_detail=run.skip_detail,
     )
 
 

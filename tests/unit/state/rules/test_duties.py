@@ -16,9 +16,10 @@ FAILURE = replace(SUCCESS, outcome=Outcome.FAILURE, exit_code=3, fail_reason="wh
 INTERRUPTED = OpenRun(KEY, "a", None).make_interrupted_record(5.0)
 MANUAL = replace(FAILURE, key=RunKey("id", "a/b~c", None, 2, Trigger.MANUAL, 7), handle="pod")
 GAP = RunRecord(RunKey("", "job", 1), Outcome.SKIPPED, None, None, 9.0, None, None, "paused", node="a", skipped_count=2)
+REFUSED = replace(GAP, skip_reason="not-admitted", skipped_count=None, skip_detail="orders failed")
 
 
-@pytest.mark.parametrize("record", [SUCCESS, FAILURE, INTERRUPTED, MANUAL, GAP])
+@pytest.mark.parametrize("record", [SUCCESS, FAILURE, INTERRUPTED, MANUAL, GAP, REFUSED])
 @pytest.mark.parametrize("recipients", [set(), {("onFailure", "mail"), ("onPermanentFailure", ALERT)}])
 def test_a_duty_gives_back_its_row_and_recipients(record, recipients):
     key = make_report_key(identify(record), recipients) if recipients else ROW + identify(record)
