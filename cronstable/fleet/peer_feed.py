@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 import anyio
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cronstable.fleet.replica import Replica
 from cronstable.fleet.rules.messages import AskRuns, Changed, Cursor, Update, decode, encode
@@ -86,7 +86,11 @@ class PeerFeed:
         """Return the update that a peer asks for, or fetch the one that it announces."""
         if isinstance(request, AskRuns):
             without = frozenset(request.without)
-            return self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
+            update = self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
+            if request.waits is None:
+                return update
+            since = request.waits if request.cursor.instance == update.sender.instance else 0
+            return structs.replace(update, waits=self._replica.own_waits.build(since))
         if (peer := self._update_peers().get(request.node)) is not None:
             peer.reader.request()
         return None
@@ -102,8 +106,9 @@ class PeerFeed:
             without = [other for other in self._peers if other != name]
             if peer.cursor.complete:
                 without.append(self._replica.node)  # A node needs its own runs only after a restart.
+            request = AskRuns(peer.cursor, tuple(without), self._replica.get_waits_version(name))
             try:
-                update: Update = decode(await exchange.ask(name, encode(AskRuns(peer.cursor, tuple(without)))), Update)
+                update: Update = decode(await exchange.ask(name, encode(request)), Update)
                 if update.sender.name != name:
                     raise ValueError("another node answered")
             except (OSError, ValueError) as error:
@@ -112,5 +117,6 @@ class PeerFeed:
                 return
             self._replica.apply(update, 0.0, share=True)
             before, peer.cursor, peer.problem = peer.cursor, peer.cursor.advance(update), None
-            if not update.more or peer.cursor == before:
+            has_more_waits = update.waits is not None and update.waits.more and update.waits.upto != request.waits
+            if (not update.more or peer.cursor == before) and not has_more_waits:
                 return

@@ -11,7 +11,8 @@ from msgspec import structs
 from cronstable.config.current import Current
 from cronstable.fleet.rules.messages import Cursor, Sender, Update, take_page
 from cronstable.fleet.rules.table import RETIRED_AFTER, RunTable, decode_change
-from cronstable.model.clock import Clock, Seconds
+from cronstable.fleet.rules.waits import WaitCopy, WaitLog
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.daily_counts import Day, sum_days
 from cronstable.model.job import ClusterPolicy
@@ -23,7 +24,7 @@ KEPT_FROM_FUTURE: Final = 32
 
 
 class Replica:
-    """Holds the run ``table`` and the other ``members`` by name."""
+    """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``."""
 
     def __init__(
         self,
@@ -33,7 +34,9 @@ class Replica:
         sender: Callable[[], Sender],
         live: Callable[[], Mapping[str, Sequence[LiveRun]]],
         is_busy: Callable[[], bool],
+        own_waits: WaitLog,
     ) -> None:
+        self.own_waits = own_waits
         self.table = RunTable()
         self.members: dict[str, Member] = {}
         self._current = current
@@ -42,6 +45,7 @@ class Replica:
         self._is_busy = is_busy
         self._clock = clock
         self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
+        self._waits: dict[str, WaitCopy] = {}
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
         self._own_name = ""
         self._started_at = clock.now()
@@ -131,12 +135,42 @@ class Replica:
         self.members[sender.name] = Member(
             sender.name, "stopped" if update.stopped else "up", sender.address, sender.version, now.wall - age
         )
-        self._updates[sender.name] = structs.replace(update, changes=())
+        self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
         self._deadlines[sender.name] = now.boot - age + update.valid_for
         running: dict[str, list[LiveRun]] = {}
         for run in () if update.stopped else update.running:
             running.setdefault(run.key.job, []).append(run)
         self.table.set_running(sender.name, running)
+        self._apply_waits(update)
+
+    def _apply_waits(self, update: Update) -> None:
+        node, instance = update.sender.name, update.sender.instance
+        if node not in self._waits or self._waits[node].instance != instance:
+            self._waits[node] = WaitCopy(instance)
+        if update.waits is not None:
+            for job in self._waits[node].apply(update.waits):
+                self.table.mark_changed(job, node)
+
+    def add_waits(self, member: Member) -> Member:
+        """Return ``member`` with its waiting attempts and pools, if it is up."""
+        copy = self._waits.get(member.name)
+        if copy is None or not copy.version or member.status != "up":
+            return member
+        waiting, pools = copy.get_view()
+        return replace(member, waiting=waiting, pools=pools)
+
+    def get_waits_version(self, node: str) -> int:
+        """Return the version up to which this node has the waiting attempts of ``node``."""
+        return self._waits[node].version if node in self._waits else 0
+
+    def find_lacking(self) -> dict[str, str]:
+        """Return the instance of each member that is up and whose waiting attempts this node lacks, by name."""
+        return {node: copy.instance for node, copy in self._waits.items() if copy.has_gap and self.get_update(node)}
+
+    def is_waiting(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if another node has said that this occurrence or a later one waits."""
+        found = (each for copy in self._waits.values() for each in copy.get_view()[0].get(job, ()))
+        return any((each.scheduled_at or 0) >= scheduled_at for each in found)
 
     def get_update(self, node: str) -> Update | None:
         """Return the latest update of another node, or None unless that node is in contact."""
@@ -175,7 +209,7 @@ class Replica:
             if now > deadline:
                 self.set_silent(node)
             if now > deadline + RETIRED_AFTER:
-                del self.members[node], self._deadlines[node], self._updates[node]
+                del self.members[node], self._deadlines[node], self._updates[node], self._waits[node]
 
 
 def _count_new(row: RunRecord, known: Iterable[RunRecord]) -> int:

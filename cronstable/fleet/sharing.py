@@ -22,6 +22,7 @@ from cronstable.fleet.peer_feed import PeerFeed
 from cronstable.fleet.replica import Replica
 from cronstable.fleet.rules.merging import ROWS_KEPT
 from cronstable.fleet.rules.messages import AskCancel, AskOutput, AskWork, Request, Sender, decode, encode
+from cronstable.fleet.rules.waits import View, WaitLog
 from cronstable.fleet.shared_call import MAX_WAIT, SharedCall
 from cronstable.fleet.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.fleet.store_requests import StoreRequests
@@ -78,7 +79,12 @@ class RunSharing(RunObserver):
         own = self._own = OwnWork(current=current, active=active, retries=retries)
         listening = self._listening = Listening(clock, own.is_busy)
         replica = Replica(
-            clock=clock, current=current, sender=describe_self, live=active.get_live_runs, is_busy=own.is_busy
+            clock=clock,
+            current=current,
+            sender=describe_self,
+            live=active.get_live_runs,
+            is_busy=own.is_busy,
+            own_waits=WaitLog(self._read_waits),
         )
         self._replica = replica
         self._store = StoreFeed(
@@ -90,6 +96,7 @@ class RunSharing(RunObserver):
             ends=active.ends,
             share_call=share_call,
         )
+        self._waits_checker = share_call(self._check_waits)
         self._peers = PeerFeed(exchange=exchange, replica=replica, clock=clock, share_call=share_call)
         self._requests = StoreRequests(
             tasks=tasks,
@@ -159,6 +166,19 @@ class RunSharing(RunObserver):
     def on_decided(self, record: DecisionRecord) -> None:
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
             self._store.expect(record.job, record.scheduled_at)
+        elif record.job in self._current.config.rules.by_job:
+            self._waits_checker.request()
+
+    def _read_waits(self) -> View:
+        if not self._current.config.rules.by_job:
+            return {}, {}
+        snapshot = self._host.snapshot()
+        return snapshot.waiting, snapshot.pools
+
+    async def _check_waits(self) -> None:
+        """Tell the other nodes if the waiting attempts or the pools have changed since the last update."""
+        if (self._uses_store or self._uses_peers) and self._replica.own_waits.refresh():
+            self._announce_state()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Add rows that were read from the store."""
@@ -183,10 +203,13 @@ class RunSharing(RunObserver):
         term = view.lease.fence if view is not None and view.is_leader and view.lease is not None else None
         if term != self._term:
             self._term = term
-            if self._uses_store:
-                self._store.announce_term()
-            if self._uses_peers:
-                self._peers.announce()
+            self._announce_state()
+
+    def _announce_state(self) -> None:
+        if self._uses_store:
+            self._store.announce_state()
+        if self._uses_peers:
+            self._peers.announce()
 
     async def run(self) -> None:
         """Keep in touch with the other nodes until cancelled."""
@@ -199,6 +222,7 @@ class RunSharing(RunObserver):
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
             if self._uses_peers:
                 self._peers.tick()
+            await self._check_waits()  # Not every change comes with a decision.
             if not (self._uses_store and self._store.readable):
                 self._replica.expire_members()
             now = clock.now()
@@ -260,8 +284,10 @@ class RunSharing(RunObserver):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
         if not (self._state.shared or (self._uses_store and self._replica.members)):
             return Coverage("none", NOT_CONNECTED)
-        unheard = ", ".join(self._list_unheard())
-        return Coverage("store", f"{unheard} sent no update, so runs may appear late" if unheard else None)
+        if unheard := ", ".join(self._list_unheard()):
+            return Coverage("store", f"{unheard} sent no update, so runs may appear late")
+        lacking = ", ".join(sorted(self._replica.find_lacking()))
+        return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
     def _list_unheard(self) -> list[str]:
         """Return the leader and peers that have sent no update, such as nodes of an older version."""
@@ -284,7 +310,7 @@ class RunSharing(RunObserver):
         members = {name: Member(name, "unknown") for name in self._list_unheard()} | self._replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_deposed()}
         members[me.name] = Member(me.name, "up", me.address, me.version, self._host.clock.now().wall)
-        return [members[name] for name in sorted(members)]
+        return [self._replica.add_waits(members[name]) for name in sorted(members)]
 
     def list_removed(self) -> Sequence[str]:
         self._replica.copy_own_running()

@@ -69,6 +69,9 @@ class StoreFeed:
         self._loader = share_call(self._load_outdated)
         self._answered = True
         self._written = Cursor()
+        self._waits_written = 0
+        self._resends_waits = False
+        self._lacks: tuple[str, ...] = ()
         self._after = ""
         self._read_at = -math.inf
         self._unseen: float | None = None  # the time of this node's last update, until it has been read back
@@ -97,8 +100,8 @@ class StoreFeed:
         self._ran.add(job)
         self._writer.request()
 
-    def announce_term(self) -> None:
-        """Write an update, because this node has gained or lost the lease."""
+    def announce_state(self) -> None:
+        """Write an update, because this node has gained or lost the lease, or its waiting attempts have changed."""
         self._writer.request()
 
     def announce_busy(self) -> None:
@@ -131,11 +134,16 @@ class StoreFeed:
         await self._ends.wait_for_release()
         self._unconfirmed = True
         while self._unconfirmed and self._state.is_open:
-            update = structs.replace(self._build_update(), calls=tuple(sorted(self._calls)))
+            if self._resends_waits:
+                self._waits_written, self._resends_waits = 0, False
+            waits, lacks, self._lacks = self._replica.own_waits.build(self._waits_written), self._lacks, ()
+            update = structs.replace(self._build_update(), calls=tuple(sorted(self._calls)), waits=waits, lacks=lacks)
             self._unseen, self._announced_busy, self._calls = update.at, bool(update.busy), set()
             if not await self._state.append(WriteKind.FLEET, STREAM, to_builtins(update), keep=KEPT):
                 return
             self._written, self._unconfirmed = self._written.advance(update), update.more
+            if waits is not None:
+                self._waits_written, self._unconfirmed = waits.upto, update.more or waits.more
 
     async def _read(self) -> None:
         began, own = self._clock.now(), self._replica.sender().instance
@@ -148,6 +156,7 @@ class StoreFeed:
             self._outdated.update(self._current.jobs)  # Unread updates may have been trimmed.
             self._searched.clear()
         self._has_news = False
+        heard: set[str] = set()
         for name, data in found:
             self._after, update = name, decode_as(Update, data)
             if update is None:
@@ -159,6 +168,11 @@ class StoreFeed:
                 self._replica.apply(update, age, share=False)
                 if self._replica.node in update.calls and age < AFTER_REQUEST:
                     self._listening.extend(AFTER_REQUEST)
+                if own in update.lacks:
+                    self._resends_waits = True
+                    self._writer.request()
+                if update.waits is not None:
+                    heard.add(update.sender.instance)
                 await anyio.lowlevel.checkpoint()
             elif update.at == self._unseen:
                 self._unseen = None
@@ -169,6 +183,10 @@ class StoreFeed:
             self.replacements += 1
             self.reader.request()
         self._find_unreported()
+        # The stream may no longer reach back to the beginning of a wait, as after the start of this node.
+        if lacks := heard.intersection(self._replica.find_lacking().values()):
+            self._lacks = tuple(sorted(lacks))
+            self._writer.request()
 
     def _find_unreported(self) -> None:
         """Schedule a history read for the jobs that a silent node was running, and for overdue occurrences."""
@@ -189,7 +207,8 @@ class StoreFeed:
             self._loader.request()
 
     def _is_reported(self, job: str, expected: _Expected) -> bool:
-        return self._replica.table.has_occurrence(job, expected.scheduled_at)
+        at = expected.scheduled_at
+        return self._replica.table.has_occurrence(job, at) or self._replica.is_waiting(job, at)
 
     def search_streak(self, job: str) -> None:
         """Read further back once, if the loaded history of a failing job does not reach its last success."""

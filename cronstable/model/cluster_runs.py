@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from cronstable.model.admission import PoolUse, WaitingAttempt
 from cronstable.model.last_run import LastRun
 from cronstable.model.runs import LiveRun, RunRecord
 
@@ -32,13 +33,19 @@ class JobRuns:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time."""
+    """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time.
+
+    ``waiting``: the attempts that admission rules hold back there, by job, oldest first. ``pools``: the pools that it
+    sees in use, without their counters. Both are empty unless the node is another one and is up.
+    """
 
     name: str
     status: Literal["up", "silent", "stopped", "unknown"]
     address: str | None = None
     version: str | None = None
     last_contact: float | None = None
+    waiting: Mapping[str, tuple[WaitingAttempt, ...]] = field(default_factory=dict, hash=False)
+    pools: Mapping[str, PoolUse] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,12 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 
-from cronstable.model.clock import Seconds
+from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.runs import LiveRun
 
 PAGE_BYTES: Final = 96 * 1024
-"""The size limit of each list in a message. An update has two lists, and a peer accepts 256 KiB."""
+"""The size limit of each list in a message. An update has two lists and its ``Waits``. A peer accepts 256 KiB."""
+WAITS_BYTES: Final = 48 * 1024
 
 T = TypeVar("T")
 
@@ -37,12 +38,55 @@ class Sender(Struct, frozen=True):
     term: int | None = None
 
 
+class Wait(Struct, frozen=True, array_like=True, tag="w"):
+    """A waiting attempt. Its ``reason`` is None if it has the words of its pool."""
+
+    job: str
+    scheduled_at: EpochSeconds | None
+    attempt: int
+    since: float
+    reason: str | None
+    pool: str | None
+    deadline: float | None
+
+
+class Pool(Struct, frozen=True, array_like=True, tag="p"):
+    """A pool in use. ``reason`` holds the words that the attempts in its queue share."""
+
+    name: str
+    limit: int | None
+    active: tuple[str, ...]
+    waiting: int
+    reason: str
+
+
+class Gone(Struct, frozen=True, array_like=True, tag="x"):
+    """The end of a ``Wait``, or of the use of the pool ``name`` if ``attempt`` is None."""
+
+    name: str
+    scheduled_at: EpochSeconds | None = None
+    attempt: int | None = None
+
+
+class Waits(Struct, frozen=True):
+    """The changes of a node's waiting attempts and pools after version ``since``, up to version ``upto``.
+
+    If ``since`` is 0, they replace all earlier ones. ``more``: further changes are waiting.
+    """
+
+    since: int
+    upto: int
+    changes: tuple[Wait | Pool | Gone, ...] = ()
+    more: bool = False
+
+
 class Update(Struct, frozen=True, rename="camel"):
     """A node's active runs at wall time ``at``, and the changes of its table up to version ``upto``.
 
     The node counts as silent after ``valid_for`` seconds without another update. ``more``: further changes are waiting.
     ``busy``: the node has active runs or waiting retries, so it looks for requests. It is None from version 2.1, which
-    takes none. ``calls``: the idle nodes for which a request is waiting.
+    takes none. ``calls``: the idle nodes for which a request is waiting. ``waits`` is None if the node has never used
+    an admission rule. ``lacks``: the instances that should send all their ``Waits`` again.
     """
 
     sender: Sender
@@ -55,6 +99,8 @@ class Update(Struct, frozen=True, rename="camel"):
     stopped: bool = False
     busy: bool | None = None
     calls: tuple[str, ...] = ()
+    waits: Waits | None = None
+    lacks: tuple[str, ...] = ()
 
 
 class Cursor(Struct, frozen=True):
@@ -74,10 +120,14 @@ class Cursor(Struct, frozen=True):
 
 
 class AskRuns(Struct, frozen=True, tag="runs"):
-    """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly."""
+    """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly.
+
+    ``waits``: the version of the ``Waits`` that the caller has. It is None from version 2.1, which reads none.
+    """
 
     cursor: Cursor
     without: tuple[str, ...] = ()
+    waits: int | None = None
 
 
 class AskOutput(Struct, frozen=True, tag="output"):
@@ -155,13 +205,13 @@ def decode(raw: bytes, kind: Any) -> Any:
         raise ValueError("the message is malformed") from error
 
 
-def take_page(items: Iterable[T]) -> tuple[tuple[T, ...], bool]:
-    """Return the first items that fit ``PAGE_BYTES``, but at least one, and whether any are left."""
+def take_page(items: Iterable[T], limit: int = PAGE_BYTES) -> tuple[tuple[T, ...], bool]:
+    """Return the first items that fit ``limit`` bytes, but at least one, and whether any are left."""
     page: list[T] = []
     size = 0
     for item in items:
         size += len(encode(item))
-        if page and size > PAGE_BYTES:
+        if page and size > limit:
             return tuple(page), True
         page.append(item)
     return tuple(page), False

@@ -41,7 +41,7 @@ class RunTable:
         after = add_rows(before, rows, failures, self.version + 1 if share else 0, now)
         if after.rows and (after != before or _list_orders(after) != _list_orders(before)):
             self._parts.setdefault(job, {})[node] = after
-            self._mark_changed(job, node)
+            self.mark_changed(job, node)
 
     def _set_back(self, job: str, new: Sequence[RunRecord], now: float) -> None:
         """Move the job's rows out of the future, where they would hide all new ones."""
@@ -52,7 +52,7 @@ class RunTable:
                 rows = (moved.get(id(row), row) for row in part.rows)
                 pairs = sorted(zip(rows, part.versions, strict=True), key=lambda pair: pair[0].order)
                 parts[node] = NodeRuns(tuple(row for row, _ in pairs), tuple(at for _, at in pairs), part.failures)
-                self._mark_changed(job, node)
+                self.mark_changed(job, node)
 
     def list_rows(self, job: str) -> list[RunRecord]:
         """Return all kept rows of a job."""
@@ -70,9 +70,10 @@ class RunTable:
         if runs is not before:
             for job in {*before, *runs}:
                 if before.get(job) != runs.get(job):
-                    self._mark_changed(job, node)
+                    self.mark_changed(job, node)
 
-    def _mark_changed(self, job: str, node: str) -> None:
+    def mark_changed(self, job: str, node: str) -> None:
+        """Let ``list_changed`` name the job."""
         self.version += 1
         self._changed.pop((job, node), None)
         self._changed[job, node] = self.version
