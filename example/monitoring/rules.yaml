@@ -44,6 +44,12 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} is slower than usual"
           description: An active run has taken more than twice the median of the job's latest successful runs.
+      - alert: CronstablePoolQueue
+        expr: max by (pool) (cronstable_pool_oldest_wait_seconds) > 900
+        labels: {severity: ticket}
+        annotations:
+          summary: "a run has waited 15 minutes for pool {{ $labels.pool }}"
+          description: The pool is too small, or a run in it hangs. `cronstable status` names the jobs that fill it.
       - alert: CronstableJobDidNotRun
         expr: |
           time() - max by (job_name) (cronstable_job_next_run_timestamp_seconds) > 300

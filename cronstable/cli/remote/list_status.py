@@ -13,6 +13,7 @@ import click
 
 from cronstable.cli.remote.client import Node, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable.cli.remote.waiting import explain_reason, format_pools, format_waiting
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import (
     BAD,
@@ -33,7 +34,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.decision import because
+from cronstable.model.decision import RULE_MISSES
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
@@ -42,8 +43,8 @@ Row = Mapping[str, Json]
 
 _STATES: Final = {
     "failed": BAD, "interrupted": BAD, "retrying": BAD, "blocked": BAD, "running": BUSY, "waiting": BUSY,
-    "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING, "skipped": DIM, "not known here": DIM,
-    "no run yet": DIM, "disabled": DIM,
+    "missed": WARNING, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING, "skipped": DIM,
+    "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
@@ -220,12 +221,15 @@ def _split_by_node(entry: Row) -> list[Row]:
     if len(nodes) < 2:
         return [entry]
     per_node = ("running", "running_on", "failure_streak", "retry", "queued")
-    return [{key: value for key, value in entry.items() if key not in per_node} | part for part in nodes]
+    shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
+    return [
+        shared | part | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]} for part in nodes
+    ]
 
 
 def _name_nodes(entry: Row) -> str:
-    """Return the nodes on which a job is running, or else the node of its last run."""
-    runs = to_rows(entry.get("running_on")) or to_rows([entry.get("last_run") or dict(entry)])
+    """Return the nodes on which a job is running or waiting, or else the node of its last run."""
+    runs = to_rows(entry.get("running_on") or entry.get("waiting") or [entry.get("last_run") or dict(entry)])
     return sanitize(", ".join(sorted({str(run.get("node") or "") for run in runs})))
 
 
@@ -240,7 +244,13 @@ def _format_run(row: Row) -> list[Cell]:
     attempt = row.get("attempt")
     by = f"{row.get('trigger') or ''}{f' #{attempt}' if attempt else ''}"
     skipped, failed = row.get("skip_reason"), explain_failure(str(row.get("fail_reason") or ""))
-    reason = f"{because(str(skipped))} ({skipped})" if skipped else "" if failed == outcome else failed
+    reason = (
+        f"{explain_reason(skipped, row.get('skip_detail'))} ({skipped})"
+        if skipped
+        else ""
+        if failed == outcome
+        else failed
+    )
     if starter := _get_label(row, "started_by"):
         by += f" ({starter})"
     if canceller := _get_label(row, "cancelled_by"):
@@ -268,6 +278,8 @@ def _get_state(entry: Row) -> str:
         return "disabled"
     if entry.get("paused"):
         return "paused"
+    if entry.get("waiting"):
+        return "waiting"
     if entry.get("retry"):
         return "retrying"
     if entry.get("queued") or entry.get("rebootPending"):
@@ -279,7 +291,7 @@ def _get_state(entry: Row) -> str:
     outcome = str(last.get("outcome"))
     if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
         return "interrupted"
-    return _OUTCOME_STATES.get(outcome, outcome)
+    return "missed" if str(last.get("skip_reason")) in RULE_MISSES else _OUTCOME_STATES.get(outcome, outcome)
 
 
 def _fetch_jobs(node: Node, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
@@ -345,11 +357,11 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
         _format_next(entry),
-        Cell(sanitize(_format_note(entry, run)), WARNING),
+        Cell(sanitize(_format_note(entry, run, now)), WARNING),
     ]
 
 
-def _format_note(entry: Row, run: Row) -> str:
+def _format_note(entry: Row, run: Row, now: float) -> str:
     paused, sla = entry.get("paused"), entry.get("sla")
     notes = [f"running as {live['handle']}" for live in to_rows(entry.get("running_on")) if "handle" in live]
     if entry.get("removed"):
@@ -359,7 +371,11 @@ def _format_note(entry: Row, run: Row) -> str:
         notes.append(f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or ""))
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
-    if run.get("skip_reason"):
+    if waiting := to_rows(entry.get("waiting", [])):
+        notes.append(format_waiting(waiting, now))
+    elif run.get("skip_detail"):
+        notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
+    elif run.get("skip_reason"):
         count = run.get("skipped_count")
         notes.append(f"{run['skip_reason']}{f' ({count} occurrences)' if isinstance(count, int) and count > 1 else ''}")
     elif run.get("outcome") == "failure" and run.get("fail_reason"):
@@ -372,12 +388,14 @@ def _format_summary(summary: Row) -> list[Cell]:
     counts = jobs if isinstance(jobs, dict) else {}
     if isinstance(runs := summary.get("runs"), dict):
         counts = {**counts, "running": runs.get("running")}
-    words = ", ".join(f"{counts[key]} {key}" for key in ("running", "failing", "paused", "disabled") if counts.get(key))
+    keys = ("running", "waiting", "failing", "paused", "disabled")
+    words = ", ".join(f"{counts[key]} {key}" for key in keys if counts.get(key))
     total = format_count(counts.get("total", 0), "job")
     lines = [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, is_blocked="blocked" in conditions))
+    lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
     for reason, text in conditions.items():
         lines.append(
             Cell(sanitize(text), WARNING if reason in ("stopping", "drained") or reason.endswith("-warning") else BAD)

@@ -8,12 +8,13 @@ from datetime import datetime, tzinfo
 from typing import Final, TypeAlias
 
 import click
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
 from cronstable.cli.remote.time_of_day import Moment, get_job_zone, parse_day_or_moment
-from cronstable.cli.remote.why_history import HISTORY, add_history, find_latest, is_detail
+from cronstable.cli.remote.waiting import explain_reason
+from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
     fetch_latest_exclusion,
     fetch_not_due_reason,
@@ -22,7 +23,7 @@ from cronstable.cli.remote.why_not_due import (
 )
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
-from cronstable.model.decision import VERDICT_TEXTS, because
+from cronstable.model.decision import RULE_MISSES, RULE_SKIPS, VERDICT_TEXTS, Reason, because
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
@@ -84,7 +85,8 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
     moment = None if when is None else parse_day_or_moment(when)
     now = read_clock(context)
     entry = node.get(build_job_path(job, "?removed=true"))
-    answer = _fetch_decisions(node, job)
+    answer, waiting = _fetch_decisions(node, job), to_rows(entry.get("waiting", []))
+    answer = structs.replace(answer, rows=add_waiting(answer.rows, waiting))
     per_node = entry.get("clusterPolicy") == "EveryNode" or "nodes" in entry
     active: list[Row] = [
         {**run, "outcome": "still running", "duration": None, "fail_reason": None}
@@ -109,7 +111,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
         runs = _add_active(active, history)
         matches = add_history(decided, runs, spans, per_node=per_node)
         # A gap also covers the times between its occurrences.
-        is_due = any(row.get("source") != HISTORY or not row["evidence"] for row in matches)
+        is_due = any(row.get("source") != HISTORY or "count" not in _get_evidence(row) for row in matches)
         schedule = None if is_due else _check_not_due(node, job, moment, now, zone, has_calendars=has_calendars)
         if schedule is not None:
             start = moment.get_spans(now, zone)[0][0]
@@ -128,6 +130,8 @@ def why_command(context: click.Context, job: str, when: str | None, node: Node, 
             return
     conditions = _fetch_conditions(node)
     notes = [f"now on this node: {sanitize(row.get('message'))}" for row in conditions]
+    if others := [row for row in waiting if not any(match.get("waiting") == row for match in matches)]:
+        notes.append(_format_also_waiting(others))
     if entry.get("runs_source") == "none":
         notes.append("the nodes share no history, so this answer lacks the results of other nodes")
     if not matches and not excluded:
@@ -157,11 +161,31 @@ def _describe_decisions(rows: Iterable[Row], history: list[Row], answer: Decisio
     return [
         {
             **row,
-            "because": None if row["reason"] is None else because(str(row["reason"])),
+            "because": None if row["reason"] is None else _explain(row),
             "runs": [dict(run) for run in _find_runs(row, history, answer)],
         }
         for row in rows
     ]
+
+
+def _get_evidence(row: Row) -> Row:
+    return evidence if isinstance(evidence := row.get("evidence"), dict) else {}
+
+
+def _get_words(row: Row) -> Json:
+    """Return the words of an admission rule. Other decisions may have a ``detail`` too."""
+    is_by_rule = row["reason"] == Reason.WAITING or str(row["reason"]) in RULE_SKIPS
+    return _get_evidence(row).get("detail") if is_by_rule else None
+
+
+def _explain(row: Row) -> str:
+    return explain_reason(row["reason"], _get_words(row))
+
+
+def _format_also_waiting(waiting: Sequence[Row]) -> str:
+    first, more = waiting[0], f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
+    due = f" due {_format_time(first['scheduled_at'])}" if first.get("scheduled_at") else ""
+    return f"waiting now: the attempt{due}{more}: {sanitize(first.get('detail'))}"
 
 
 def _fetch_conditions(node: Node) -> list[dict[str, Json]]:
@@ -318,11 +342,16 @@ def _format_group(
             continue
         # Retries and repeats go with the first decision that they can belong to.
         others = started - {row["run_id"]}
-        own = [run for run in left if run["run_id"] not in others and (not per_node or run.get("node") == row["node"])]
+        candidates = [] if "waiting" in row else left
+        own = [
+            run
+            for run in candidates
+            if run["run_id"] not in others and (not per_node or run.get("node") == row["node"])
+        ]
         left = [run for run in left if run not in own]
         yield from _format_decision(row, own, answer, is_settled=group[0]["verdict"] == "run")
     decided = {row["node"] for row in group}
-    is_complete = due is None or any(row.get("source") == HISTORY for row in group)
+    is_complete = due is None or any(row.get("source") == HISTORY or "waiting" in row for row in group)
     for node in () if is_complete else answer.nodes:
         if node["answered"] is True and node["node"] not in decided:
             rows = [row for row in answer.rows if row["node"] == node["node"]]
@@ -334,8 +363,14 @@ def _format_group(
 
 def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
     verdict, reason = str(row["verdict"]), str(row["reason"])
-    cause = "" if row["reason"] is None else f": {because(reason)} ({reason})"
-    yield f"  {VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
+    cause = "" if row["reason"] is None else f": {sanitize(_explain(row))} ({reason})"
+    if isinstance(waiting := row.get("waiting"), dict):
+        attempt, deadline = waiting.get("attempt"), waiting.get("deadline")
+        yield f"  {f'attempt {attempt} is ' if attempt else ''}held back on {row['node']}{cause}"
+        end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
+        yield f"    since {_format_time(row['decided_at'])}; {end}"
+        return
+    yield f"  {'missed' if reason in RULE_MISSES else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = row.get("source") == HISTORY or bool(answer.filter_local([row]))
         yield f"    run {row['run_id']}: " + (
@@ -343,12 +378,12 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
         )
     for run in runs:
         yield f"    run {run['run_id']}{_format_origin(run, row)}: {_format_outcome(run)}"
-    evidence = row.get("evidence")
-    facts = [(k, v) for k, v in evidence.items() if k not in BOOT_TIME_KEYS] if isinstance(evidence, dict) else []
+    evidence, hidden = _get_evidence(row), BOOT_TIME_KEYS | ({"detail"} if _get_words(row) else set())
+    facts = [(k, v) for k, v in evidence.items() if k not in hidden]
     if facts:
         yield f"    {', '.join(f'{name}: {_format_evidence(name, value)}' for name, value in facts)}"
     yield f"    decided {_format_time(row['decided_at'])}"
-    if verdict == "skip" and not is_settled and isinstance(evidence, dict):
+    if verdict == "skip" and not is_settled:
         other = evidence.get("owner") or evidence.get("leader")
         answered = {node["node"] for node in answer.nodes if node["answered"] is True}
         if other and other != row["node"] and other not in answered:

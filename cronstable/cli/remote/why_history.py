@@ -59,6 +59,28 @@ def find_latest(decisions: Sequence[Row], history: Sequence[Row], *, per_node: b
     return add_history(decisions, history, [(at, at + 1)], per_node=per_node)
 
 
+def add_waiting(decisions: Sequence[Row], waiting: Sequence[Row]) -> list[Row]:
+    """Replace the decisions to wait by the attempts that wait now. Those are on any node, and have current words."""
+    found = [row for row in decisions if row["reason"] != Reason.WAITING]
+    if not waiting:
+        return found
+    found += [
+        {
+            "node": row.get("node"),
+            "scheduled_at": row.get("scheduled_at"),
+            "decided_at": row.get("since"),
+            "verdict": "defer",
+            "reason": Reason.WAITING.value,
+            "evidence": {"detail": row.get("detail")},
+            "run_id": None,
+            "provisional": True,
+            "waiting": dict(row),
+        }
+        for row in waiting
+    ]
+    return sorted(found, key=lambda row: -_get_due_time(row))
+
+
 def is_detail(row: Row, group: Sequence[Row]) -> bool:
     """Return True if the row is a follower's routine skip, and the group also tells what became of the occurrence."""
     return row["reason"] in SILENT_SKIPS and any(other["reason"] not in SILENT_SKIPS for other in group)
@@ -110,6 +132,8 @@ def _to_decision(row: Row, verdict: str, at: Json) -> Row:
     evidence: dict[str, Json] = {}
     if (last := _read_time(row.get("skipped_until"))) is not None:
         evidence = {"count": row.get("skipped_count"), "first": _read_time(row["scheduled_at"]), "last": last}
+    if row.get("skip_detail"):
+        evidence["detail"] = row["skip_detail"]
     return {
         "node": row.get("node"),
         "scheduled_at": at,

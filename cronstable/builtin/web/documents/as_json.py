@@ -55,13 +55,13 @@ def format_time(wall: float | None) -> str | None:
         return None
 
 
-def _compute_countdown(snapshot: HostSnapshot, name: str, wall: float) -> float | None:
+def compute_countdown(snapshot: HostSnapshot, name: str, wall: float) -> float | None:
     """Return the seconds until a job's next occurrence (negative if overdue), or None if it has none."""
     due = snapshot.next_fires.get(name)
     return None if due is None else round(due - wall, 6)
 
 
-def _has_no_future_run(snapshot: HostSnapshot, job: Job) -> bool:
+def has_no_future_run(snapshot: HostSnapshot, job: Job) -> bool:
     """Return True if the job's schedule has no future occurrence. ``@reboot`` and ``@manual`` return False."""
     if job.schedule.reboot or job.schedule.manual:
         return False
@@ -81,6 +81,7 @@ def describe_run(record: RunRecord) -> dict[str, Json]:
         "fail_reason": record.fail_reason,
         **({"fail_text": record.fail_text} if record.fail_reason else {}),
         "skip_reason": record.skip_reason,
+        **({"skip_detail": record.skip_detail} if record.skip_detail else {}),
         "resources": _describe_usage(record.resources),
         "ranAt": format_time(record.finished_at),
         **describe_handle(record.handle),
@@ -197,7 +198,7 @@ def describe_job_parts(
         "pids": [run.pid for run in live if run.pid],
     }
     after: dict[str, Json] = {
-        "never_fires": _has_no_future_run(snapshot, job),
+        "never_fires": has_no_future_run(snapshot, job),
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
         "last_run": describe_run(history[-1]) if history else None,
         "failing": _is_failing(snapshot, job),
@@ -261,34 +262,7 @@ def describe_key(key: RunKey) -> dict[str, Json]:
 def describe_job(snapshot: HostSnapshot, job: Job, wall: float) -> dict[str, Json]:
     """Return the body of GET /jobs/{name}."""
     before, after = describe_job_parts(snapshot, job)
-    return {**before, "scheduled_in": _compute_countdown(snapshot, job.name, wall), **after}
-
-
-def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]]:
-    """Return the JSON entries of GET /status."""
-    entries: list[dict[str, Json]] = []
-    for job in snapshot.jobs.values():
-        entry: dict[str, Json] = {"job": job.name}
-        if live := snapshot.live.get(job.name):
-            entry |= {"status": "running", "pid": [run.pid for run in live if run.pid]}
-        elif not job.options.enabled:
-            entry["status"] = "disabled"
-        elif job.schedule.manual:
-            entry |= {"status": "scheduled", "scheduled_in": "@manual"}
-        elif job.schedule.reboot and snapshot.next_fires.get(job.name) is None:
-            entry |= {"status": "scheduled", "scheduled_in": "@reboot"}
-        else:
-            entry |= {"status": "scheduled", "scheduled_in": _compute_countdown(snapshot, job.name, wall)}
-            if _has_no_future_run(snapshot, job):
-                entry["never_fires"] = True
-        entries.append(entry)
-    return entries
-
-
-def format_status(snapshot: HostSnapshot, wall: float) -> str:
-    """Return the text of GET /status, with one line per job. Line breaks in names are escaped."""
-    pairs = zip(snapshot.jobs.values(), describe_status(snapshot, wall), strict=True)
-    return "\n".join(f"{_escape_name(job.name)}: {_format_job_status(job, entry)}" for job, entry in pairs)
+    return {**before, "scheduled_in": compute_countdown(snapshot, job.name, wall), **after}
 
 
 def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
@@ -311,7 +285,7 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             "paused": sum(1 for job in jobs if job.name in snapshot.paused),
             "failing": sum(1 for job in enabled if _is_failing(snapshot, job)),
             **({"interrupted": interrupted} if interrupted else {}),
-            "never_fires": sum(1 for job in enabled if _has_no_future_run(snapshot, job)),
+            "never_fires": sum(1 for job in enabled if has_no_future_run(snapshot, job)),
         },
         "next_fire": None
         if soonest is None
@@ -560,33 +534,3 @@ def _summarize_values(name: str, values: Sequence[float]) -> dict[str, Json]:
 
 def _round(value: float | None) -> float | None:
     return None if value is None else round(value, 6)
-
-
-def _escape_name(name: str) -> str:
-    return name if name.isprintable() else json.dumps(name, ensure_ascii=False)[1:-1]
-
-
-def _format_job_status(job: Job, entry: dict[str, Json]) -> str:
-    pids = entry.get("pid")
-    wait = entry.get("scheduled_in")
-    if isinstance(pids, list):
-        return f"running (pid: {', '.join(map(str, pids))})" if pids else "running"
-    if entry["status"] == "disabled":
-        return "disabled"
-    if entry.get("never_fires"):
-        # A schedule with `at` or `until` is meant to end. A plain cron line has no terms.
-        ended = job.schedule.terms and not job.schedule.never_fires
-        return "no future runs" if ended else "no future runs (check the schedule)"
-    if isinstance(wait, int | float):
-        return f"scheduled (in {_format_duration(wait)})"
-    return f"scheduled ({wait})" if isinstance(wait, str) else "scheduled"
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration in its largest whole unit, such as ``3 hours``."""
-    for size, unit in ((86_400, "day"), (3_600, "hour"), (60, "minute")):
-        if seconds >= size:
-            count = int(seconds // size)
-            return f"{count} {unit}{'s' if count != 1 else ''}"
-    count = max(0, int(seconds))
-    return f"{count} second{'s' if count != 1 else ''}"

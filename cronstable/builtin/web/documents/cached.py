@@ -11,6 +11,7 @@ import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, Job, Seconds
+from cronstable.builtin.web.documents.admission import describe_admission, find_waiting
 from cronstable.builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable.builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.responses import CachedBody, compute_etag
@@ -22,9 +23,9 @@ ENTRIES_PER_TURN: Final = 20
 """Number of job entries encoded in a row before the event loop runs other work."""
 
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
-_get_status_inputs = attrgetter("next_fires", "live")
+_get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
-    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources"
+    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
 )
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots")
 
@@ -82,16 +83,17 @@ class JobsDocument:
 
     async def _update_entries(self, snapshot: HostSnapshot) -> None:
         entries: dict[str, _Entry] = {}
-        encoded, coverage = 0, get_coverage(snapshot)
+        encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
         for name, job in snapshot.jobs.items():
             runs = get_job_runs(snapshot, job, self._node)
-            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage)
+            admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
+            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage, admission)
             if entry is None or entry.inputs != inputs:
                 encoded += 1
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
-                after |= describe_job_runs(job, runs, coverage)
+                after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission)
                 entry = _Entry(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries
@@ -117,8 +119,9 @@ class StatusDocument:
 
 def _get_shared_inputs(snapshot: HostSnapshot) -> object:
     coverage = get_coverage(snapshot)
-    members = [] if coverage.source == "local" else [(each.name, each.status) for each in list_members(snapshot)]
-    return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, members
+    members = () if coverage.source == "local" else list_members(snapshot)
+    states = [(each.name, each.status, each.waiting) for each in members]
+    return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, states
 
 
 def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:

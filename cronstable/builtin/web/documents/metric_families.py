@@ -85,6 +85,16 @@ MESSAGES: Final = _counter("notifier_messages", "Notifications by delivery resul
 STREAMS: Final = _gauge("web_streams", "Streams of the HTTP API that are open.")
 CERTIFICATE: Final = _gauge("certificate_expiry_timestamp_seconds", "When a certificate in use expires.", "use", "file")
 
+WAITING: Final = _gauge("waiting_attempts", "Attempts that admission rules hold back on this node.")
+POOL_LIMIT: Final = _gauge("pool_limit", "The most runs that the pool allows at once.", "pool")
+POOL_ACTIVE: Final = _gauge("pool_active", "Runs that take room in the pool.", "pool")
+POOL_WAITING: Final = _gauge("pool_waiting", "Attempts in the pool's queue.", "pool")
+POOL_OLDEST: Final = _gauge("pool_oldest_wait_seconds", "How long the oldest attempt in the queue has waited.", "pool")
+POOL_WAITS: Final = _counter("pool_waits", "Attempts that have left the pool's queue.", "pool")
+POOL_WAITED: Final = _counter(
+    "pool_wait_seconds", "Total time that attempts spent in the queue before they left.", "pool"
+)
+
 STATE_INFO: Final = _gauge("state_info", "Always 1, with details of the state store.", "backend", "topology")
 STATE_OPS: Final = _counter("state_ops", "State store operations.", "op")
 STATE_ERRORS: Final = _counter("state_op_errors", "Failed state store operations.", "op")

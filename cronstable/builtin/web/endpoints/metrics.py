@@ -88,6 +88,7 @@ class _PageRenderer:
             "daemon": lambda: self._encode(metric_samples.collect_daemon(snapshot)),
             "jobs": lambda: self._render_jobs(snapshot, slow),
             "work": lambda: self._encode(metric_samples.collect_work(snapshot)),
+            "admission": lambda: self._encode(metric_samples.collect_admission(snapshot)),
             "web": lambda: self._encode(metric_samples.collect_web(snapshot, streams, certificates)),
             "state": lambda: self._encode(metric_samples.collect_state(snapshot)),
             "cluster": lambda: self._encode(metric_samples.collect_cluster(snapshot)),

@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 from aiohttp import web
 
-from cronstable.builtin.web.documents import as_json, cluster_runs, fleet_decisions
+from cronstable.builtin.web.documents import admission, as_json, cluster_runs, fleet_decisions, status
 from cronstable.builtin.web.documents.activity import ActivityDocument
 from cronstable.builtin.web.documents.cached import JobsDocument, StatusDocument
 from cronstable.builtin.web.documents.handover import describe_handover
@@ -53,9 +53,9 @@ class QueryEndpoints:
         self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
         self._activity = ActivityDocument()
         self._status_json = StatusDocument(
-            lambda snapshot, wall: as_json.dumps([*as_json.describe_status(snapshot, wall)])
+            lambda snapshot, wall: as_json.dumps([*status.describe_status(snapshot, wall)])
         )
-        self._status_text = StatusDocument(lambda snapshot, wall: as_json.format_status(snapshot, wall).encode())
+        self._status_text = StatusDocument(lambda snapshot, wall: status.format_status(snapshot, wall).encode())
 
     @get("/version", "Get the daemon's version", "", media=(TEXT,))
     async def _get_version(self, request: web.Request) -> web.Response:
@@ -71,7 +71,8 @@ class QueryEndpoints:
     @get("/summary", "Get job counts, the next run and the cluster status", "Summary", 400, 404, query=(NODE,))
     async def _get_summary(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
-        return respond_json(cluster_runs.summarize_cluster(snapshot, self._context.wall, node))
+        summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
+        return respond_json(admission.add_admission(summary, snapshot, node))
 
     @get("/jobs", "List all jobs", "Jobs", 304, 400, 404, query=(_WORDS, NODE))
     async def _get_jobs(self, request: web.Request) -> web.Response:
@@ -92,6 +93,8 @@ class QueryEndpoints:
         snapshot, node = await self._context.read_cluster(request, job)
         runs, coverage = cluster_runs.get_job_runs(snapshot, job, node), cluster_runs.get_coverage(snapshot)
         entry = as_json.describe_job(snapshot, job, self._context.wall)
+        waiting = admission.find_waiting(snapshot, node).get(job.name, ())
+        entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))

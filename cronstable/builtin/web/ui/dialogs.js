@@ -158,7 +158,7 @@ export function askToken(node, refused) {
 
 const KEYS = [
   ["/", "search"],
-  ["1 … 7", "filter by state"],
+  ["1 … 8", "filter by state"],
   ["j k ↓ ↑", "next and previous job"],
   ["Enter", "open the job"],
   ["r", "run it, after a confirmation"],

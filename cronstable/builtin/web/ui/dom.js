@@ -60,6 +60,29 @@ export function updateChildren(parent, children) {
   while (parent.children.length > children.length) parent.lastChild.remove();
 }
 
+/** Change the nodes below `parent` in place to match `children`, so that a click or the focus survives each tick.
+ *
+ * An element keeps its listeners, so one with another `data-key` is replaced. */
+export function updateTree(parent, children) {
+  children.forEach((child, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(child);
+    else if (old.isEqualNode(child)) return;
+    else if (!old.dataset || old.nodeName !== child.nodeName || old.dataset.key !== child.dataset.key) {
+      old.replaceWith(child);
+    } else {
+      for (const name of old.getAttributeNames()) if (!child.hasAttribute(name)) old.removeAttribute(name);
+      for (const { name, value } of child.attributes) {
+        if (name === "style")
+          old.style.cssText = value; // the page's policy forbids setting that attribute
+        else old.setAttribute(name, value);
+      }
+      updateTree(old, [...child.childNodes]);
+    }
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
 const ICON_PATHS = {
   ok: "M3 8.5l3.2 3.2L13 4.8",
   failed: "M4 4l8 8M12 4l-8 8",

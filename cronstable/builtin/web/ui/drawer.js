@@ -1,12 +1,13 @@
-// The job drawer: a side panel with a job's log, history, schedule, decisions, resources and settings.
+// The job drawer: a side panel with a job's log, history, schedule, flow, decisions, resources and settings.
 
 import { jobPath } from "./api.js";
-import { h, renderButton, renderDim, renderHint, setChildren, setText } from "./dom.js";
+import { renderResources } from "./charts.js";
+import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTree } from "./dom.js";
+import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize, formatExit } from "./format.js";
-import { canCancel, describeProgress, getState } from "./health.js";
+import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
 import { Log } from "./log.js";
 import { STATES } from "./model.js";
-import { renderResources } from "./resources.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
 
@@ -14,6 +15,7 @@ const TABS = [
   ["log", "Log"],
   ["history", "History"],
   ["schedule", "Schedule"],
+  ["flow", "Flow"],
   ["why", "Why"],
   ["resources", "Resources"],
   ["details", "Details"],
@@ -35,6 +37,7 @@ export class Drawer {
   #loads = { started: 0, shown: 0 };
   #runLimit = RUNS_PER_PAGE;
   #remoteChanged = false;
+  #showsAllRelatives = false;
 
   /** `actions` holds the callbacks run, cancel, pause, resume, show and close. */
   constructor(element, model, api, actions) {
@@ -62,11 +65,12 @@ export class Drawer {
     this.#tab = validTab;
     this.#fixedRun = run;
     this.#renderedKey = null;
-    this.#renderedReasons = this.#model.decision;
+    this.#renderedReasons = this.#model.reasons;
     this.#element.hidden = false;
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
     this.#runLimit = RUNS_PER_PAGE;
+    this.#showsAllRelatives = false;
     this.state = h("span", {});
     this.summary = h("p", { class: "summary" });
     this.buttons = h("div", { class: "buttons" });
@@ -96,7 +100,7 @@ export class Drawer {
   /** Update the job's state and buttons from the model. */
   refresh() {
     if (this.#name === null) return;
-    if (this.#tab !== "log" && this.#renderedReasons !== this.#model.decision) this.#loadTab();
+    if (this.#tab !== "log" && this.#renderedReasons !== this.#model.reasons) this.#loadTab();
     const job = this.#model.jobs.get(this.#name);
     if (!job) {
       setChildren(this.state, renderDim(this.#model.jobs.size ? "not configured on this node" : ""));
@@ -111,7 +115,8 @@ export class Drawer {
     if (!tabs.includes(this.#tab)) this.#switchTab("log", null);
     const { refused } = this.#model;
     const inputs = [job.state, describeNodes(job), canCancel(job), Boolean(job.paused), job.enabled, refused];
-    const key = JSON.stringify([inputs, job.description, job.running_on?.flatMap((run) => run.handle ?? [])]);
+    const waits = this.#tab === "why" && job.waiting;
+    const key = JSON.stringify([inputs, waits, job.description, job.running_on?.flatMap((run) => run.handle ?? [])]);
     if (this.#renderedKey === key) return;
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
@@ -130,6 +135,8 @@ export class Drawer {
     const parts = [
       job.removed && "removed from the configuration",
       describeProgress(job),
+      job.waiting && `${job.waiting[0].detail} (${describeWait(job)})`,
+      !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
       handle,
       job.slow && "slower than usual",
       job.late,
@@ -137,7 +144,18 @@ export class Drawer {
       describeNodes(job),
     ];
     setText(this.summary, parts.filter(Boolean).join(" · "));
+    if (this.#tab === "flow") this.#drawFlow(job);
     if (this.#remoteChanged) this.#log?.followRun(job.running_on?.at(-1).run_id ?? job.last_run?.run_id);
+  }
+
+  #drawFlow(job) {
+    const open = (name) => this.#actions.show(name, "flow");
+    const showAll = () => {
+      this.#showsAllRelatives = true;
+      this.panel.focus(); // the button is about to be replaced
+      this.tick();
+    };
+    updateTree(this.panel, renderFlow(job, this.#model, { open, expand: this.#showsAllRelatives ? null : showAll }));
   }
 
   /** Redraw all times after the time zone has changed. */
@@ -160,7 +178,8 @@ export class Drawer {
   #listTabs(name) {
     const job = this.#model.jobs.get(name);
     if (job?.removed) return ["log", "history", "why"];
-    return TABS.map(([key]) => key).filter((key) => key !== "resources" || !job?.runner);
+    const absent = [job?.runner && "resources", job && !hasFlow(job, this.#model) && "flow"];
+    return TABS.map(([key]) => key).filter((key) => !absent.includes(key));
   }
 
   #renderActions(job) {
@@ -231,7 +250,8 @@ export class Drawer {
       setChildren(panel, this.#log.open());
       return;
     }
-    this.#renderedReasons = this.#model.decision;
+    this.#renderedReasons = this.#model.reasons;
+    if (tab === "flow") return this.tick(); // it needs no request
     const load = ++this.#loads.started;
     const content = await this.#fetchTab(name, tab).catch((error) => h("p", { class: "error" }, error.message));
     if (this.panel !== panel || load < this.#loads.shown) return; // answers can arrive out of order
@@ -244,7 +264,7 @@ export class Drawer {
   /** Fetch a tab's data and return its content. */
   async #fetchTab(name, tab) {
     const get = (path) => this.#api.get(jobPath(name, path));
-    const explain = (reason) => `${this.#model.explainReason(reason)} (${reason})`;
+    const explain = (reason, detail) => `${this.#model.explainReason(reason, detail)} (${reason})`;
     const entry = this.#model.jobs.get(name);
     if (tab === "why") {
       const [decided, { runs }] = await Promise.all([get("/decisions?limit=50&fleet=true"), get("/runs?limit=100")]);
@@ -274,10 +294,14 @@ export class Drawer {
   }
 }
 
+function describeRuleSkip(run) {
+  return run?.skip_detail && `${getRunState(run)}: ${run.skip_detail}`;
+}
+
 /** Return where an idle job last ran, or its state on each node if every node runs it. */
 function describeNodes(job) {
   const describeNode = (part) => `${part.node}: ${STATES[getState({ ...part, enabled: true })].text}`;
   if (job.nodes) return job.nodes.map(describeNode).join(", ");
-  const node = job.runs_source && !job.running_on && (job.incident ?? job.last_run)?.node;
+  const node = job.runs_source && !job.running_on && !job.waiting && (job.incident ?? job.last_run)?.node;
   return node ? `on ${node}` : "";
 }

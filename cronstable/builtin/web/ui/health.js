@@ -9,6 +9,7 @@ export const OUTCOMES = {
   unknown: "unknown",
   skipped: "skipped",
 };
+const RULE_MISSES = new Set(["missed-by-rule", "wait-expired", "too-many-waiting", "rule-error"]);
 const LIMITS = {
   maxRuntime: "over its limit of",
   maxTimeSinceSuccess: "no success within",
@@ -17,7 +18,13 @@ const LIMITS = {
 
 /** Return the key in STATES for a finished run. */
 export function getRunState(run) {
+  if (isMissed(run.skip_reason)) return "missed";
   return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
+}
+
+/** Return true if a reason code says that an admission rule made the job miss a run. */
+export function isMissed(reason) {
+  return RULE_MISSES.has(reason);
 }
 
 /** Return the key in STATES for a job entry. */
@@ -25,6 +32,7 @@ export function getState(entry) {
   if (entry.running || entry.running_on) return "running";
   if (!entry.enabled) return "off";
   if (entry.paused) return "paused";
+  if (entry.waiting) return "waiting";
   if (entry.retry) return "retrying";
   if (entry.queued || entry.rebootPending) return "waiting";
   const run = entry.incident ?? entry.last_run;
@@ -40,11 +48,12 @@ export function assess(job) {
   return { state: late && ["ok", "pending", "unseen", "skipped"].includes(state) ? "late" : state, late, slow };
 }
 
-/** Return a job's place in the default order: failing, running, late, and then the rest. */
+/** Return a job's place in the default order: failing, running, late, waiting, and then the rest. */
 export function rank(job) {
   if (job.incident) return 0;
   if (job.state === "running") return job.slow || job.late ? 1 : 2;
-  return job.late ? 3 : 4;
+  if (job.late || job.state === "missed") return 3;
+  return job.waiting ? 4 : 5;
 }
 
 /** Return the seconds for which the job's oldest active run has been running, or 0. */
@@ -57,9 +66,9 @@ export function listRunningNodes(job) {
   return [...new Set((job.running_on ?? []).map((run) => run.node))];
 }
 
-/** Return true if the job has an active run on any node, or a queued run or a waiting retry on this one. */
+/** Return true if the job has an active run or a waiting attempt on any node, or a queued run or retry on this one. */
 export function canCancel(job) {
-  return Boolean(job.running || job.running_on || job.queued || job.retry);
+  return Boolean(job.running || job.running_on || job.waiting || job.queued || job.retry);
 }
 
 /** Estimate the rest of an active run. After the usual duration, name that instead. */
@@ -74,6 +83,12 @@ export function describeProgress(job) {
   if (!job?.running_on) return "";
   const node = job.runs_source ? ` on ${listRunningNodes(job).join(", ")}` : "";
   return `for ${formatSpan(getElapsed(job))}${node}, ${describeEstimate(job)}`;
+}
+
+/** Describe a waiting attempt of a job, such as "for 3 min on node-a, missed in 27 min". */
+export function describeWait(job, { since, node, deadline } = job.waiting[0]) {
+  const end = deadline ? `, missed in ${formatSpan((Date.parse(deadline) - now()) / 1000)}` : "";
+  return `for ${formatSpan((now() - Date.parse(since)) / 1000)}${job.runs_source ? ` on ${node}` : ""}${end}`;
 }
 
 /** Only the node that runs a job checks its SLA, once a minute. The page therefore also compares the runs itself. */

@@ -13,6 +13,7 @@ const SUMMARY_POLL_MS = 5_000;
 const HANDOVER_WATCH_MS = 120_000; // late starts are collected for this long after a change of leader or quorum
 const MAX_HANDOVER_ROWS = 100;
 
+const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule"]); // the rule's words say it all
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The label, icon and colour tone of each job state. */
@@ -26,6 +27,7 @@ export const STATES = {
   cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
   unknown: { text: "unknown", icon: "unknown", tone: "warn" },
   skipped: { text: "skipped", icon: "skipped", tone: "dim" },
+  missed: { text: "missed", icon: "skipped", tone: "warn" },
   waiting: { text: "waiting", icon: "waiting", tone: "run" },
   pending: { text: "no run yet", icon: "waiting", tone: "dim" },
   unseen: { text: "not known here", icon: "unknown", tone: "dim" },
@@ -106,10 +108,11 @@ export class Model extends EventTarget {
     return this.caller.scopes.includes("control") ? null : "your token is read-only";
   }
 
-  /** Return the explanation of a reason code. */
-  explainReason(reason) {
+  /** Return the explanation of a reason code. `detail` holds an admission rule's words. */
+  explainReason(reason, detail) {
+    if (detail && SAID_BY_RULE.has(reason)) return detail;
     if (this.reasons === null) return "the explanation is still loading";
-    return this.reasons[reason] ?? "unknown reason";
+    return `${this.reasons[reason] ?? "unknown reason"}${detail ? `: ${detail}` : ""}`;
   }
 
   /** Mark a job's entry as stale, so that it is fetched soon. */
@@ -179,11 +182,22 @@ export class Model extends EventTarget {
     this.#notify(this.jobs.has(name) ? "jobs" : "set");
   }
 
+  /** Return the stale jobs, their children, and the jobs that wait for their pools. */
+  #listStaleJobs() {
+    const stale = [...this.#stale].map((name) => this.jobs.get(name)).filter(Boolean);
+    if (!stale.length) return [];
+    const pools = new Set(stale.flatMap((job) => job.pools ?? []));
+    const isAffected = (job) =>
+      job.parents?.some((name) => this.#stale.has(name)) || job.waiting?.some(({ pool }) => pools.has(pool));
+    return [...new Set([...stale, ...[...this.jobs.values()].filter(isAffected)])].map((job) => job.name);
+  }
+
   async #fetchStaleJobs() {
-    const names = [...this.#stale].filter((name) => this.jobs.has(name));
+    const names = this.#listStaleJobs();
     const many = names.length > MAX_SINGLE_FETCHES;
     if (!names.length || (many && this.#busy)) return false; // no request was sent
     this.#stale.clear();
+    if (names.some((name) => this.jobs.get(name).pools)) this.#attempt(() => this.#fetchSummary());
     if (many) {
       this.#busy = true; // a long list is expensive for the node, so wait between fetches
       setTimeout(

@@ -1,6 +1,7 @@
 // The Jobs view: filters, search and the job table.
 
 import { setOptions } from "./address.js";
+import { renderSparkline } from "./charts.js";
 import {
   h,
   renderButton,
@@ -11,7 +12,9 @@ import {
   renderLink,
   setChildren,
   setText,
+  updateTree,
 } from "./dom.js";
+import { renderPoolButtons } from "./flow.js";
 import {
   compareNames,
   formatAge,
@@ -22,11 +25,18 @@ import {
   now,
   renderTime,
 } from "./format.js";
-import { canCancel, describeEstimate, getElapsed, listRunningNodes, rank } from "./health.js";
+import {
+  canCancel,
+  describeEstimate,
+  describeWait,
+  getElapsed,
+  getRunState,
+  listRunningNodes,
+  rank,
+} from "./health.js";
 import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
 import { Selection } from "./selection.js";
-import { renderSparkline } from "./spark.js";
 
 const FILTERS = [
   ["all", "all", () => true],
@@ -36,6 +46,7 @@ const FILTERS = [
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
+  ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
 ];
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
@@ -47,6 +58,7 @@ const COLUMNS = [
   ["recent", "Recent runs", null],
   ["actions", "", null],
 ];
+const POOL_SEARCH = "pool:"; // followed by a name, it finds the jobs of that pool
 const WIDE_SCREEN = window.matchMedia("(min-width: 62rem)");
 const SHOW_DATE_AFTER_MS = 20 * 3_600_000; // a next run that is further away is shown with its date
 
@@ -107,6 +119,7 @@ export class JobsView {
         keydown: (event) => this.#handleSearchKey(event),
       },
     });
+    this.pools = h("div", { class: "pools", role: "group", "aria-label": "Pools", hidden: true });
     this.count = h("p", { class: "visually-hidden", role: "status" });
     this.head = h("div", { role: "row", class: "row head" });
     this.body = h("div", { role: "rowgroup", class: "rows" });
@@ -132,7 +145,8 @@ export class JobsView {
     this.#drawHeader();
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
     const bar = h("div", { class: "bar" }, this.pills, search);
-    const view = h("section", { "aria-label": "Jobs" }, bar, this.count, this.#selection.bar, this.table, this.empty);
+    const parts = [bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
+    const view = h("section", { "aria-label": "Jobs" }, parts);
     this.#hovered = false;
     requestAnimationFrame(() => this.#arrange());
     return view;
@@ -141,6 +155,7 @@ export class JobsView {
   /** Redraw after a change. Rows keep their order while the pointer or the focus is in the table. */
   refresh(change) {
     if (!this.body?.isConnected) return;
+    if (change === "summary") this.#drawPools();
     if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
     else if (change === "jobs" || change === "zone" || change === "caller") {
       this.#drawCounts();
@@ -173,7 +188,7 @@ export class JobsView {
     else if (name !== null && event.key === "c") this.#actions.cancel(name);
     else if (name !== null && event.key === "p") this.#togglePause(name);
     else if (name !== null && event.key === "x") this.#selection.toggle(name);
-    else if (/^[1-7]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
+    else if (/^[1-8]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return false;
     return true;
   }
@@ -232,13 +247,15 @@ export class JobsView {
     const terms = this.#query.trim().toLowerCase().split(/\s+/).filter(Boolean);
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const compare = COLUMNS.find(([by]) => by === this.#sort.by)[2];
-    const matching = [...this.#model.jobs.values()].filter(
-      (job) => predicate(job) && terms.every((word) => getSearchText(job).includes(word)),
-    );
+    const pool = this.#getChosenPool();
+    const isFound = (job) =>
+      pool === null ? terms.every((word) => getSearchText(job).includes(word)) : job.pools?.includes(pool);
+    const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && isFound(job));
     matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || compareNames(a.name, b.name));
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
     this.#drawCounts();
+    this.#drawPools();
     this.empty.hidden = matching.length > 0;
     this.table.hidden = !matching.length;
     // The list keeps a row that has the focus, even if its job is gone.
@@ -248,6 +265,21 @@ export class JobsView {
     this.#rows.items = this.#order;
     this.#selection.limitTo(matching.map((job) => job.name));
     if (!matching.length) setChildren(this.empty, this.#renderEmptyState());
+  }
+
+  /** Return the pool that the search names, or null. */
+  #getChosenPool() {
+    return this.#model.summary?.pools?.find(({ name }) => this.#query === POOL_SEARCH + name)?.name ?? null;
+  }
+
+  #drawPools() {
+    const choose = (name) => {
+      this.search.value = this.#query = name === this.#getChosenPool() ? "" : POOL_SEARCH + name;
+      this.#resetView();
+    };
+    const buttons = renderPoolButtons(this.#model.summary?.pools ?? [], this.#getChosenPool(), choose);
+    this.pools.hidden = !buttons.length;
+    updateTree(this.pools, [renderDim("Pools"), ...buttons]);
   }
 
   #renderEmptyState() {
@@ -266,11 +298,13 @@ export class JobsView {
   #drawCounts() {
     const jobs = [...this.#model.jobs.values()];
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
+    const hasRules = jobs.some((job) => job.parents || job.pools);
     FILTERS.forEach(([name, , predicate], index) => {
       const count = jobs.filter(predicate).length;
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
+      pill.hidden = name === "waiting" && name !== this.#filter && !count && !hasRules;
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
@@ -288,7 +322,8 @@ export class JobsView {
   #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
     const change = () => this.#selection.toggle(name);
-    const link = renderLink(name, () => this.#actions.open(name, "log"));
+    const getTab = () => (this.#model.jobs.get(name)?.state === "waiting" ? "flow" : "log");
+    const link = renderLink(name, () => this.#actions.open(name, getTab()));
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
@@ -317,7 +352,7 @@ export class JobsView {
   #fill(element, job) {
     element.renderedJob = job;
     element.refused = this.#model.refused;
-    element.reasons = this.#model.decision;
+    element.reasons = this.#model.reasons;
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${STATES[job.state].tone}`;
     element.classList.toggle("dimmed", job.state === "off");
@@ -329,7 +364,8 @@ export class JobsView {
     setChildren(name.children[2], renderTags(job));
     const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";
     setText(schedule.children[0], job.schedule_words + zone);
-    setText(schedule.children[1], job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule);
+    const expression = job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule;
+    setText(schedule.children[1], job.parents ? `after ${job.parents.join(", ")}` : expression);
     schedule.title = [job.schedule_words, ...job.schedule_findings.map((finding) => finding.message)].join("\n");
     setChildren(recent, renderSparkline(job.history));
     setChildren(actions, this.#renderButtons(job));
@@ -372,9 +408,11 @@ export class JobsView {
       const count = job.running_on.length > 1 ? `${job.running_on.length} runs, ` : "";
       return [[elapsed, on(listRunningNodes(job).join(", "))], count + describeEstimate(job)];
     }
+    if (job.waiting) return [job.waiting[0].detail, describeWait(job)];
     const run = job.incident ?? job.last_run;
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
+    if (run.skip_detail) return [`${getRunState(run)}: ${run.skip_detail}`, age];
     if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
     if (job.state === "late") return [h("span", { class: "exit o-late" }, job.late), age];
     const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
@@ -444,6 +482,9 @@ function renderTags(job) {
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
+  if (job.waiting?.length > (job.state === "waiting" ? 1 : 0)) {
+    all.push(h("span", { class: "tag run", title: job.waiting[0].detail }, `${job.waiting.length} waiting`));
+  }
   if (job.clusterOwner) all.push(h("span", { class: "tag", title: "the node that owns it" }, job.clusterOwner));
   return all;
 }

@@ -21,12 +21,12 @@ import {
   getLocalZone,
   renderTime,
 } from "./format.js";
-import { OUTCOMES, getRunState } from "./health.js";
+import { OUTCOMES, describeWait, getRunState, isMissed } from "./health.js";
 import { STATES } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
 const MAX_BARS = 100;
-const VERDICTS = { run: ["ran", "good"], skip: ["skipped", "dim"], defer: ["waits", "run"] };
+const VERDICTS = { run: ["ran", "good"], skip: ["skipped", "dim"], defer: ["waits", "run"], miss: ["missed", "warn"] };
 const HISTORY_COLUMNS = ["When", "Outcome", "Took", "By", "Details"];
 const MAX_OCCURRENCES = 50;
 const FOLLOWER_SKIPS = new Set(["not-leader", "not-owner"]);
@@ -46,7 +46,7 @@ const TIME_EVIDENCE = new Set(["expiry", "first", "last", "until"]);
 
 /** Render the responses of /runs and /trends.
  *
- * `explain` takes a reason code, and `showLog` a run id. `runAgain` takes a click and a row, or is null. */
+ * `explain` takes a reason code and a rule's words, and `showLog` a run id. `runAgain` takes a click and a row, or is null. */
 export function renderHistory({ runs, stats }, trends, callbacks) {
   if (!runs.length) return h("p", { class: "empty" }, "No run is known.");
   const rows = runs.map((run) => renderRun(run, callbacks));
@@ -147,7 +147,7 @@ function renderRun(run, { explain, showLog, runAgain }) {
       "td",
       { class: "rest" },
       again,
-      run.skip_reason ? explain(run.skip_reason) : failure,
+      run.skip_reason ? explain(run.skip_reason, run.skip_detail) : failure,
       renderGap(run),
       facts,
       renderHandle(run),
@@ -203,18 +203,33 @@ function renderOccurrence({ at, mark }, zones) {
 
 /** Render what became of each occurrence, from the response of /decisions and the job's `runs`.
  *
- * `explain` takes a reason code. */
+ * `explain` takes a reason code and a rule's words. */
 export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const unanswered = nodes
     .filter((node) => !node.answered)
     .map((node) => h("p", { class: "error" }, `No answer from ${node.node ?? node.host}: ${node.problem}`));
   const ended = new Set(runs.map((run) => run.run_id));
   const active = (job.running_on ?? []).filter((run) => !ended.has(run.run_id));
-  const groups = groupByOccurrence(decisions, [...runs.toReversed(), ...active], Boolean(job.nodes));
+  // Unlike the decisions to wait, the waiting attempts are those of all nodes and have current words.
+  const current = [
+    ...decisions.filter((row) => row.reason !== "waiting").map(moveWords),
+    ...(job.waiting ?? []).map((each) => {
+      const wait = `${each.attempt ? `attempt ${each.attempt} ` : ""}waiting ${describeWait(job, each)}`;
+      return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
+    }),
+  ];
+  const groups = groupByOccurrence(current, [...runs.toReversed(), ...active], Boolean(job.nodes));
   const items = groups.slice(0, MAX_OCCURRENCES).map((group) => renderVerdict(group, explain));
   if (items.length) return [unanswered, h("ol", { class: "decisions" }, items)];
   const none = nodes.length > 1 ? "No reachable node has a decision" : "This node has no decision";
   return [unanswered, h("p", { class: "empty" }, `${none} for this job yet.`)];
+}
+
+/** Return a decision with the words of an admission rule as its `detail`, and no longer among its evidence. */
+function moveWords(row) {
+  if (row.reason !== "not-admitted" && !isMissed(row.reason)) return row;
+  const { detail, ...evidence } = row.evidence;
+  return { ...row, detail, evidence };
 }
 
 /** Return the `decisions`, `runs` and `skips` of each occurrence or manual run, newest first. */
@@ -243,7 +258,7 @@ function groupByOccurrence(decisions, rows, isPerNode) {
 function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
   // A manual repeat is listed among the runs. It does not explain the first one.
   const decisions = all.filter((row) => row.reason !== "manual" || !runs.length || row.run_id === runs[0].run_id);
-  const stored = skips.map((row) => ({ ...row, verdict: "skip", reason: row.skip_reason }));
+  const stored = skips.map((row) => ({ ...row, verdict: "skip", reason: row.skip_reason, detail: row.skip_detail }));
   const told = (row) => decisions.some(({ node, reason }) => node === row.node && reason === row.reason);
   const started = runs.length && !decisions.some((row) => row.verdict === "run" || row.run_id);
   const rank = (row) => (row.verdict === "run" ? 0 : FOLLOWER_SKIPS.has(row.reason) ? 2 : 1);
@@ -255,7 +270,8 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     ...stored.filter((skip) => !told(skip)),
   ].sort((a, b) => rank(a) - rank(b));
   const isOpen = FOLLOWER_SKIPS.has(row.reason);
-  const [verdict, usual] = isOpen ? ["no result known", "dim"] : (VERDICTS[row.verdict] ?? [row.verdict, "dim"]);
+  const known = VERDICTS[isMissed(row.reason) ? "miss" : row.verdict] ?? [row.verdict, "dim"];
+  const [verdict, usual] = isOpen ? ["no result known", "dim"] : known;
   const tone = runs.at(-1)?.outcome ? STATES[getRunState(runs.at(-1))].tone : usual;
   const provisional = row.provisional && !isOpen && h("span", { class: "tag" }, "provisional");
   const facts = [...Object.entries(row.evidence ?? {}), ["run", runs.length ? null : row.run_id || null]]
@@ -266,10 +282,13 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     "li",
     { class: tone },
     h("p", {}, due ? "due " : "requested ", renderTime(at), " ", chip, isOpen ? "" : ` on ${row.node}`, provisional),
-    row.reason && !isOpen ? h("p", {}, explain(row.reason)) : null,
+    row.reason && !isOpen ? h("p", {}, explain(row.reason, row.detail)) : null,
+    row.wait ? renderHint(row.wait) : null,
     renderGap(row),
     runs.map((run) => renderAttempt(run, row.node)),
-    (isOpen ? [row, ...others] : others).map((other) => renderHint(`${other.node}: ${explain(other.reason)}`)),
+    (isOpen ? [row, ...others] : others).map((other) =>
+      renderHint(`${other.node}: ${explain(other.reason, other.detail)}`),
+    ),
     facts.length ? h("p", { class: "dim facts" }, facts) : null,
   );
 }
@@ -303,6 +322,8 @@ export function renderJobDetails(job, keys) {
     ["Zone", job.timezone ?? (job.utc ? "UTC" : "local time of the node")],
     ["Cluster policy", job.clusterPolicy],
     ["Overlap", describeOverlap(job, keys.concurrencyPolicy ?? "Allow")],
+    ["Pool", job.pools?.join(", ")],
+    ["After", job.parents?.join(", ")],
     ["Alert", describeAlert(keys.alert)],
     ["Parameters", job.params?.map((param) => h("code", { class: "block" }, `${param.name}=${param.default}`))],
     ["Owner", job.clusterOwner],

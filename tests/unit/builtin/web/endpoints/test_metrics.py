@@ -29,6 +29,7 @@ from cronstable.api import (
     Pause,
     PeerStatus,
     PeerView,
+    PoolUse,
     Resources,
     RunKey,
     RunRecord,
@@ -61,6 +62,7 @@ def fill(host: Any, make_job: Any) -> None:
         history={"a": (last,)},
         paused={"a": Pause("a", NOON + 5)},
         late={"a": (Lateness("lateAfter", 5.0, 9.0),)},
+        pools={"db": PoolUse(2)},
         cluster_configured=True,
         election_configured=True,
         cluster=ClusterView(

@@ -1,12 +1,15 @@
-// The resources tab: CPU and memory charts of active and finished runs.
+// Charts: the CPU and memory use in the resources tab, and the sparklines of recent runs.
 
-import { h, renderHint, renderScrollRegion, renderTable, svg } from "./dom.js";
+import { h, renderDim, renderHint, renderScrollRegion, renderTable, svg } from "./dom.js";
 import { formatBytes, formatDuration, formatTime, renderTime } from "./format.js";
+import { OUTCOMES } from "./health.js";
 
 const WIDTH = 600;
 const HEIGHT = 80;
 const MAX_CHARTED_RUNS = 3; // older runs appear only in the table
 const COLUMNS = ["When", "Took", "Processor time", "Peak memory", "Samples"];
+const BAR_WIDTH = 5;
+const SPARK_HEIGHT = 24;
 
 /** Render the response of GET /jobs/{name}/resources. */
 export function renderResources({ monitored, interval, live, runs }) {
@@ -67,4 +70,52 @@ export function renderChart(name, points, format) {
   const title = svg("title", {}, `${formatTime(from * 1000)} to ${formatTime(until * 1000)}`);
   const chart = svg("svg", props, title, svg("polyline", { points: path }));
   return h("figure", { class: "curve" }, h("figcaption", {}, label), chart);
+}
+
+// -- sparklines. Shape repeats the colour: a failure is underlined, and a skip is a dot --
+
+/** Return a bar chart of a job's latest run durations, on a logarithmic scale. */
+export function renderSparkline(history, limit = 20) {
+  const runs = history.slice(-limit);
+  if (!runs.length) return renderDim("–");
+  const longest = Math.max(...runs.map((run) => Math.log1p((run.duration ?? 0) * 1000)), 1);
+  const bars = runs.map((run, index) => renderBar(run, index, longest));
+  return svg(
+    "svg",
+    {
+      class: "spark",
+      viewBox: `0 0 ${limit * BAR_WIDTH} ${SPARK_HEIGHT}`,
+      width: limit * BAR_WIDTH,
+      height: SPARK_HEIGHT,
+      role: "img",
+      "aria-label": describeRuns(runs),
+    },
+    bars,
+  );
+}
+
+function renderBar(run, index, longest) {
+  const kind = OUTCOMES[run.outcome] ?? "unknown";
+  const x = index * BAR_WIDTH;
+  const title = svg("title", {}, `${kind}${run.duration === null ? "" : `, ${formatDuration(run.duration)}`}`);
+  if (kind === "skipped") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: SPARK_HEIGHT - 3, r: 1.5 }, title);
+  const barHeight = Math.max(3, (Math.log1p((run.duration ?? 0) * 1000) / longest) * (SPARK_HEIGHT - 7));
+  const body = svg(
+    "rect",
+    { class: `o-${kind}`, x, y: SPARK_HEIGHT - 4 - barHeight, width: BAR_WIDTH - 1, height: barHeight, rx: 1 },
+    title,
+  );
+  return kind === "failed"
+    ? svg("g", {}, body, svg("rect", { class: "o-failed", x, y: SPARK_HEIGHT - 2, width: BAR_WIDTH - 1, height: 2 }))
+    : body;
+}
+
+function describeRuns(runs) {
+  const counts = {};
+  for (const run of runs) {
+    const kind = OUTCOMES[run.outcome] ?? "unknown";
+    counts[kind] = (counts[kind] ?? 0) + 1;
+  }
+  const parts = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
+  return `last ${runs.length}: ${parts.join(", ")}`;
 }

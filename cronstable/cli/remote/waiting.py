@@ -1,0 +1,48 @@
+"""Puts waiting attempts, pools and the skips of admission rules into words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, TypeAlias
+
+from cronstable.cli.terminal import format_span, parse_time
+from cronstable.model.decision import because
+from cronstable.model.job import Json
+
+MAX_POOLS_SHOWN: Final = 10
+MAX_NAMES_SHOWN: Final = 5
+
+Row: TypeAlias = Mapping[str, Json]
+
+
+def explain_reason(reason: Json, detail: Json) -> str:
+    """Return the clause for a reason code and a rule's words, as the API sends them."""
+    return because(str(reason), detail if isinstance(detail, str) else None)
+
+
+def format_waiting(waiting: Sequence[Row], now: float) -> str:
+    """Describe the oldest of a job's waiting attempts, such as ``waits for orders (for 3m, missed in 27m)``."""
+    first = waiting[0]
+    since, deadline = parse_time(first.get("since")), parse_time(first.get("deadline"))
+    facts = [
+        f"attempt {first['attempt']}" if first.get("attempt") else "",
+        "" if since is None else f"for {format_span(max(0, now - since.timestamp()))}",
+        "" if deadline is None else f"missed in {format_span(max(0, deadline.timestamp() - now))}",
+        f"{len(waiting) - 1} more waiting" if len(waiting) > 1 else "",
+    ]
+    return f"{first.get('detail')} ({', '.join(filter(None, facts))})"
+
+
+def format_pools(pools: Sequence[Row]) -> Iterator[str]:
+    """Yield a line for each pool of GET /summary. Those with a queue come first, and then those in use."""
+    ordered = sorted(pools, key=lambda pool: (not pool.get("waiting"), not pool.get("active")))
+    names = [pool.get("name") for pool in pools]
+    for pool in ordered[:MAX_POOLS_SHOWN]:
+        active = [str(job) for job in jobs] if isinstance(jobs := pool.get("active"), list) else []
+        node = f" on {pool.get('node')}" if names.count(pool.get("name")) > 1 else ""
+        limit = "" if pool.get("limit") is None else f" of {pool['limit']}"
+        shown = ", ".join([*active[:MAX_NAMES_SHOWN], *(["..."] if len(active) > MAX_NAMES_SHOWN else [])])
+        queue = f", {pool['waiting']} waiting" if pool.get("waiting") else ""
+        yield f"pool {pool.get('name')}{node}: {len(active)}{limit} in use{f' ({shown})' if shown else ''}{queue}"
+    if len(pools) > MAX_POOLS_SHOWN:
+        yield f"and {len(pools) - MAX_POOLS_SHOWN} more; --json shows all pools"

@@ -1,0 +1,170 @@
+"""What the API, the metrics and the commands say of waiting attempts, pools and the skips of admission rules."""
+
+from dataclasses import replace
+
+import anyio
+import jsonschema
+import pytest
+from click.testing import CliRunner
+
+from cronstable.api import (
+    ClusterPolicy,
+    ClusterView,
+    Coverage,
+    JobRuns,
+    Member,
+    Outcome,
+    PoolUse,
+    RuleScope,
+    RunKey,
+    RunRecord,
+    WaitingAttempt,
+)
+from cronstable.cli.remote.list_status import runs_command, status_command
+from cronstable.cli.remote.why import why_command
+
+pytestmark = pytest.mark.anyio
+
+FULL = "pool db is full: a, b"
+IN_POOL = (RuleScope(pool="db", limit=2),)
+
+
+class Leader:
+    """The ``ClusterRuns`` of a follower. ``members`` are the other nodes."""
+
+    version = 0
+
+    def __init__(self, host, *members):
+        self.host, self.members = host, members
+
+    async def refresh(self, job=None):
+        pass
+
+    def get_coverage(self):
+        return Coverage("store")
+
+    def get_job(self, job, node=None):
+        return JobRuns(self.host.state.history.get(job.name, ()))
+
+    def list_members(self):
+        return self.members
+
+    def list_removed(self):
+        return []
+
+
+@pytest.fixture
+def invoke(host, port):
+    async def run(command, *arguments):
+        arguments = [*arguments, "--url", f"http://127.0.0.1:{port}"]
+        result = await anyio.to_thread.run_sync(lambda: CliRunner().invoke(command, arguments, obj=host.clock))
+        assert result.exit_code == 0, result.output
+        return [" ".join(line.split()) for line in result.output.splitlines()]
+
+    return run
+
+
+@pytest.fixture
+def leader(host, make_job):
+    """Make the host a follower of node-b, where "users" waits for its pool and "report" for its parent."""
+    now = host.clock.wall
+    host.add(make_job("users", "* * * * *"), make_job("report", "* * * * *"))
+    waiting = {
+        "users": tuple(WaitingAttempt("users", int(at), 0, at, FULL, "db", at + 600) for at in (now - 120, now - 60)),
+        "report": (WaitingAttempt("report", int(now - 60), 0, now - 60, "waits for users"),),
+    }
+    member = Member("node-b", "up", waiting=waiting, pools={"db": PoolUse(2, ("a", "b"), 2)})
+    host.set(
+        scopes={"users": IN_POOL, "report": (RuleScope(("users",)),)},
+        cluster=ClusterView("test", "node-a", "id", quorate=True, leader="node-b", is_leader=False),
+        cluster_runs=Leader(host, member),
+        cluster_configured=True,
+        election_configured=True,
+    )
+    return member
+
+
+async def get_valid(call, path, schema):
+    """Return a response that conforms to its schema in the OpenAPI document."""
+    document, found = (await call("GET", "/openapi.json")).json, (await call("GET", path)).json
+    jsonschema.validate(found, {"$ref": f"#/components/schemas/{schema}", "components": document["components"]})
+    return found
+
+
+@pytest.mark.usefixtures("leader")
+async def test_a_follower_says_what_waits_on_the_leader(serve, invoke):
+    async with serve():
+        status, why = await invoke(status_command), await invoke(why_command, "users")
+    assert status[:3] == ["node-a: 2 jobs, 2 waiting", "node-b leads", "pool db: 2 of 2 in use (a, b), 2 waiting"]
+    assert status[-2:] == [
+        "waiting report in 1 min 30 s node-b waits for users (for 1 min)",
+        f"waiting users in 1 min 30 s node-b {FULL} (for 2 min, missed in 8 min, 1 more waiting)",
+    ]
+    assert why == [
+        "users, due 2027-01-15T07:59:00Z",
+        f"held back on node-b: {FULL} (waiting)",
+        "since 2027-01-15T07:59:00Z; missed if it still waits at 2027-01-15T08:09:00Z",
+        f"waiting now: the attempt due 2027-01-15T07:58:00Z: {FULL}",
+    ]
+
+
+async def test_the_cached_list_follows_the_leader_and_counts_a_handed_over_attempt_once(host, serve, leader):
+    host.set(waiting=leader.waiting, pools={"db": PoolUse(2, ("a",))})
+    async with serve() as call:
+        users, report = await get_valid(call, "/jobs", "Jobs")
+        assert (users["pools"], report["parents"], "parents" in users) == (["db"], ["users"], False)
+        assert [(row["node"], row["detail"]) for row in users["waiting"]] == [("node-b", FULL)] * 2
+        assert [pool["node"] for pool in (await get_valid(call, "/summary", "Summary"))["pools"]] == ["node-b"]
+        assert (await call("GET", "/jobs/report?node=node-a")).json["waiting"][0]["node"] == "node-a"
+        host.set(waiting={}, pools={})
+        assert "waiting" in (await call("GET", "/jobs")).json[0]
+        host.state.cluster_runs.members = [replace(leader, waiting={}, pools={})]
+        assert "waiting" not in (await call("GET", "/jobs")).json[0]
+        (idle,) = (await get_valid(call, "/summary", "Summary"))["pools"]
+        assert idle == {"name": "db", "node": None, "limit": 2, "active": [], "waiting": 0}
+
+
+async def test_each_node_has_its_own_queue_for_an_every_node_job(host, serve, invoke, make_job, leader):
+    host.add(make_job("users", cluster_policy=ClusterPolicy.EVERY_NODE))
+    host.set(waiting={"users": leader.waiting["users"][:1]}, pools={"db": PoolUse(2, ("c", "d"), 1)})
+    async with serve() as call:
+        assert len((await call("GET", "/jobs/users")).json["waiting"]) == 3
+        assert (await invoke(status_command))[2:4] == [
+            "pool db on node-a: 2 of 2 in use (c, d), 1 waiting",
+            "pool db on node-b: 2 of 2 in use (a, b), 2 waiting",
+        ]
+
+
+async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, leader):
+    host.set(waiting=leader.waiting, pools={"db": PoolUse(2, ("a", "b"), 2, 5, 42.5), "free": PoolUse(None)})
+    async with serve() as call:
+        status, metrics = [(await call("GET", path)).body.decode().splitlines() for path in ("/status", "/metrics")]
+    assert status == [f"users: waiting ({FULL})", "report: waiting (waits for users)"]
+    assert "cronstable_waiting_attempts 3.0" in metrics
+    found = dict(line.removeprefix("cronstable_pool_").split('{pool="db"} ') for line in metrics if '"db"' in line)
+    assert {name: float(value) for name, value in found.items()} == {
+        "limit": 2, "active": 2, "waiting": 2, "oldest_wait_seconds": 120, "waits_total": 5, "wait_seconds_total": 42.5,
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("reason", "detail", "state", "words"),
+    [
+        ("not-admitted", "orders failed", "skipped", "orders failed"),
+        ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
+        ("missed-by-rule", "a\n\x1b[2Jb", "missed", "a\\nb"),
+    ],
+)
+async def test_a_skip_is_told_in_the_words_of_its_rule(host, serve, invoke, make_job, reason, detail, state, words):
+    now = host.clock.wall
+    row = RunRecord(RunKey("", "job", int(now)), Outcome.SKIPPED, None, None, now, None, None, reason, node="node-b")
+    host.add(make_job("job", "* * * * *"))
+    host.set(history={"job": (replace(row, skip_detail=detail),)})
+    async with serve() as call:
+        assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0]["skip_detail"] == detail
+        assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words}"
+        assert (await invoke(runs_command, "job"))[-1].endswith(f" {words} ({reason})")
+        assert (await invoke(why_command, "job", "08:00"))[1:] == [
+            f"{state} on node-b: {words} ({reason})",
+            "decided 2027-01-15T08:00:00Z",
+        ]
