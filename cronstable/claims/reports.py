@@ -61,6 +61,7 @@ class ClaimReports:
     def warn(self, kind: str, text: str) -> None:
         boot = self._clock.now().boot
         if boot - self._warned_at.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:
+            self._warned_at = {each: at for each, at in self._warned_at.items() if boot - at < LOG_INTERVAL}
             self._warned_at[kind] = boot
             self._log.warning("cluster: %s", text)
 

@@ -216,7 +216,8 @@ class LogWriter:
         return True
 
     def _warn_blocked(self, problem: Blocked) -> None:
-        self._reports.warn(problem.cause, f"this node leads but cannot start jobs: {problem.text}; {problem.remedy}")
+        kind = f"{problem.cause} {self.session.health.outages}"
+        self._reports.warn(kind, f"this node leads but cannot start jobs: {problem.text}; {problem.remedy}")
 
     async def _stand_down(self, seconds: Seconds) -> None:
         self.session.health.give_way(self._boot(), seconds)

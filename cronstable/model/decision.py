@@ -67,7 +67,10 @@ class Reason(StrEnum):
     STOPPING = "stopping", "the daemon was stopping"
     LATE_RESYNC = "late-resync", "it was noticed too late: the daemon or machine was suspended, or the clock jumped"
     DOWNTIME = "downtime", "no daemon was running when it was due"
-    FATE_UNKNOWN = "fate-unknown", "no store can tell whether it ran, so it was not started"
+    FATE_UNKNOWN = (
+        "fate-unknown",
+        "no store could rule out an earlier start, which is normal in the first seconds of a new cluster",
+    )
     JOB_NOT_REMEMBERED = (
         "job-not-remembered",
         "no node led when it was due, and the claim log does not remember whether the job existed then",

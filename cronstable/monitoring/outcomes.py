@@ -45,6 +45,8 @@ LOG_TIMEOUT: Final[Seconds] = 1.0
 ALERTS_OWED: Final = 20
 """The most failures per job that are owed to its ``alert``. Older ones would only lengthen the streak."""
 NAMES_KEPT: Final = 10_000
+GIVEN_UP: Final = "given-up/"
+"""Precedes the id of another daemon's run whose retry ended here, while its open claim still asked for a report."""
 
 
 class Outcomes(RunObserver):
@@ -103,9 +105,12 @@ class Outcomes(RunObserver):
             self._log.info(
                 "job %s: run %s failed on %s, which may not have said so", job.name, record.key.run_id, record.node
             )
-            self._publish(job, record, select_hooks(record.outcome, will_retry=self._will_retry(job, record)))
+            is_final = not (self._will_retry(job, record) or GIVEN_UP + record.key.run_id in self._taken)
+            self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
 
     def on_given_up(self, job: Job, record: RunRecord) -> None:
+        if not self._claims.runs.knows(record.key.run_id) and self._get_fence(record) is not None:
+            self._take(GIVEN_UP + record.key.run_id)
         self._publish(job, record, ("onPermanentFailure",))
 
     def _will_retry(self, job: Job, record: RunRecord) -> bool:
@@ -223,7 +228,8 @@ class Outcomes(RunObserver):
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
         if (session := self._claims.session) is not None:
             ledger, prefixes = session.state.ledger, tuple(f"{DUTY}{REPORT}{name}/" for _, name in told)
-            keys = [mark_told(run_id) for run_id, _ in told if run_id in ledger.open]
+            whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
+            keys = [mark_told(run_id) for run_id in whole if run_id in ledger.open]
             keys += [key.removeprefix(DUTY) for key in ledger.memos if key.startswith(prefixes)]
             if keys:
                 await self._once.win_all(keys)

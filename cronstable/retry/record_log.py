@@ -170,7 +170,8 @@ class RetryLog:
                     case Unlock():
                         answer = None
                         if held is not None:
-                            await self._leases.unlock(held)
+                            # The nonces are kept. If the release fails, they show that the lock is still ours.
+                            await self._leases.release(held.name, held.grant)
                     case _:
                         assert_never(request)
                 request = operation.send(answer)

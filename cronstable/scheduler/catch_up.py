@@ -14,6 +14,7 @@ import anyio
 
 from cronstable.admission.admissions import Admissions
 from cronstable.claims.local import LocalClaims
+from cronstable.claims.rules.sweep import is_exclusive
 from cronstable.claims.wakeup import Wakeup
 from cronstable.dispatcher import Dispatcher
 from cronstable.launch.gate import Gate
@@ -204,8 +205,15 @@ class CatchUp(RunObserver):
         """Start what a new log's window has picked for a job without ``onMissed``: together, as the sweep does."""
         oldest = self._claims.wall - self._claims.window
         self.drop(job, [at for at in times if at < oldest], Reason.OUTSIDE_WINDOW)
+        times = [at for at in times if at >= oldest]
+        if times and is_exclusive(job) and (job.schedule.next_after(times[-1]) or math.inf) <= self._claims.wall:
+            self.drop(job, times, Reason.COALESCED)
+            return False
+        if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(job.name):
+            self.drop(job, times, Reason.CONCURRENCY_FORBID)
+            return False
         async with anyio.create_task_group() as tasks:
-            for at in (at for at in times if at >= oldest):
+            for at in times:
                 tasks.start_soon(self._start, job, at)
         return False
 

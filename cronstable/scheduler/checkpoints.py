@@ -145,6 +145,12 @@ class Checkpoints(RunObserver):
         if (held := self._held.get(job.name)) is not None and not self.is_contested(job):
             self._set(job, replace(held[1], through=min(held[1].through, added_at)))
 
+    def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
+        """Move a checkpoint back to now if it has passed no occurrence since ``added_at``, a time of a fast clock."""
+        held = self._held.get(job.name)
+        if held is not None and not has_occurrence(job.schedule, Gap(added_at, held[1].through)):
+            self.backdate(job, int(self._clock.now().wall))
+
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
         """Drop the backlog of jobs that a restart has removed, or left without ``onMissed``. Return False to try again.
 

@@ -110,6 +110,9 @@ class Downtime:
     async def finish(self) -> None:
         """At the stop, store up to when all occurrences have their fate."""
         jobs = self._gate.jobs
+        for job in filter(has_checkpoint, jobs.values()):
+            if (added_at := self._rosters.find_added_ahead(job)) is not None:
+                self._checkpoints.forget_early_load(job, added_at)
         left = (jobs.get(name) for name in (*(jobs if self._down is None else self._down), *self._late))
         is_settled = all(job is None or is_elected(self._cluster, job) for job in left)
         await self._rosters.write(self._due.through if is_settled else None)
@@ -219,11 +222,9 @@ class Downtime:
         down = Gap(presence.after, self._due.since) if is_down and presence.after is not None else None
         down = down if down is not None and has_occurrence(job.schedule, down) else None
         left = [] if is_held else found.list_unfinished()
-        wanted = [
-            *filter(None, [down]),
-            *left,
-            *(self._late.get(name, ()) if is_contested or has_checkpoint(job) else ()),
-        ]
+        late, earlier = self._late.get(name, ()), self._find_earlier_life(job, presence)
+        needs_rows = is_contested or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
+        wanted = [*filter(None, [down]), *left, *(late if needs_rows else ())]
         past: Past | None = self._evidence.recall(job, scene)
         if wanted:
             past = await self._evidence.read(job, scene, span(wanted), is_tail_enough=wanted == [down])
@@ -267,19 +268,27 @@ class Downtime:
         self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
 
     def _settle_late(self, job: Job, past: Past, presence: Presence, through: int | None) -> None:
-        now, stored = self._clock.now().wall, self._rosters.get_stored(job)
+        now, earlier = self._clock.now().wall, self._find_earlier_life(job, presence)
+        late = self._take_late(job, earlier.after)
         # A gap that reaches back into the life of an earlier daemon comes from a clock that was behind.
-        after = presence.after or 0
-        if stored is not None and stored.at <= now:
-            is_exact = stored.through is not None and not is_elected(self._cluster, job)
-            after = max(after, int(min(stored.at, stored.through or 0) if is_exact else stored.at))
-        for gap in self._take_late(job, after):
+        for gap in subtract(late, clip(late, earlier.until)):
+            self._missed.give_up(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
+        for gap in clip(late, earlier.until):
             if is_elected(self._cluster, job):
                 holes, tail = past.split(gap, through, is_proven=through is not None)
             else:
                 holes, tail = [], past.find_open(gap, is_proven=True)
             self._missed.settle(job, tail, Reason.LATE_RESYNC, now)
             self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+
+    def _find_earlier_life(self, job: Job, presence: Presence) -> Gap:
+        """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
+        after, stored = presence.after or 0, self._rosters.get_stored(job)
+        if stored is None or stored.at > self._clock.now().wall:
+            return Gap(after, after)
+        is_exact = stored.through is not None and not is_elected(self._cluster, job)
+        until = max(after, int(min(stored.at, stored.through or 0) if is_exact else stored.at))
+        return Gap(after or until, until)
 
     def _take_late(self, job: Job, after: int) -> Sequence[Gap]:
         """Take the job's late gaps, without the times before ``after`` and those that a wrong clock has added."""

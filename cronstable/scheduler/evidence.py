@@ -110,7 +110,12 @@ class Evidence:
             oldest = next(first, min((row.finished_at for row in rows), default=-math.inf))
             past = self._combine(job, scene, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
             frontier = past.find_frontier(gap)
-            if past.complete_after <= gap.after or (is_tail_enough and frontier > gap.after):
+            if rows and rows[0].finished_at > oldest and self.may_be_cut(rows, limit):
+                # Either clock may have been the wrong one, so the rows do not show how far back they reach.
+                continue
+            # Rows from after the gap can push the last ones before a crash out of a short read.
+            has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
+            if past.complete_after <= gap.after or (is_tail_enough and has_tail):
                 break
         return past
 

@@ -303,10 +303,13 @@ class LogGaps(RunObserver):
     ) -> bool:
         """Settle times that the log shows to be unclaimed."""
         parts = [part for each in ranges for part in past.find_open(each, is_proven=True)]
-        certain = parts
+        certain, known = parts, self._claims.session and self._claims.session.state.known
         if gap.kind is GapKind.UNLISTED:
             loaded_at = self._due.get_loaded_at(job.name)
             certain = clip(parts, loaded_at if presence.after is None else min(presence.after, loaded_at))
+            if known and job.name in known.added:
+                # The job is new, unless the state store shows that an earlier daemon had it.
+                return self._settle(job, certain, self._get_window(job), must_give_up)
         if not self._settle(job, certain, None, must_give_up):
             return False
         self._missed.give_up(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)

@@ -150,7 +150,7 @@ class MissedRuns(RunObserver):
 
 def _explain(row: RunRecord) -> str:
     is_unknown = row.skip_reason == Reason.FATE_UNKNOWN
-    return ": no store can rule out an earlier start, as in the first seconds of a new cluster" if is_unknown else ""
+    return f": {Reason.FATE_UNKNOWN.clause}" if is_unknown else ""
 
 
 def _describe(row: RunRecord) -> str:

@@ -157,6 +157,13 @@ class Rosters:
             return False
         return at >= stored.began and identify_job(job) not in stored.since
 
+    def find_added_ahead(self, job: Job) -> EpochSeconds | None:
+        """Return the time at which the fast clock of an earlier daemon added the job, if that is still to come."""
+        if (stored := self.get_stored(job)) is None:
+            return None
+        since = stored.since.get(identify_job(job), 0)
+        return since if stored.began <= self._clock.now().wall < since else None
+
     def wake(self) -> None:
         """Write a roster soon, if anything in it has changed."""
         self._changed.set()

@@ -250,28 +250,35 @@ def decided_early_without_the_job(track, at):
 
 
 def edit_dated_by_wrong_clock(track, at):
-    """A single daemon has one clock to date an edit by. It was slow at the load, or still wrong at the daemon's end."""
+    """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast until the daemon's end."""
     evidence, name = track.evidence, track.job.name
-    if track.claimed or track.is_deployed(evidence.first, evidence.end):
-        return False
-    for life, later in pairwise([*track.lives, None]):
-        # A daemon notices a correction when its next job is due.
-        ended_wrong = evidence.find_episodes({"clock"}, life.end - 3, life.end, life.node)
-        if ended_wrong and later is not None and at <= later.start + 1:
+    loads = [(life, loaded, is_due(jobs, name, at)) for life in track.lives for loaded, jobs in life.configs]
+    for (_, _, before), (life, loaded, after) in () if track.claimed else pairwise(loads):
+        clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node) if before != after else []
+        if loaded + sum(each.amount for each in clocks) <= at <= loaded:
             return True
-        for loaded, jobs in life.configs:
-            clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node)
-            if name in jobs and any(loaded + each.amount <= at <= loaded for each in clocks):
-                return True
+        # A daemon notices a correction when its next job is due.
+        fast = (each for each in clocks if each.amount > 0 and life.end - 3 <= each.end)
+        starts = (next((later.start for later in track.lives if later.start > each.end), 0) for each in fast)
+        if any(loaded <= at <= start + 1 for start in starts):
+            return True
     return False
 
 
-def no_leader_ever_had_the_job(track, at):
-    """A new job counts from its load by the first leader that has it. Every earlier daemon with it never led."""
-    name, writers = track.job.name, {each.life for each in track.evidence.appends if not each.refused}
-    had = [life for life in track.lives if any(name in jobs for jobs in life.get_configs(0, at))]
-    has_led = any(life in writers or any(leads for _, leads, _ in life.samples) for life in had)
-    return track.claimed and bool(had) and not has_led
+def no_store_heard_of_the_job(track, at):
+    """Rows outlive a node only with a state store. The daemons that had the job could tell neither it nor the log."""
+    evidence, name = track.evidence, track.job.name
+    appends = [each for each in evidence.appends if not each.refused]
+    last = max((each.at for each in appends if each.at <= at), default=0)
+
+    def has_job(life, when):
+        return any(is_due(jobs, name, at) for jobs in life.get_configs(when, when))
+
+    if not track.claimed or any(has_job(each.life, min(each.at, at)) for each in appends if each.at >= last):
+        return False
+    had = [life for life in track.lives if life.end > last and has_job(life, min(life.end, at))]
+    loads = ((life, next(when for when, jobs in life.configs if is_due(jobs, name, at))) for life in had)
+    return bool(had) and (not evidence.has_state or all(_ended_without_state(evidence, *load) for load in loads))
 
 
 def killed_between_skip_and_row(track, at):
@@ -345,7 +352,7 @@ _NEVER_KNOWN = (
     added_by_believed_clock,
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,
-    no_leader_ever_had_the_job,
+    no_store_heard_of_the_job,
 )
 for_no_fate = _any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned

@@ -159,7 +159,8 @@ class Saboteur:
         """Forget the writes of some seconds. The episode is the period that is forgotten."""
         backup, start = copy.deepcopy(self.world.lease), self.world.now
         await anyio.sleep(fault.length)
-        with self._episode("rollback", self.machines) as episode:
+        # A backup without a log cannot be told from a new store.
+        with self._episode("rollback" if backup.records else "new-store", self.machines) as episode:
             self._restore(backup)
         # In a log that allows gaps, only a lost renewal can show the rollback.
         self.world.allows_gaps = fault.variant and fault.length > 2

@@ -20,9 +20,8 @@ SETTLE = 22
 """The seconds that the last judged occurrence has for its retries and reports."""
 PATIENCE = (60, 300, 600)
 """The further waits while a message is owed. An undelivered one is sent again after minutes."""
-MAY_STILL_COME = frozenset(
-    {"failure-untold", "interruption-untold", "retry-untold", "alert-untold", "missed-unalerted", "still-waiting"}
-)
+ALERTS = frozenset({"alert-untold", "missed-unalerted"})
+MAY_STILL_COME = ALERTS | {"failure-untold", "interruption-untold", "retry-untold", "still-waiting"}
 
 
 class _OrderedSet(dict):
@@ -74,11 +73,14 @@ async def _run(plan, make_world, make_saboteur, judge):
         last = int(healed + RECOVERY + WATCHED)
         await _repair_gated_jobs(world, healed)
         await anyio.sleep(last + SETTLE - world.now)
-        waits = PATIENCE if any(each.kind == "receiver" for each in world.episodes) else PATIENCE[:1]
-        for wait in (*waits, None):
+        happened = {each.kind for each in world.episodes}
+        # An alert that was stored but died undelivered with its node is sent again as late as a refused one.
+        slow = MAY_STILL_COME if "receiver" in happened else ALERTS if "kill" in happened else frozenset()
+        for wait in (*PATIENCE, None):
             evidence = world.collect(healed, last)
             findings = judge(evidence)
-            if wait is None or not any(each.kind in MAY_STILL_COME and not each.excuse for each in findings):
+            awaited = MAY_STILL_COME if wait == PATIENCE[0] else slow
+            if wait is None or not any(each.kind in awaited and not each.excuse for each in findings):
                 break
             await anyio.sleep(wait)
         tasks.cancel_scope.cancel()

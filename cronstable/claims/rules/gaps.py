@@ -34,7 +34,7 @@ class GapKind(Enum):
     UNKNOWN = auto()
     """The log is new, damaged or rolled back, and cannot tell whether they ran."""
     UNLISTED = auto()
-    """They were never claimed, but the log has no room to remember whether their job was in force."""
+    """They were never claimed, but the log does not know whether their job was in force."""
 
 
 class Gap(Struct, frozen=True):
@@ -101,8 +101,8 @@ class Gaps:
     def _open_inherited(self, state: ClaimState) -> None:
         if (unknown := read_unknown(state.ledger)) is not None:
             self.open.append(Gap(GapKind.UNKNOWN, *unknown))
-        if state.known is not None and state.known.unsure and state.known.latest > state.ledger.decided:
-            self.open.append(Gap(GapKind.UNLISTED, state.ledger.decided, state.known.latest))
+        if (known := state.known) is not None and (known.unsure or known.added) and known.latest > state.ledger.decided:
+            self.open.append(Gap(GapKind.UNLISTED, state.ledger.decided, known.latest))
 
     def _forget_future(self, boundary: EpochSeconds) -> None:
         """Cut the gaps that a fast clock has opened, after its correction."""
@@ -129,7 +129,8 @@ class Gaps:
             return []
         after, until, since = gap.after, gap.until, known.since.get_since(job)
         if gap.kind is GapKind.UNLISTED:
-            until = min(until, since) if job in known.unsure else after
+            after = after if job in known.unsure else max(after, known.added.get(job, until))
+            until = min(until, since)
         elif gap.after:
             after = max(after, since)
         return self.list_undecided(gap, job, (after, until), ledger, ran) if after < until else []

@@ -47,6 +47,8 @@ class Health:
         self._failed_at = 0.0
         self._resignations = 0
         self._opening_since: float | None = None
+        self.outages = 0
+        """The number of times that failures have begun. Those within one ttl of the last failure do not count."""
 
     def record_opening(self, boot: float) -> Blocked | None:
         """Record that the term is not open yet. Return the problem if a store that answers has taken a ttl for that.
@@ -61,6 +63,7 @@ class Health:
 
     def record_failure(self, problem: Blocked, boot: float, *, is_definite: bool) -> None:
         """Record a failed call. Unless it ``is_definite``, it counts only if the failures last for a ttl."""
+        self.outages += self._since is None and boot > self._failed_at + self._ttl
         self._since, self._failed_at = boot if self._since is None else self._since, boot
         if is_definite or boot >= self._since + self._ttl or self.get_problem(boot) not in (None, SLOW_OPENING):
             self._problem, self._shown_until = problem, math.inf

@@ -25,12 +25,17 @@ OPENING_TOLERANCE: Final = 10
 
 
 class _Roster(Struct, array_like=True):
-    """The memo that lists the jobs of the set ``digest`` as hashes. ``new`` holds those with a recent change."""
+    """The memo that lists the jobs of the set ``digest`` as hashes. ``new`` holds those with a recent change.
+
+    ``has_unsure`` and ``added_after`` pass an unlisted gap on to the next leader. They sum up ``KnownJobs``.
+    """
 
     digest: str
     old: bytes
     new: bytes
     is_complete: bool
+    has_unsure: bool = False
+    added_after: int | None = None
 
 
 def _hash_job(job: str, definition: str) -> bytes:
@@ -61,7 +66,9 @@ def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimSta
     if state.known is None:
         return state
     since = max(int(now.wall), _find_reach(state.ledger, now))
-    return _adopt(state, {**state.known.since.changed, **dict.fromkeys(changed, since)}, state.known.unsure - changed)
+    known = state.known
+    added = {job: after for job, after in known.added.items() if job not in changed}
+    return _adopt(state, {**known.since.changed, **dict.fromkeys(changed, since)}, known.unsure - changed, added)
 
 
 def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[float, float]]) -> ClaimState:
@@ -81,21 +88,27 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     twin = next((job_set for job_set in state.sets if job_set.digest == logged.digest), None)
     reach, decided = _find_reach(state.ledger, now), state.ledger.decided
     is_recent = max((logged.since, *logged.changed.values())) > decided
+    passed = reach if led_until is None else max(reach, to_wall(led_until, now))
     since: dict[str, int] = {}
+    added: dict[str, int] = {}
     unsure: list[str] = []
     for job, definition in current.definitions.items():
         mark = _hash_job(job, definition) if twin is None or is_recent else b""
         is_logged = mark in old or mark in new if twin is None else twin.definitions.get(job) == definition
         loaded = current.loaded[job]
         if not is_logged:
-            since[job] = max(reach, to_wall(loaded if led_until is None else max(loaded, led_until), now))
+            since[job], added[job] = max(passed, to_wall(loaded, now)), passed
         elif job in current.back:
             since[job] = to_wall(loaded, now)
         elif mark not in old:
             since[job] = logged.get_since(job)
+            if roster.has_unsure:
+                unsure.append(job)
+            elif roster.added_after is not None:
+                added[job] = roster.added_after
         if not roster.is_complete and (twin is None or (is_logged and old)) and mark not in old and mark not in new:
             unsure.append(job)
-    return _adopt(state, since, frozenset(job for job in unsure if since[job] > decided))
+    return _adopt(state, since, frozenset(job for job in unsure if since[job] > decided), added)
 
 
 def summarise(state: ClaimState, now: Instant) -> KnownSince:
@@ -128,7 +141,7 @@ def forget_future(state: ClaimState, now: Instant) -> ClaimState:
     if state.known is None or state.known.latest <= now.wall + MAX_CLOCK_LEAD:
         return state
     since = {job: min(at, int(now.wall)) for job, at in state.known.since.changed.items()}
-    return _adopt(state, since, state.known.unsure)
+    return _adopt(state, since, state.known.unsure, state.known.added)
 
 
 def to_wall(boot: float, now: Instant) -> int:
@@ -141,16 +154,19 @@ def _find_reach(ledger: Ledger, now: Instant) -> int:
     return ledger.reach if ledger.reach <= now.wall + MAX_CLOCK_LEAD else int(now.wall)
 
 
-def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str]) -> ClaimState:
+def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], added: Mapping[str, int]) -> ClaimState:
     """Put the current job set in force. Times up to which the log has decided everything need not be kept."""
     current, ledger = state.sets[0] if state.sets else JobSet(), state.ledger
     latest = max(since.values(), default=0)
     since = {job: at for job, at in since.items() if at > ledger.decided and job in current.definitions}
+    added = {job: after for job, after in added.items() if since.get(job, after) > after and job not in unsure}
     roster = _Roster(
         current.digest,
         _join_hashes(current, (job for job in current.soonest if job not in since)),
         _join_hashes(current, (job for job in current.soonest if job in since)),
         is_complete=len(current.soonest) == len(current.definitions),
+        has_unsure=not unsure.isdisjoint(since),
+        added_after=min(added.values(), default=None),
     )
     logged = read_memo(ledger, ROSTER, _Roster)
     is_logged = logged is not None and logged.digest == current.digest and not since
@@ -158,6 +174,7 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str]) 
         KnownSince(current.digest, 0, MappingProxyType(since)),
         latest,
         unsure,
+        MappingProxyType(added),
         None if is_logged else to_builtins(roster),
     )
     return replace(state, known=known)

@@ -142,6 +142,7 @@ class Duties:
         self._announced: dict[str, int] = {}
         self._shared: set[str] = set()  # own keys that other processes may have seen
         self._declined: set[str] = set()  # keys that this process released in this term
+        self._noted: set[str] = set()  # keys that this process's handover note offers
 
     def add(self, key: str, value: Json) -> None:
         """Take on a duty."""
@@ -183,6 +184,7 @@ class Duties:
     def begin_term(self) -> None:
         """Allow this process to inherit the duties that it released in an earlier term."""
         self._declined.clear()
+        self._noted.clear()
 
     def plan_changes(self, ledger: Ledger, handover: Handover) -> dict[str, Json]:
         """Return the changes to the memos that bring the log up to date with this process and the handover notes."""
@@ -199,8 +201,9 @@ class Duties:
                 changes[key] = None
             elif memo.value is not DONE:
                 changes[key] = DONE
+        untold = changes.keys() | self._noted
         self._ended = {
-            key: value for key, value in self._ended.items() if (key in changes if value is None else key not in logged)
+            key: value for key, value in self._ended.items() if (key in untold if value is None else key not in logged)
         }
         self._declined &= logged.keys() | self._ended.keys()
         wanted = {
@@ -240,6 +243,7 @@ class Duties:
         listed = self._list_for_note(ledger)
         kept = tuple(key for key in self._own if key in listed or key in ledger.memos)
         self._shared.update(kept)
+        self._noted = {key for key, value in listed.items() if value is not None}
         return listed, kept
 
     def _list_for_note(self, ledger: Ledger) -> dict[str, Json]:

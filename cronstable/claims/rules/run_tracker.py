@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import OrderedDict
 from collections.abc import Callable, Collection
 from typing import Final
 
@@ -20,6 +21,8 @@ from cronstable.model.runs import RunKey, Trigger
 
 RESULT_ANNOUNCEMENTS: Final = 30
 """The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""
+LOGGED_RESULTS_KEPT: Final = 2000
+"""The number of logged ends that a process can log again after a rollback."""
 
 
 class RunTracker:
@@ -34,6 +37,7 @@ class RunTracker:
         self.outcomes = Results()
         self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
+        self._logged: OrderedDict[str, RunResult] = OrderedDict()
         self._is_urgent = False
         self._announced: dict[str, int] = {}
         self._fates: dict[str, Fate] = {}
@@ -161,12 +165,20 @@ class RunTracker:
         handled = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
         return {run: state.ledger.open[run] for run in others if run not in handled}
 
+    def _keep_unlogged_results(self, open_claims: Collection[str]) -> None:
+        """Set aside the ends that the log has, and take back those that a rollback has removed from it."""
+        self._logged.update((run, result) for run, result in self.results.items() if run not in open_claims)
+        self.results = {run: result for run, result in self.results.items() if run in open_claims}
+        self.results |= {run: self._logged.pop(run) for run in open_claims if run in self._logged}
+        while len(self._logged) > LOGGED_RESULTS_KEPT:
+            self._logged.popitem(last=False)
+
     def extend_plan(
         self, wants: SweepResult, state: ClaimState, handover: Handover, is_busy: Callable[[str], bool], boot: float
     ) -> SweepResult:
         """Add ends and reruns to the next append. A rerun waits while ``is_busy`` is true for its job."""
         ledger = state.ledger
-        self.results = {run: result for run, result in self.results.items() if run in ledger.open}
+        self._keep_unlogged_results(ledger.open)
         self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
         self.gone = {run: repeats for run, repeats in self.gone.items() if run in ledger.open}
         self.confirmed = {

@@ -289,6 +289,7 @@ class KnownJobs(Struct, frozen=True):
     since: KnownSince
     latest: int
     unsure: frozenset[str]  # jobs that count as changed only because the log could not remember them
+    added: Mapping[str, int]  # new jobs that an earlier daemon may have had, after the given time
     roster: Json  # the memo that lists the jobs, until it is logged
     refused: Json = None  # that memo, after the store has refused a record with it
     is_retried: bool = False  # a record without it was refused too, so its size is not to blame

@@ -107,7 +107,9 @@ def _find_witness(evidence, rollback):
     writers = [each.life for each in evidence.appends if not each.refused and now - rollback.amount < each.at < now]
     for life in writers[-1:]:
         is_well = evidence.is_well(life, now - 2, until, apart_from={"rollback"})
-        if is_well and life.led(now - 2, now - 1) and life.stopping > until:
+        # A node that leaves the lease before its next renewal has read nothing that could show the rollback.
+        stays = life.stopping > until and not evidence.find_episodes({"drain"}, now - 1, now + TTL / 2, life.node)
+        if is_well and life.led(now - 2, now - 1) and stays:
             return life
     return None
 

@@ -176,6 +176,21 @@ async def test_a_start_whose_row_is_lost_is_unknown_and_not_repeated():
     assert (list_gaps(node), node.caught_up, count_missed(node)) == ([("fate-unknown", 60, 60, 1)], [], 0)
 
 
+@virtual
+async def test_a_lost_row_is_found_although_the_next_clock_is_behind():
+    async with World(job()).running() as world:
+        async with world.life(-30, 170) as first:
+            await world.wait_until(130)
+            world.jobs.append(job("0 0 1 1 *", name="added"))
+            await first.reload()
+        rows = world.get_contents().streams["runs/job"]
+        del rows[list(rows)[1]]
+        node = await world.start(clock=VirtualClock.of_loop(wall=DUE + 140 - 3600))
+        node.clock.step_wall(3600)
+        await world.wait_until(190)
+        assert (list_gaps(node), count_missed(node)) == ([("fate-unknown", 60, 60, 1)], 0)
+
+
 @pytest.mark.parametrize("keys", [{}, {"state": "shared", **LOGGED}])
 @virtual
 async def test_the_unfinished_catch_up_of_an_older_version_is_continued(keys):
@@ -412,6 +427,35 @@ async def test_a_job_that_the_log_does_not_remember_needs_the_state_store(state,
     jobs = [job("5 * * * *", name="soon"), job("10,20 * * * *", onMissed="run-once")]
     async with World(*jobs, state=state, **LOGGED).after_first_life() as world:
         world.jobs = [*jobs, job("0 0 1 1 *", name="new")]
+        node = await world.live(1400, 30)
+    assert (node.caught_up, list_gaps(node)) == (caught_up, gaps)
+
+
+@pytest.mark.parametrize("is_cut_short", [False, True])
+@pytest.mark.parametrize(
+    ("limit", "is_new", "state", "caught_up", "gaps"),
+    [
+        (2000, True, "shared", [1200], [("outside-window", 600, 600, 1)]),
+        (2000, True, None, [], []),
+        (1, False, None, [], [("job-not-remembered", 600, 1200, 2)]),
+    ],
+)
+@virtual
+async def test_a_job_that_the_log_lacks_keeps_its_gap(limit, is_new, state, caught_up, gaps, is_cut_short, monkeypatch):
+    for module in ("known_jobs", "session"):
+        monkeypatch.setattr(f"cronstable.claims.rules.{module}.ROSTER_LIMIT", limit)
+    soon, lacking = job("5 * * * *", name="soon"), job("10,20,24 * * * *", onMissed="run-once")
+    async with World(soon, *[lacking] * (not is_new), state=state, **LOGGED).after_first_life() as world:
+        world.jobs = [soon, lacking, job("0 0 1 1 *", name="new")]
+        with monkeypatch.context() as patch:
+            patch.setattr("cronstable.claims.writer.LogWriter.run_round", lambda _: anyio.sleep(1))
+            await world.live(100, 5)
+        if is_cut_short:
+            with monkeypatch.context() as patch:
+                patch.setattr("cronstable.claims.local.LocalClaims.gaps", ())
+                async with world.life(1330, 31) as node:
+                    await anyio.sleep(30)
+                    await node.stop()
         node = await world.live(1400, 30)
     assert (node.caught_up, list_gaps(node)) == (caught_up, gaps)
 
