@@ -15,6 +15,7 @@ from cronstable.admission.rules.line import Line, Waiter
 from cronstable.admission.rules.statuses import Statuses, is_repair, read_result
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
 from cronstable.claims.local import NOT_NOW, LocalClaims
+from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.wakeup import Wakeup
 from cronstable.launch.launcher import HeldClaim
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse, WaitingAttempt
@@ -52,7 +53,7 @@ class Admissions(RunObserver):
     def load(self) -> None:
         """Follow the rules of the current configuration."""
         rules, jobs = self._daemon.rules, self._daemon.jobs
-        claimed = {name for name in rules.parents if name in jobs and self._claims.needs_claim(jobs[name])}
+        claimed = {name for name in rules.parents if name in jobs and is_claimable(jobs[name])}
         self.statuses.results.load(rules.parents, claimed)
         is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
         self._claims.runs.announced = frozenset(name for name in is_shared if rules.list_pools(name))
@@ -146,7 +147,9 @@ class Admissions(RunObserver):
         needs_log, key = self.logged.needs_log(attempt), _identify(attempt)
         if needs_log and not self.logged.is_open:
             return None
-        waiter = Waiter(key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall)
+        waiter = Waiter(
+            key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall, attempt.deadline
+        )
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
         self.line.enter(waiter)
@@ -185,11 +188,14 @@ class Admissions(RunObserver):
         attempt.finish(refusal)
         return refusal
 
-    def take_unlogged(self) -> list[tuple[Attempt, Waiter]]:
-        """Take the attempts out of the line that no successor would find, because the daemon stops."""
-        taken, self._unlogged = [(attempt, waiter) for waiter, attempt in self._unlogged.items()], {}
-        for _, waiter in taken:
-            self.line.withdraw(waiter.key)
+    def take_unlogged(self) -> list[tuple[Attempt, str]]:
+        """Remove the attempts that no successor would find. Return each with its deadline, and why it waits."""
+        taken = [
+            (replace(attempt, deadline=waiter.deadline), "" if waiter.wait is None else waiter.wait.reason)
+            for waiter, attempt in self._unlogged.items()
+        ]
+        while self._unlogged:
+            self.line.withdraw(self._unlogged.popitem()[0].key)
         return taken
 
     # -- runs ---------------------------------------------------------------------------------------------------------

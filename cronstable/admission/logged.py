@@ -6,6 +6,7 @@ import math
 from functools import partial
 from typing import Final
 
+from cronstable.admission.rules.breaks import is_overtaken
 from cronstable.admission.rules.line import Line, Waiter, explain_overflow
 from cronstable.admission.rules.statuses import Statuses
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
@@ -123,13 +124,15 @@ class LoggedWaits:
             self._line.touch(attempt.job, attempt.scheduled_at)
 
     def _enter(self, session: Session, wait: Wait) -> None:
-        start = wait.start
+        start, oldest = wait.start, self._claims.wall - self._claims.window
         key, job = ActiveAttempt(start.job, start.at, start.attempt), session.jobs.get(start.job)
         if job is None:
             self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
         elif self._line.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
             # It started while the store was away, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
+        elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, session.state.ledger.decided, oldest):
+            self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
         else:
             request = AdmissionRequest(
                 job, start.at, start.attempt, Trigger.CATCHUP if start.late else Trigger.SCHEDULE

@@ -68,7 +68,7 @@ class DaemonSurroundings:
 
 def excuse_pause(daemon: Surroundings, job: Job, skip: Decision) -> Decision:
     """Return the skip to record. The occurrence of a paused job is never missed."""
-    is_missed = skip.reason in RULE_MISSES or skip.reason is Reason.STARTING_DEADLINE
+    is_missed = skip.reason in RULE_MISSES or skip.reason in (Reason.STARTING_DEADLINE, Reason.OUTSIDE_WINDOW)
     return Decision(Verdict.SKIP, Reason.PAUSED) if is_missed and daemon.is_paused(job) else skip
 
 

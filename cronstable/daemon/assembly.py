@@ -144,6 +144,7 @@ def list_phases(layers: Layers) -> Phases:
             repeating.scan.run,
             monitoring.lateness.run,
             monitoring.alerts.run,
+            gaps.waits.run,
             gaps.downtime.run,
             gaps.logged.run,
             gaps.catch_up.run,
@@ -163,6 +164,7 @@ def list_phases(layers: Layers) -> Phases:
             repeating.list_watch.wake,
         ],
         on_stop=[
+            gaps.waits.stop,
             gaps.checkpoints.stop,
             repeating.retries.stop,
             monitoring.debts.stop,

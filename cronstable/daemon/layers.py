@@ -44,6 +44,7 @@ from cronstable.scheduler.missed import MissedRuns
 from cronstable.scheduler.reboot import RebootJobs
 from cronstable.scheduler.roster import Rosters
 from cronstable.scheduler.rules.due import DueQueue
+from cronstable.scheduler.saved_waits import SavedWaits
 from cronstable.scheduler.scheduler import Scheduler
 from cronstable.takeover.run_list_watch import RunListWatch
 
@@ -93,6 +94,17 @@ class Gaps:
             clock=clock,
             log=log,
         )
+        self.waits = SavedWaits(
+            gate=gate,
+            claims=claims,
+            admissions=dispatching.admissions,
+            dispatcher=dispatching.dispatcher,
+            due=due,
+            rosters=rosters,
+            evidence=evidence,
+            journal=journal,
+            clock=clock,
+        )
         self.downtime = Downtime(
             state=state,
             cluster=cluster,
@@ -101,6 +113,7 @@ class Gaps:
             pauses=pauses,
             due=due,
             rosters=rosters,
+            waits=self.waits,
             checkpoints=checkpoints,
             evidence=evidence,
             missed=self.missed,

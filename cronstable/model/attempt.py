@@ -47,7 +47,7 @@ class Attempt(Struct, frozen=True):
     ``requested_for`` is the scheduled time that the caller of a manual start gave.
     ``params`` and ``started_by`` are that caller's parameters and label.
     ``run_id`` is set if the id must be known before the start. ``late`` is set if the claim log caught the attempt up.
-    ``is_forced`` lets a manual start ignore the admission rules.
+    ``is_forced`` lets a manual start ignore the admission rules. ``deadline`` ends a wait that an earlier daemon began.
     ``on_over`` is called once: with the decision that refused the attempt, or with None when its run has ended.
     """
 
@@ -63,6 +63,7 @@ class Attempt(Struct, frozen=True):
     params: Params = ()
     started_by: str | None = None
     is_forced: bool = False
+    deadline: float | None = None
 
     def make_key(self, run_id: str) -> RunKey:
         """Return the identity of this attempt's run."""

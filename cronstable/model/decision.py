@@ -97,6 +97,7 @@ class Reason(StrEnum):
     NOT_ADMITTED = "not-admitted", "an admission rule refused it"
     MISSED_BY_RULE = "missed-by-rule", "an admission rule could not let it start"
     WAIT_EXPIRED = "wait-expired", "it waited for longer than allowed"
+    WAIT_ABANDONED = "wait-abandoned", "the daemon stopped while it waited, and no store could keep it"
     TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
 
@@ -104,7 +105,9 @@ class Reason(StrEnum):
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
 """The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
 
-RULE_MISSES = frozenset({Reason.MISSED_BY_RULE, Reason.WAIT_EXPIRED, Reason.TOO_MANY_WAITING, Reason.RULE_ERROR})
+RULE_MISSES = frozenset(
+    {Reason.MISSED_BY_RULE, Reason.WAIT_EXPIRED, Reason.WAIT_ABANDONED, Reason.TOO_MANY_WAITING, Reason.RULE_ERROR}
+)
 """The skips of admission rules that count as missed."""
 RULE_SKIPS = RULE_MISSES | {Reason.NOT_ADMITTED}
 """All skips of admission rules. Their evidence has the rule's words as ``detail``."""

@@ -27,6 +27,7 @@ from cronstable.scheduler.roster import Presence, Rosters
 from cronstable.scheduler.rules.due import DueQueue, Missed
 from cronstable.scheduler.rules.gaps import Gap, Past, clip, has_occurrence, span, subtract
 from cronstable.scheduler.rules.missed import Checkpoint
+from cronstable.scheduler.saved_waits import SavedWaits
 from cronstable.state.client import StateClient
 
 POLL_INTERVAL: Final[Seconds] = 1.0
@@ -50,6 +51,7 @@ class Downtime:
         pauses: Pauses,
         due: DueQueue,
         rosters: Rosters,
+        waits: SavedWaits,
         checkpoints: Checkpoints,
         evidence: Evidence,
         missed: MissedRuns,
@@ -65,6 +67,7 @@ class Downtime:
         self._pauses = pauses
         self._due = due
         self._rosters = rosters
+        self._waits = waits
         self._checkpoints = checkpoints
         self._evidence = evidence
         self._missed = missed
@@ -201,7 +204,7 @@ class Downtime:
         if self._claims.needs_claim(job):
             self._finish_job(name)
             return True
-        is_ready = self._rosters.is_read and self._pauses.is_restored
+        is_ready = self._rosters.is_read and self._pauses.is_restored and self._waits.is_restored
         if is_elected(self._cluster, job) and not self._state.shared:
             if self._state.configured and self._state.info is None:
                 return False

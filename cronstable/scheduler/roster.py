@@ -24,11 +24,13 @@ from cronstable.scheduler.rules.roster import (
     MAX_EARLY_RANGES,
     MAX_JOBS,
     Roster,
+    SavedWait,
     hash_definition,
     identify_job,
 )
 from cronstable.state.client import StateClient
 from cronstable.state.rules.records import WriteKind, make_stream_name
+from cronstable.state.write_queue import Write
 
 COMMON_STREAM: Final = "roster/all"
 ROSTERS_KEPT: Final = 2
@@ -83,6 +85,29 @@ class Rosters:
         self._written: object = None
         self._read = anyio.Event()
         self._changed = anyio.Event()
+        self._writes: Sequence[Write | None] = ()  # of the last roster
+        self.waits: list[SavedWait] = []
+        """The waiting attempts that the next roster lists. At first they are those of the last daemon."""
+        self.saved_at = 0.0
+        """The wall time at which that daemon saved them."""
+
+    @property
+    def can_write(self) -> bool:
+        """True if a roster that is written now will probably reach the next daemon."""
+        return self._read.is_set() and self._state.is_open
+
+    async def forget_waits(self) -> bool:
+        """Store a roster without ``waits``. Return False, and keep them, if that is not confirmed."""
+        waits, self.waits, is_stored = self.waits, [], False
+        try:
+            await self.write(None)
+            for write in filter(None, writes := self._writes):
+                await write.over.wait()
+            is_stored = all(write is not None and write.landed for write in writes)
+        finally:
+            if not is_stored:
+                self.waits, self._written = [*waits, *self.waits], None
+        return is_stored
 
     @property
     def is_read(self) -> bool:
@@ -190,6 +215,8 @@ class Rosters:
         if len(rosters) < len(found):
             return False
         self._common, self._own = rosters[0], rosters[1] if len(rosters) > 1 else None
+        if (last := self._own or (None if self._state.shared and self._cluster.elects else self._common)) is not None:
+            self.waits, self.saved_at = list(last.waits), last.at
         return True
 
     def _list_streams(self) -> list[str]:
@@ -206,7 +233,7 @@ class Rosters:
         if content == self._written:
             return True
         record = roster.encode()
-        writes = [
+        writes = self._writes = [
             self._state.write(WriteKind.MANIFEST, each, record, keep=ROSTERS_KEPT) for each in self._list_streams()
         ]
         self._written = content if all(writes) else None
@@ -228,4 +255,4 @@ class Rosters:
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
-        return Roster(now, began, due.running_since, since, through, early, set_back)
+        return Roster(now, began, due.running_since, since, through, early, set_back, tuple(self.waits))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Mapping
 from typing import Final
 
@@ -16,9 +17,11 @@ from cronstable.scheduler.rules.gaps import Gap
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
-"""The most jobs in a roster. With ``MAX_EARLY_JOBS`` and ``MAX_EARLY_RANGES`` it keeps the record below 1 MiB."""
+"""The most jobs in a roster. With the other limits here, it keeps the record below 1 MiB."""
 MAX_EARLY_JOBS: Final = 500
 MAX_EARLY_RANGES: Final = 4
+WAIT_BYTES: Final = 128 * 1024
+"""The room for waiting attempts in a roster."""
 
 
 def identify_job(job: Job) -> bytes:
@@ -32,6 +35,21 @@ def hash_definition(name: str, schedule: str, is_every_node: bool) -> bytes:
     return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=ID_BYTES).digest()
 
 
+class SavedWait(Struct, frozen=True, array_like=True):
+    """An attempt that was waiting for an admission rule when its daemon stopped."""
+
+    job: str
+    at: EpochSeconds
+    attempt: int
+    is_late: bool
+    deadline: float | None
+
+    @property
+    def size(self) -> int:
+        """At least its bytes in the record."""
+        return len(json.dumps(self.job)) + 44
+
+
 class _Stored(Struct, rename="camel"):
     at: float
     began: int
@@ -40,6 +58,7 @@ class _Stored(Struct, rename="camel"):
     through: int | None = None
     early: list[tuple[bytes, tuple[Gap, ...]]] = []
     set_back: Gap | None = None
+    waits: tuple[SavedWait, ...] = ()
 
 
 class Roster(Struct, frozen=True):
@@ -52,6 +71,7 @@ class Roster(Struct, frozen=True):
     ``early``: by job, future times that were handled while the clock was ahead.
     ``set_back``: a daemon has started at ``after``, before the first roster, and found a roster written at ``until``.
     Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
+    ``waits``: the attempts that the next daemon resumes. They are the exception to ``through``.
     """
 
     at: float
@@ -61,6 +81,7 @@ class Roster(Struct, frozen=True):
     through: EpochSeconds | None
     early: Mapping[bytes, tuple[Gap, ...]]
     set_back: Gap | None = None
+    waits: tuple[SavedWait, ...] = ()
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""
@@ -69,7 +90,7 @@ class Roster(Struct, frozen=True):
             groups.setdefault(since, []).append(job)
         jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
         early = list(self.early.items())
-        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, early, self.set_back)
+        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, early, self.set_back, self.waits)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -80,4 +101,5 @@ class Roster(Struct, frozen=True):
         if found is None:
             return None
         since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
-        return cls(found.at, found.began, found.running_since, since, found.through, dict(found.early), found.set_back)
+        times = found.at, found.began, found.running_since
+        return cls(*times, since, found.through, dict(found.early), found.set_back, found.waits)
