@@ -355,10 +355,10 @@ class SimScheduler:
             self._reservations.cancel(name)
         if sequence is None:
             self._sequences.pop(name, None)
-            if before is not None:
-                self._claims.forget_retries(name)
         else:
             self._sequences[name] = sequence
+        if before is not None and (sequence is None or sequence.first != before.first):
+            self._claims.forget_retries(name)
         if sequence is not None and sequence.waiting is not None:
             self._retry_wake.set()
         return action
