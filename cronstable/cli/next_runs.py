@@ -20,6 +20,7 @@ from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, requir
 from cronstable.cli.schedule_tools import (
     Fire,
     check_quoting,
+    describe_waits,
     format_error,
     format_rfc3339,
     iterate_times,
@@ -126,10 +127,13 @@ def _preview_schedule(context: click.Context, schedule: Schedule, name: str, que
 
 
 def _preview_from_config(context: click.Context, path: str, name: str, query: Query, parse_error: str) -> Preview:
-    schedule = next((job.schedule for job in require_config(path).jobs if job.name == name), None)
+    config = require_config(path)
+    schedule = next((job.schedule for job in config.jobs if job.name == name), None)
     if schedule is None:
         raise click.ClickException(f"{path} has no job {name!r}, and as an expression: {parse_error}")
-    return _preview_schedule(context, schedule, f"{name}: {schedule.text}", query)
+    preview = _preview_schedule(context, schedule, f"{name}: {schedule.text}", query)
+    waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))
+    return Preview(preview.title + waits, preview.fires, preview.resolved)
 
 
 def _preview_from_node(node: Node, name: str, query: Query, parse_error: str) -> Preview:

@@ -19,6 +19,7 @@ from cronstable.cron.exclusions import Exclusion
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule, parse_schedule_text
 from cronstable.cron.lint import get_zone_name
+from cronstable.model.admission import RuleScope
 from cronstable.model.clock import Clock
 from cronstable.model.finding import Severity
 from cronstable.model.job import Json
@@ -71,10 +72,11 @@ def explain_command(
     Exit code: 0 on success, 1 if the expression or time zone is invalid.
     """
     check_quoting(expression, "explain")
+    scopes: Sequence[RuleScope] = ()
     if config is None:
         schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
     else:
-        schedule = _find_schedule(config, job_name := " ".join(expression))
+        schedule, scopes = _find_job(config, job_name := " ".join(expression))
     warn_of_unnamed_hash(schedule, job_name)
     now = int(read_clock(context))
     fires = list(islice(iterate_times(schedule, now), _EXPLAINED_OCCURRENCES))
@@ -97,12 +99,15 @@ def explain_command(
                 "uses_seconds": schedule.uses_seconds,
                 "next": [format_rfc3339(t) for t in fires],
                 **({"excluded": skipped} if schedule.calendars else {}),
+                **({"waits_for": [*describe_waits(scopes)]} if scopes else {}),
             }
         )
         return
     click.echo(f"{schedule.text}\n  {describe(schedule)} ({get_zone_name(schedule)})")
     if schedule.resolved != schedule.text:
         click.echo(f"  the same as {schedule.resolved}" + (f" for the job {job_name!r}" if job_name else ""))
+    for words in describe_waits(scopes):
+        click.echo(f"  then waits for {words}")
     for finding in findings:
         click.echo(f"  note: {finding}")
     if schedule.timed:
@@ -112,13 +117,25 @@ def explain_command(
         click.echo(sanitize(f"  not at {format_rfc3339(t)}, calendar {name}: {label}"))
 
 
-def _find_schedule(path: str, name: str) -> Schedule:
+def describe_waits(scopes: Iterable[RuleScope]) -> Iterator[str]:
+    """Yield what a job can wait for once it is due, such as ``room in the pool database (limit 2)``."""
+    for scope in scopes:
+        if scope.parents:
+            yield sanitize(", ".join(scope.parents))
+        if scope.pool is not None:
+            yield sanitize(f"room in the pool {scope.pool}") + (
+                "" if scope.limit is None else f" (limit {scope.limit})"
+            )
+
+
+def _find_job(path: str, name: str) -> tuple[Schedule, Sequence[RuleScope]]:
     from cronstable.cli.remote.node_options import require_config
 
-    schedule = next((job.schedule for job in require_config(path).jobs if job.name == name), None)
+    config = require_config(path)
+    schedule = next((job.schedule for job in config.jobs if job.name == name), None)
     if schedule is None:
         raise click.ClickException(f"{path} has no job {name!r} (hint: to explain an expression, leave out -c)")
-    return schedule
+    return schedule, config.rules.scopes.get(name, ())
 
 
 def _list_excluded(schedule: Schedule, now: int) -> Iterator[tuple[int, str, Exclusion]]:

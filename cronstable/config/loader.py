@@ -121,6 +121,7 @@ class _Loader(Struct):
             state=self.state,
             calendars=tuple(self.calendars.usable.values()),
             rules=rules,
+            section_files={key: document.file for key, document in self._section_documents.items()},
         )
         return LoadResult(config, findings, watched)
 

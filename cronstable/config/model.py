@@ -57,6 +57,7 @@ class Config(Struct, frozen=True):
 
     ``jobs`` are in file order, included files first. ``sections`` holds other top-level sections such as ``web``, and
     ``settings`` their parsed form for services. A change to any path in ``watched`` calls for a reload.
+    ``section_files`` names the file of each section.
     """
 
     jobs: tuple[Job, ...]
@@ -69,6 +70,7 @@ class Config(Struct, frozen=True):
     state: StateConfig | None = None
     calendars: tuple[NamedCalendar, ...] = ()
     rules: JobRules = NO_RULES
+    section_files: Mapping[str, str] = field(default_factory=dict)
 
 
 class LoadResult(Struct):

@@ -49,6 +49,9 @@ YIELDING_NAMES: Final = frozenset({(NOTIFIER, "apprise"), (STATE_STORE, "redis")
 YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after")
 """The entries of ``PATHS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""
 
+SCHEDULE_KEY: Final = "after"
+"""The job key that takes the place of ``schedule``, once its plugin is installed."""
+
 GOSSIP_KEYS: Final = ("listen", "tls", "peers", "interval", "driftAfter")
 """The keys of ``cluster`` that only the gossip backend uses."""
 

@@ -11,10 +11,11 @@ Install ``cronstable[testing]``, subclass a suite, and return a harness for your
             return MyHarness(tmp_path)    # five methods: store, record, delete, garble, outage
 
 Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_contract``, ``fault_contract``,
-``state_contract``, ``batch_contract`` and ``runner_contract``. ``levels`` checks that a backend runs the suites for its
-capabilities.
+``state_contract``, ``batch_contract``, ``runner_contract`` and ``admission_contract``. ``levels`` checks that a backend
+runs the suites for its capabilities.
 
 Tools that do not import pytest: ``clock`` (virtual time), ``host`` (a fake host), ``memory`` (the reference store),
 ``cas`` (ready-made harnesses), ``faults``, ``http_faults`` and ``proxy`` (fault injection), ``races`` (real threads),
-``planted`` (stores with deliberate bugs), ``memory_runner`` (the reference runner) and ``sim`` (the simulator).
+``planted`` (stores with deliberate bugs), ``memory_runner`` (the reference runner), ``admission`` (a loader and a fake
+view for rules) and ``sim`` (the simulator).
 """

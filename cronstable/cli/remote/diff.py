@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import Struct
@@ -17,6 +17,9 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.definition import define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
+
+if TYPE_CHECKING:
+    from cronstable.cli.remote.source_locations import KeyLocator
 
 DIFFERENT: Final = 3
 """The exit code for a difference."""
@@ -79,13 +82,16 @@ def diff_command(path: str, node: Node, as_json: bool) -> int:
     Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or CONFIG is invalid, 2 for
     wrong usage.
     """
+    from cronstable.cli.remote.source_locations import KeyLocator
+
     config = require_config(path)
     running, configured = node.get("/definitions"), config.job_set_id
     difference = compare(running, config.jobs, configured, node.token, config.calendars)
+    locator = KeyLocator(config.section_files)
     if as_json:
-        show_json({"running": running.get("job_set_id"), "configured": configured, **_to_json(difference)})
+        show_json({"running": running.get("job_set_id"), "configured": configured, **_to_json(difference, locator)})
     else:
-        _show(difference)
+        _show(difference, locator)
     return DIFFERENT if difference else 0
 
 
@@ -172,10 +178,7 @@ def _to_mapping(value: Json) -> Mapping[str, Json]:
     return value if isinstance(value, dict) else {}
 
 
-def _to_json(difference: Difference) -> dict[str, Json]:
-    from cronstable.cli.remote.source_locations import KeyLocator
-
-    locator = KeyLocator()
+def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
     changed: dict[str, Json] = {}
     for job, changes in difference.changed:
         rows: dict[str, Json] = {}
@@ -196,10 +199,8 @@ def _to_json(difference: Difference) -> dict[str, Json]:
     }
 
 
-def _show(difference: Difference) -> None:
-    from cronstable.cli.remote.source_locations import KeyLocator
-
-    colours, locator = is_terminal(), KeyLocator()
+def _show(difference: Difference, locator: KeyLocator) -> None:
+    colours = is_terminal()
 
     def print_line(text: str, colour: str) -> None:
         click.secho(text, fg=colour) if colours else click.echo(text)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from cronstable.config.document import Document, Map, Seq, parse
 from cronstable.config.files import list_includes
@@ -14,14 +14,21 @@ from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
 
 
 class KeyLocator:
-    """Locates job keys. It parses each file on first use and caches it."""
+    """Locates job keys. It parses each file on first use and caches it.
 
-    def __init__(self) -> None:
+    ``section_files`` names the file of each top-level section, from which an admission rule can take a job's settings.
+    """
+
+    def __init__(self, section_files: Mapping[str, str]) -> None:
+        self._section_files = section_files
         self._documents: dict[str, Document] = {}
         self._jobs: dict[str, dict[int, int]] = {}
 
     def locate(self, job: Job, path: tuple[str, ...]) -> tuple[str, int]:
         """Return the file and line of the key at ``path``, or else of its nearest parent or the job."""
+        if path[0] not in job.options.raw and path[0] in job.options.rule_keys and path[0] in self._section_files:
+            document = self._load_document(self._section_files[path[0]])
+            return document.file, document.locate(path)[0]
         file, _, line = job.source.rpartition(":")
         best, place = 0, (file, int(line))
         for layer in self._list_layers(file, int(line)):

@@ -14,9 +14,11 @@ from cronstable.config.document import Document
 from cronstable.config.job_options import digest
 from cronstable.config.jobs import JobSet
 from cronstable.config.model import LoadAborted
+from cronstable.config.validation.validate import NO_SCHEDULE
 from cronstable.cron.expression import Schedule
 from cronstable.model.admission import AppliedRule, JobRules, RuleScope
-from cronstable.model.finding import Problem
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.plugin.descriptors import Capability, RuleProvider, Section
 from cronstable.plugin.discovery import format_error
@@ -25,7 +27,10 @@ from cronstable.plugin.manager import Provided, load_factory
 
 
 class RuleBuilder(Struct):
-    """Calls the factories of the rules. ``documents`` holds the file of each top-level section."""
+    """Calls the factories of the rules. ``documents`` holds the file of each top-level section.
+
+    ``refused`` names the jobs for which a rule has reported an error.
+    """
 
     job_set: JobSet
     path: str
@@ -33,6 +38,7 @@ class RuleBuilder(Struct):
     documents: Mapping[str, Document]
     election: frozenset[Capability] | None
     has_state: bool
+    refused: set[str] = field(default_factory=set)
     _options: dict[tuple[int, bytes], tuple[JobOptions, JobOptions]] = field(default_factory=dict)
 
     def build(self, providers: list[Provided[RuleProvider]]) -> JobRules:
@@ -53,8 +59,9 @@ class RuleBuilder(Struct):
                 hint = f"report it to the authors of {provided.plugin.distribution}"
                 context.report(Problem((), f"plugin {provided.plugin} failed: {format_error(error)}", hint=hint))
         if not self.job_set.findings.has_errors:
-            for name in filter(self.job_set.by_name.__contains__, self.job_set.unscheduled):
-                self.job_set.report_at(name, Problem((), "`schedule` is missing"), "cronstable")
+            for name in self.job_set.unscheduled:
+                if name in self.job_set.by_name and name not in self.refused:
+                    self.job_set.report_at(name, NO_SCHEDULE, "cronstable")
         return JobRules(applied)
 
     def change_options(self, job: Job, **changes: Any) -> JobOptions:
@@ -100,12 +107,15 @@ class _Context:
         self._job_set.supply_schedule(replace(target, schedule=_detach(schedule), options=options))
 
     def set_definition(self, job: str, keys: Mapping[str, Json]) -> None:
+        dump_canonical(dict(keys))  # Raises here, where the plugin gets the blame, if they are not JSON.
         self._definitions[self.jobs[job].name] = keys
 
     def report(self, problem: Problem, job: str | None = None) -> None:
         owner, documents = self._provided.plugin.distribution, self._builder.documents
         if job is not None:
             self._job_set.report_at(job, problem, owner)
+            if problem.severity is Severity.ERROR:
+                self._builder.refused.add(job)
         elif problem.path and (document := documents.get(str(problem.path[0]))) is not None:
             self._job_set.findings.add_problem(problem, document.file, *document.locate(problem.path)[:2], owner)
         else:
@@ -131,6 +141,8 @@ class _Context:
     def _check_scope(self, scope: object) -> None:
         if not isinstance(scope, RuleScope):
             raise PluginError(f"get_scope returned a {type(scope).__name__}, not a RuleScope")
+        if type(scope.parents) is not tuple:
+            raise PluginError(f"get_scope returned {scope!r}; parents must be a tuple")
         for parent in scope.parents:
             if parent not in self.jobs:
                 raise PluginError(f"get_scope named the unknown job {parent!r} as a parent")

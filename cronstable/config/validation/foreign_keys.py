@@ -7,8 +7,7 @@ from typing import Final
 from cronstable.model.finding import KeyPath
 
 _INSTEAD: Final = {
-    "dags": "here jobs cannot depend on each other, so run the steps in one `command`, "
-    "or start a workflow engine with an `http` job",
+    "dags": "here each step is a job with its own `command`, and `after` puts them in order",
     "mcp": "here tools read and start jobs through the HTTP API, which `web.listen` turns on",
     "push": "here messages go through a reporter under `report`, such as `webhook` or `mail`",
     "secrets": "here a command gets secrets from `env_file` or `environment`, an HTTP job from `http.secrets`, "

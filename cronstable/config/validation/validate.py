@@ -22,8 +22,10 @@ from cronstable.config.validation.messages import explain_error
 from cronstable.cron.forms import MAX_ITEMS
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
+from cronstable.plugin.hints import SCHEDULE_KEY
 
 _NO_COMMAND: Final = Problem((), "`command` is missing")
+NO_SCHEDULE: Final = Problem((), "`schedule` is missing")
 
 
 class Validation(Struct):
@@ -134,6 +136,8 @@ class Validator:
 
     def _explain_job(self, job: object, errors: list[ValidationError]) -> list[Problem]:
         problems = [problem for error in errors for problem in explain_error(error)]
+        if isinstance(job, Map) and SCHEDULE_KEY in job and SCHEDULE_KEY not in self.job_rule.props:
+            problems = [problem for problem in problems if problem != NO_SCHEDULE]
         if isinstance(job, Map) and any(isinstance(job[key], Map) for key in job.keys() - self.job_rule.props.keys()):
             # The unknown section may be a runner whose plugin is missing, and then no command is needed.
             return [problem for problem in problems if problem != _NO_COMMAND]

@@ -208,3 +208,19 @@ def test_explain_refuses_with_code_1(arguments: tuple[str, ...]) -> None:
     assert result.exit_code == 1
     assert result.stdout == ""
     assert result.stderr
+
+
+def test_explain_and_next_say_what_a_child_waits_for(tmp_path):
+    path = tmp_path / "c.yaml"
+    path.write_text(
+        "pools: {db: {limit: 2}}\n"
+        "jobs: [{name: a, command: x, schedule: '0 2 * * *'}, {name: b, command: x, after: a, pool: db}]"
+    )
+    assert run(explain_command, "b", "-c", str(path)).stdout.splitlines()[:4] == [
+        "0 2 * * *",
+        "  at 02:00 every day (UTC)",
+        "  then waits for a",
+        "  then waits for room in the pool db (limit 2)",
+    ]
+    title = run(next_command, "b", "-c", str(path)).stdout.splitlines()[0]
+    assert title.endswith("(UTC), then waits for a, then waits for room in the pool db (limit 2)")

@@ -41,8 +41,9 @@ def read_parents(context: RuleContext) -> dict[str, Links]:
         if (links := written[name]) is not None and _take_times(context, name, links):
             usable[name] = links
     # The error of a disabled job is only an advisory. Its children must not start as if they had no parents.
-    for name, links in written.items():
-        for parent, link in (links or {}).items() if name not in usable else ():
+    settled = set(usable).union(*cycles)
+    for name in (name for name in written if name not in settled):
+        for parent, link in (written[name] or {}).items():
             if parent in written and parent not in usable and not context.jobs[parent].options.enabled:
                 message = f"the disabled job {quote(parent)} has a mistake in or above its `after`"
                 context.report(Problem(link.path, message, hint="correct that, or disable this job too"), name)

@@ -202,7 +202,7 @@ jobs:
     result = load(str(main), plugins=load_plugins({}), environ={}, hostname="n", now=0)
     assert result.config is not None, result.findings
     a, b = result.config.jobs
-    places = KeyLocator()
+    places = KeyLocator({})
 
     def where(job: Job, *path: str) -> tuple[str, int]:
         file, line = places.locate(job, path)
@@ -219,4 +219,15 @@ jobs:
     assert where(b, "schedule") == ("main.yaml", 19)
     assert where(b, "group") == ("main.yaml", 18)
     main.unlink()
-    assert KeyLocator().locate(b, ("command",)) == (str(main), 18)
+    assert KeyLocator({}).locate(b, ("command",)) == (str(main), 18)
+
+
+def test_a_new_limit_is_a_change_of_the_pools_jobs_and_is_located_in_its_own_file(tmp_path):
+    (tmp_path / "a.yaml").write_text(yaml.safe_dump({"jobs": [BASE | {"pool": "p"}, BASE | {"name": "b"}]}))
+    configs = []
+    for limit in (2, 3):
+        (tmp_path / "b.yaml").write_text(f"pools:\n  p:\n    limit: {limit}\n")
+        configs.append(load(str(tmp_path), plugins=load_plugins({}), environ={}, hostname="n", now=0).config)
+    old, new = configs
+    assert changes(compare(running(old.jobs), new.jobs, "new", None)) == {"a": {"pools.p.limit": (2, 3)}}
+    assert KeyLocator(new.section_files).locate(new.jobs[0], ("pools", "p", "limit")) == (str(tmp_path / "b.yaml"), 3)

@@ -1,0 +1,100 @@
+"""Tools for testing an admission rule without a daemon: a loader and a fake view."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from cronstable.api import (
+    ActiveAttempt,
+    Admission,
+    AdmissionRequest,
+    AdmissionRule,
+    AdmissionView,
+    EpochSeconds,
+    Job,
+    OccurrenceStatus,
+    RuleScope,
+    Trigger,
+)
+from cronstable.config import format_findings, load
+from cronstable.plugin.manager import load_plugins
+
+NOW: Final = 1_798_761_600
+"""The Unix time of each load and of a ``FakeView``: the start of 2027 in UTC."""
+
+
+@dataclass(slots=True)
+class FakeView:
+    """An ``AdmissionView`` that answers from tables.
+
+    ``pools`` names the job of each run in a pool. ``active`` names the job of each active run. ``statuses`` is keyed by
+    job and scheduled time, or by job alone for all times. Other occurrences are pending.
+    ``reads`` collects the calls, such as ``("get_status", job, scheduled_at)``.
+    """
+
+    now: float = NOW
+    pools: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    active: Sequence[str] = ()
+    statuses: Mapping[str | tuple[str, EpochSeconds], OccurrenceStatus] = field(default_factory=dict)
+    reads: list[tuple[str, str, EpochSeconds | None]] = field(default_factory=list, repr=False)
+
+    def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
+        """Return the attempts that take room in a pool."""
+        self.reads.append(("list_pool", pool, None))
+        return tuple(map(ActiveAttempt, self.pools.get(pool, ())))
+
+    def list_active(self, job: str) -> Sequence[ActiveAttempt]:
+        """Return the active attempts of a job."""
+        self.reads.append(("list_active", job, None))
+        return tuple(ActiveAttempt(name) for name in self.active if name == job)
+
+    def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
+        """Return the status of an occurrence."""
+        self.reads.append(("get_status", job, scheduled_at))
+        return self.statuses.get((job, scheduled_at), self.statuses.get(job, OccurrenceStatus.PENDING))
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedRule:
+    """A rule as the host builds it. ``jobs`` holds all jobs, and ``scopes`` those to which the rule applies."""
+
+    rule: AdmissionRule
+    jobs: Mapping[str, Job]
+    scopes: Mapping[str, RuleScope]
+
+    def decide(
+        self,
+        job: str,
+        view: AdmissionView,
+        *,
+        scheduled_at: EpochSeconds | None = NOW,
+        attempt: int = 0,
+        trigger: Trigger = Trigger.SCHEDULE,
+    ) -> Admission:
+        """Return the rule's answer for an attempt of the job."""
+        return self.rule.decide(AdmissionRequest(self.jobs[job], scheduled_at, attempt, trigger), view)
+
+
+def load_rule(name: str, config: str) -> LoadedRule:
+    """Build the installed rule ``name`` from the YAML text ``config``.
+
+    Raises ``ValueError`` with the findings if the text is invalid, or if the rule applies to none of its jobs.
+    """
+    plugins = load_plugins({})
+    if name not in plugins.rules:
+        raise ValueError("; ".join([f"no installed plugin provides the rule {name!r}", *plugins.list_warnings()]))
+    with TemporaryDirectory() as directory:
+        path = Path(directory, "cronstable.yaml")
+        path.write_text(config, encoding="utf-8")
+        result = load(str(path), plugins=plugins, environ={}, hostname="node", now=NOW)
+    if result.config is None:
+        raise ValueError(format_findings(result.findings))
+    applied = {job: each for job, rules in result.config.rules.by_job.items() for each in rules if each.name == name}
+    if not applied:
+        raise ValueError(f"the rule {name!r} applies to no job of this configuration")
+    scopes = {job: each.scope for job, each in applied.items()}
+    return LoadedRule(next(iter(applied.values())).rule, {job.name: job for job in result.config.jobs}, scopes)
