@@ -11,7 +11,7 @@ from typing import Protocol, TypeAlias
 from msgspec.structs import replace
 
 from cronstable.admission.logged import LoggedWaits
-from cronstable.admission.rules.line import Line, Waiter
+from cronstable.admission.rules.line import REVIEW_INTERVAL, Line, Waiter
 from cronstable.admission.rules.statuses import Statuses, is_repair, read_result
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
 from cronstable.claims.local import NOT_NOW, LocalClaims
@@ -55,6 +55,7 @@ class Admissions(RunObserver):
         rules, jobs = self._daemon.rules, self._daemon.jobs
         claimed = {name for name in rules.parents if name in jobs and is_claimable(jobs[name])}
         self.statuses.results.load(rules.parents, claimed)
+        self._claims.runs.ruled = frozenset(rules.by_job)
         is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
         self._claims.runs.announced = frozenset(name for name in is_shared if rules.list_pools(name))
         self.line.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
@@ -83,9 +84,14 @@ class Admissions(RunObserver):
     async def run(self) -> None:
         """Decide until cancelled."""
         while True:
-            self.update()
+            try:
+                self.update()
+                delay = self.line.compute_delay(self._claims.wall)
+            except Exception:  # noqa: BLE001 - a bug may delay waiting attempts, but must not stop the daemon
+                self._log.exception("internal error in the waiting line")
+                delay = REVIEW_INTERVAL
             self._woken.clear()
-            await self._woken.wait(self.line.compute_delay(self._claims.wall))
+            await self._woken.wait(delay)
 
     def touch(self, job: str, at: EpochSeconds | None) -> None:
         """Ask the rules again that have read the job's runs or the status of this occurrence."""

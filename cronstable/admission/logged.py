@@ -18,7 +18,7 @@ from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy
+from cronstable.model.job import ClusterPolicy
 from cronstable.model.runs import Trigger
 
 RECENT: Final[Seconds] = 60.0
@@ -36,6 +36,7 @@ class LoggedWaits:
         self._waits: Waits | None = None  # of the term that is followed
         self._own: dict[ActiveAttempt, None] = {}  # the attempts in the line that stand for `_waits`
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
+        self._tidy_at = 0  # the size of `_bound` at which those that have left the line are dropped
 
     @property
     def is_open(self) -> bool:
@@ -52,7 +53,9 @@ class LoggedWaits:
 
     def bind(self, waiter: Waiter) -> None:
         """Send an attempt back when the term ends, because another leader may then fill its room."""
-        self._bound = {key: each for key, each in self._bound.items() if self._line.has(key)}
+        if len(self._bound) >= self._tidy_at:
+            self._bound = {key: each for key, each in self._bound.items() if self._line.has(key)}
+            self._tidy_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
 
     def find_horizon(self, job: str) -> EpochSeconds:
@@ -158,17 +161,9 @@ class LoggedWaits:
                 self._line.dismiss(
                     waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")
                 )
-        elif self._is_forbidden(session, waiter):
-            self._line.withdraw(waiter.key)
-            self._skip(start, Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID))
         else:
             session.waits.release(start.job, start.at)
         self._claims.wake()
-
-    def _is_forbidden(self, session: Session, waiter: Waiter) -> bool:
-        job = waiter.request.job
-        forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._daemon.is_active(job.name)
-        return forbids or session.handover.is_blocked(job, self._claims.boot)
 
     def _skip(self, start: Start, decision: Decision) -> None:
         if self._waits is not None and self._waits.has(start.job, start.at):

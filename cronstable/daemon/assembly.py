@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.commands import Commands
-from cronstable.daemon.daemon import Daemon, Phases
+from cronstable.daemon.daemon import Daemon, Phases, Step
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonAccess
 from cronstable.daemon.layers import Layers
@@ -92,24 +92,7 @@ def list_phases(layers: Layers) -> Phases:
     scheduling, repeating, monitoring = layers.scheduling, layers.repeating, layers.monitoring
     gaps = scheduling.gaps
     return Phases(
-        service_loops=[
-            base.active.ends.run,
-            storage.lists.run,
-            recovery.old_streams.run,
-            storage.history.run,
-            storage.pauses.run,
-            storage.counters.run,
-            storage.manifests.run,
-            gaps.rosters.run,
-            storage.collector.run,
-            monitoring.debts.run,
-            monitoring.reports.run,
-            base.state.run,
-            base.metrics.run,
-            monitoring.sharing.run,
-            monitoring.sharing.serve,
-            monitoring.sharing.follow_term,
-        ],
+        service_loops=_list_service_loops(layers),
         on_load=[
             storage.pauses.load,
             launching.gate.load,
@@ -134,24 +117,7 @@ def list_phases(layers: Layers) -> Phases:
             recovery.old_streams.wait_restored,
             gaps.early.restore,
         ],
-        scheduling_loops=[
-            layers.dispatching.driver.run,
-            layers.dispatching.admissions.run,
-            layers.waiting.lookups.run,
-            layers.control.board.run,
-            scheduling.reboot.run,
-            repeating.retries.run,
-            repeating.scan.run,
-            monitoring.lateness.run,
-            monitoring.alerts.run,
-            gaps.waits.run,
-            gaps.downtime.run,
-            gaps.logged.run,
-            gaps.catch_up.run,
-            gaps.early.run,
-            repeating.list_watch.run,
-            scheduling.warm_up.run,
-        ],
+        scheduling_loops=_list_scheduling_loops(layers),
         on_leadership_change=[
             base.claims.wake,
             base.state.wake,
@@ -171,22 +137,77 @@ def list_phases(layers: Layers) -> Phases:
             recovery.survivors.leave_all,
             launching.durable.leave_all,
         ],
-        flush_steps=[
-            repeating.saved.finish,
-            monitoring.plugins.finish,
-            monitoring.outcomes.finish,
-            # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
-            monitoring.alerts.finish,
-            monitoring.reports.finish,
-            monitoring.alerts.finish,
-            monitoring.outcomes.finish,
-            base.background.finish,
-            storage.archive.finish,
-            storage.lists.finish,
-            scheduling.scheduler.finish,
-            gaps.last_leader.finish,
-            storage.counters.finish,
-            monitoring.sharing.finish,
-            base.state.finish,
-        ],
+        flush_steps=_list_flush_steps(layers),
     )
+
+
+def _list_service_loops(layers: Layers) -> list[Step]:
+    """Return the loops that run for the whole life of the daemon."""
+    base, storage, recovery = layers.base, layers.storage, layers.recovery
+    monitoring, gaps = layers.monitoring, layers.scheduling.gaps
+    return [
+        base.active.ends.run,
+        storage.lists.run,
+        recovery.old_streams.run,
+        storage.history.run,
+        storage.pauses.run,
+        storage.counters.run,
+        storage.manifests.run,
+        gaps.rosters.run,
+        storage.collector.run,
+        monitoring.debts.run,
+        monitoring.reports.run,
+        base.state.run,
+        base.metrics.run,
+        monitoring.sharing.run,
+        monitoring.sharing.serve,
+        monitoring.sharing.follow_term,
+    ]
+
+
+def _list_scheduling_loops(layers: Layers) -> list[Step]:
+    """Return the loops that may start runs."""
+    scheduling, repeating, monitoring = layers.scheduling, layers.repeating, layers.monitoring
+    gaps = layers.scheduling.gaps
+    return [
+        layers.dispatching.driver.run,
+        layers.dispatching.admissions.run,
+        layers.waiting.lookups.run,
+        layers.control.board.run,
+        scheduling.reboot.run,
+        repeating.retries.run,
+        repeating.scan.run,
+        monitoring.lateness.run,
+        monitoring.alerts.run,
+        gaps.waits.run,
+        gaps.downtime.run,
+        gaps.logged.run,
+        gaps.catch_up.run,
+        gaps.early.run,
+        repeating.list_watch.run,
+        scheduling.warm_up.run,
+    ]
+
+
+def _list_flush_steps(layers: Layers) -> list[Step]:
+    """Return the steps after the last run has ended."""
+    base, storage, scheduling = layers.base, layers.storage, layers.scheduling
+    repeating, monitoring, gaps = layers.repeating, layers.monitoring, layers.scheduling.gaps
+    return [
+        repeating.saved.finish,
+        monitoring.plugins.finish,
+        monitoring.outcomes.finish,
+        # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
+        monitoring.alerts.finish,
+        monitoring.reports.finish,
+        monitoring.alerts.finish,
+        monitoring.outcomes.finish,
+        base.background.finish,
+        storage.archive.finish,
+        storage.lists.finish,
+        scheduling.scheduler.finish,
+        gaps.last_leader.finish,
+        storage.counters.finish,
+        monitoring.sharing.finish,
+        base.state.finish,
+    ]

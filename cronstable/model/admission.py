@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 MAX_WAITING: Final = 2000
 """The most attempts that may wait on one node. Further ones are missed."""
+MAX_WAITING_PER_JOB: Final = 300
+"""The most of them for one job. They share a memo, which must fit into one claim record."""
 MAX_REASON_LENGTH: Final = 300
 """The most characters of a rule's reason that the host keeps."""
 

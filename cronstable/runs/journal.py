@@ -48,10 +48,11 @@ class Journal:
             return
         self._observers.notify(RunObserver.on_decided, record)
         if decision.verdict is Verdict.SKIP and not provisional:
-            detail = ", ".join(f"{k}={v}" for k, v in decision.evidence.items())
+            has_words = decision.reason in RULE_SKIPS or decision.reason is Reason.STARTING_DEADLINE
+            words = str(decision.evidence.get("detail", "")) if has_words else ""
+            detail = words or ", ".join(f"{k}={v}" for k, v in decision.evidence.items() if v != "")
             self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
             key = RunKey("", job.name, scheduled_at)
-            words = str(decision.evidence.get("detail", "")) if decision.reason in RULE_SKIPS else ""
             row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
             self.add_row(replace(row, skip_detail=words) if words else row)
 

@@ -109,11 +109,6 @@ class StoreLeases:
                 case _:
                     return None
 
-    async def unlock(self, lock: Lock) -> None:
-        """Release a lock."""
-        await self.release(lock.name, lock.grant)
-        self._nonces.pop(lock.name, None)
-
     def _is_dead(self, name: str, found: Seen, ttl: Seconds) -> bool:
         now = self._clock.now()
         observed = self._observed.get(name)

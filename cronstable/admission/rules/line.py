@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import heapq
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
@@ -16,6 +17,7 @@ from cronstable.admission.rules.occupancy import Occupancy
 from cronstable.model.admission import (
     MAX_REASON_LENGTH,
     MAX_WAITING,
+    MAX_WAITING_PER_JOB,
     NO_RULES,
     ActiveAttempt,
     Admission,
@@ -105,6 +107,7 @@ class Line:
         self._heap: list[tuple[tuple[float, int, int], Waiter]] = []  # the stale waiters
         self._waited: dict[str, tuple[int, Seconds]] = {}  # by pool
         self._held = 0  # the waiters that a rule has told to wait
+        self._held_by_job: Counter[str] = Counter()
         self._serial = 0
         self._alarm = math.inf
         self._reviewed_at = 0.0
@@ -115,6 +118,7 @@ class Line:
         self.rules = rules
         self._order = {name: order for order, name in enumerate(jobs) if name in rules.by_job}
         self._waited = {pool: totals for pool, totals in self._waited.items() if pool in rules.limits}
+        self._held_by_job = +self._held_by_job
         self.occupancy.load(rules, jobs, runs)
         self.version += 1
         for waiter in tuple(self._waiters.values()):
@@ -251,8 +255,8 @@ class Line:
         elif answer is ADMITTED:
             # A deadline may have passed while no node led.
             answer = _check_deadlines(waiter, now) or answer
-        if answer.verdict is Verdict.DEFER and before is None and self._held > MAX_WAITING:
-            answer = explain_overflow(f"{MAX_WAITING:,} attempts wait already")
+        if answer.verdict is Verdict.DEFER and before is None:
+            answer = self._check_room(waiter.key.job) or answer
         if answer.verdict is Verdict.DEFER:
             self._alarm = min(self._alarm, max(_find_alarm(waiter), now + SHORTEST_PAUSE))
             if waiter.wait != before:
@@ -264,6 +268,11 @@ class Line:
             self.occupancy.admit(waiter.key)
             self.touch(waiter.key.job, waiter.key.scheduled_at)
         waiter.on_answer(waiter, answer)
+
+    def _check_room(self, job: str) -> Decision | None:
+        if self._held_by_job[job] > MAX_WAITING_PER_JOB:
+            return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
+        return explain_overflow(f"{MAX_WAITING:,} attempts wait already") if self._held > MAX_WAITING else None
 
     def ask_now(self, request: AdmissionRequest, *, is_local: bool, now: float) -> Decision | None:
         """Return the refusal of an attempt that cannot wait, or None. Call ``decide`` first, so it jumps no queue."""
@@ -309,7 +318,9 @@ class Line:
                 del self._readers[topic]
         for topic in reads - waiter.reads:
             self._readers.setdefault(topic, {})[waiter] = None
-        self._held += (wait is not None) - (waiter.wait is not None)
+        step = (wait is not None) - (waiter.wait is not None)
+        self._held += step
+        self._held_by_job[waiter.key.job] += step
         self.version += wait != waiter.wait
         left, waiter.wait, waiter.reads = waiter.queue, wait, reads
         if left == waiter.queue:

@@ -222,7 +222,7 @@ class PendingClaims:
         for start in wants.ruled:
             session.waits.add(start)
         facts.admit()
-        if admitted := [start for start in session.waits.released if start.job in jobs and not local.waits(start.job)]:
+        if admitted := _list_admitted(session, local):
             wants = structs.replace(wants, starts=(*wants.starts, *admitted))
         if not self._requested:
             return wants
@@ -402,6 +402,17 @@ class PendingClaims:
         for job, at in covered:
             del self._due[job.name, at]
         return covered
+
+
+def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:
+    """Return the admitted occurrences that can be claimed now, and skip those that would overlap a run."""
+    starts = []
+    for start in [start for start in session.waits.released if start.job in session.jobs]:
+        if local.blocked(start.job):
+            session.waits.skip(Skip(start.job, start.at, Reason.CONCURRENCY_FORBID))
+        elif not local.waits(start.job):
+            starts.append(start)
+    return starts
 
 
 def _find_oldest(rest: SweepResult, ledger: Ledger) -> EpochSeconds | None:

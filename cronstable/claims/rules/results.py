@@ -10,6 +10,7 @@ from msgspec import Struct
 from cronstable.claims.rules.handover_notes import RunResult
 from cronstable.claims.rules.memos import RESULT, measure, read_memo
 from cronstable.claims.rules.types import Ledger, OccurrenceState
+from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Json
@@ -109,7 +110,7 @@ class Results:
         return changes
 
     def _encode(self, job: str) -> Json:
-        results = sorted(self._by_job.get(job, {}).items()) if job in self._claimed else ()
+        results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
         return [[at, _CODES.index(result.outcome), result.attempt] for at, result in results] or None
 
 

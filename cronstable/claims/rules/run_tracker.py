@@ -35,6 +35,7 @@ class RunTracker:
         self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
         self.duties = Duties()
         self.outcomes = Results()
+        self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
         self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
         self._logged: OrderedDict[str, RunResult] = OrderedDict()

@@ -240,7 +240,9 @@ class Session:
         for run_id in ledger.unstarted.keys() & claim_log.collect_returned(self.state):
             name, at = ledger.unstarted[run_id]
             job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
-            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.horizon.window)):
+            # An occurrence that has waited for admission is late only from its claim on.
+            waited = ledger.decisions[at][name].at - at if name in self.runs.ruled else 0
+            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.horizon.window + waited)):
                 expired[run_id] = reason
         return expired
 

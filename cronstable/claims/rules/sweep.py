@@ -211,7 +211,7 @@ def sweep(
     for job, due in horizon.find_undecided(ledger, known, wall):
         undecided = [at for at in due if not local.is_waiting(job.name, at)]
         job_starts, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
-        if job_starts and local.has_rules(job.name) and not local.waits(job.name):
+        if job_starts and local.has_rules(job.name):
             ruled += job_starts
         else:
             starts += job_starts
@@ -259,7 +259,8 @@ def _decide_job(
     if job.coalesce or rules.mode is CatchUpMode.LAST:
         skips += [Skip(job.name, at, Reason.COALESCED) for at in candidates[:-1]]
         candidates = candidates[-1:]
-    if candidates and local.blocked(job.name):
+    # With admission rules, the overlap is checked when the occurrence is admitted.
+    if candidates and not local.has_rules(job.name) and local.blocked(job.name):
         skips += [Skip(job.name, at, Reason.CONCURRENCY_FORBID) for at in candidates]
         candidates = []
     return [Start(job.name, at, late=is_late(at, wall, opened_at)) for at in candidates], skips

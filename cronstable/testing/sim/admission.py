@@ -41,9 +41,6 @@ class SimSurroundings:
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for runs in self._runs.values() for run in runs)
 
-    def is_active(self, job: str) -> bool:
-        return job in self._runs
-
     def is_paused(self, job: Job) -> bool:
         return False
 

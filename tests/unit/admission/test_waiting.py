@@ -291,3 +291,43 @@ async def test_each_node_has_its_own_limit_for_jobs_that_run_everywhere():
         await flow.start("a"), await flow.start("b")
         await flow.wait_until(60)
         assert flow.timeline == [("x", 0), ("x", 0), ("y", 10), ("y", 10)]
+
+
+@pytest.mark.parametrize(("election", "state"), SETUPS)
+@virtual
+async def test_forbid_looks_at_the_moment_of_admission_and_not_at_the_scheduled_time(election, state):
+    jobs = [job("a", "* * * * *"), child("b", "a", concurrencyPolicy="Forbid")]
+    flow = Flow(*jobs, lengths={"a": 30, "b": 40}, election=election, state=state)
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(80)
+        flow.lengths["b"] = 70
+        await flow.wait_until(170)
+        assert [when for name, when in flow.timeline if name == "b"] == [30, 90]
+        assert node.get_decision("b", DUE + 120).decision.reason == "concurrency-forbid"
+
+
+@virtual
+async def test_the_waits_of_one_job_never_outgrow_a_claim_record():
+    jobs = [job("a", "* * * * * * *", pool="db")]
+    flow = Flow(*jobs, lengths={"a": 330}, election="claims", pools={"db": {"limit": 1, "maxWaitSeconds": 100_000}})
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(300)
+        assert len(node.snapshot().waiting["a"]) == 300
+        assert node.get_rows("a")[-1].skip_detail == "300 attempts of this job wait already"
+        await flow.wait_until(330)
+        assert flow.starts[1].at == flow.starts[0].at + 1
+
+
+@virtual
+async def test_a_claim_that_is_returned_after_a_long_wait_still_starts():
+    flow = Flow(job("a"), child("b", "a"), lengths={"a": 200}, election="claims")
+    async with flow.running():
+        first, _ = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(100)
+        flow.prepare = 0.5
+        await flow.wait_until(200.2)
+        await first.stop()
+        await flow.wait_until(230)
+        assert [(start.job, start.node) for start in flow.starts] == [("a", "a"), ("b", "b")]

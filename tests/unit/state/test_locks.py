@@ -74,7 +74,7 @@ def test_a_lock_is_exclusive_and_its_ttl_starts_before_the_request() -> None:
         assert isinstance(held, Lock)
         assert held.until == asked + TTL
         assert isinstance(await b.lock(), Busy)
-        await a.leases.unlock(held)
+        await a.leases.release(held.name, held.grant)
         assert isinstance(await b.lock(), Lock)
 
     play(script)
