@@ -202,7 +202,9 @@ def passed_by_fast_clock(track, at):
 def crowded_out_by_fast_clock(track, at):
     """A clock that no store contradicts is believed. ``onMissed`` picks the newest times that it passes."""
     evidence = track.evidence
-    rows = [row for row in track.get_skips(at) if written_by_fast_clock(evidence, row)]
+    # An earlier backlog gives way in the same step.
+    steps = {(row.life, row.made) for row in track.get_skips(at)}
+    rows = [row for row in track.skips if (row.life, row.made) in steps and written_by_fast_clock(evidence, row)]
     return any(not track.claimed or evidence.find_episodes({"store-clock"}, row.made - 1, row.made) for row in rows)
 
 
@@ -266,19 +268,24 @@ def edit_dated_by_wrong_clock(track, at):
 
 
 def no_store_heard_of_the_job(track, at):
-    """Rows outlive a node only with a state store. The daemons that had the job could tell neither it nor the log."""
+    """Only a store tells the next daemon since when a job exists. The daemons that had it could write to none."""
     evidence, name = track.evidence, track.job.name
-    appends = [each for each in evidence.appends if not each.refused]
-    last = max((each.at for each in appends if each.at <= at), default=0)
 
     def has_job(life, when):
         return any(is_due(jobs, name, at) for jobs in life.get_configs(when, when))
 
-    if not track.claimed or any(has_job(each.life, min(each.at, at)) for each in appends if each.at >= last):
-        return False
+    if track.claimed:
+        appends = [each for each in evidence.appends if not each.refused]
+        last = max((each.at for each in appends if each.at <= at), default=0)
+        if any(has_job(each.life, min(each.at, at)) for each in appends if each.at >= last):
+            return False
+    else:
+        loads = (load for life in track.lives for load in life.configs)
+        last = max((when for when, jobs in loads if when <= at and not is_due(jobs, name, at)), default=at)
     had = [life for life in track.lives if life.end > last and has_job(life, min(life.end, at))]
-    loads = ((life, next(when for when, jobs in life.configs if is_due(jobs, name, at))) for life in had)
-    return bool(had) and (not evidence.has_state or all(_ended_without_state(evidence, *load) for load in loads))
+    firsts = ((life, next(when for when, jobs in life.configs if is_due(jobs, name, at))) for life in had)
+    is_unstored = all(_ended_without_state(evidence, *each) for each in firsts)
+    return bool(had) and (track.claimed or last < at) and (is_unstored if evidence.has_state else track.claimed)
 
 
 def killed_between_skip_and_row(track, at):

@@ -465,3 +465,23 @@ def test_a_cancellation_must_end_the_runs_that_it_reports():
     case = Case()
     case.evidence.episodes.append(Episode("cancel", "ab", DUE + 20, DUE + 21, amount=9, job="tick"))
     assert case.find() == {"cancel-ignored"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "has_outage", "excuse"),
+    [
+        ("log", False, ": no_store_heard_of_the_job"),
+        ("both", True, ": no_store_heard_of_the_job"),
+        ("single", True, ": no_store_heard_of_the_job"),
+        ("both", False, ""),
+        ("single", False, ""),
+    ],
+)
+def test_a_new_job_may_lose_its_downtime_only_if_no_store_has_heard_of_it(setup, has_outage, excuse):
+    case = Case(setup=setup)
+    case.drop(1, 50)
+    case.evidence.lives = [Life("a", DUE, DUE + 49, configs=[(DUE, {}), (DUE + 47.5, {"tick": TICK})]), case.a]
+    case.a.start, case.a.configs = DUE + 51, [(DUE + 51, {"tick": TICK})]
+    if has_outage:
+        case.fault("state-outage", 40, 49)
+    assert case.find(1) == {f"no-fate-while-down{excuse}"}
