@@ -134,6 +134,7 @@ RETRY = "onFailure: {retry: {maximumRetries: 3, initialDelay: 60, maximumDelay: 
     ("top", "jobs", "words"),
     [
         ("", [f"{A}, enabled: false", "b, after: a"], "advisory: `a` is disabled, so this job is always skipped"),
+        (POOLS, [A], "pools.database  note: no job uses this pool; write `pool: database` in jobs"),
         ("", [A, "b, after: z, enabled: false"], "advisory: unknown job `z` (the job is disabled)"),
         ("", [A, "b, schedule: '@hourly', after: a"], "advisory: without a `state` section"),
         ("", [A, "b, schedule: '@manual', after: a"], "advisory: has no effect on a `@manual` job"),

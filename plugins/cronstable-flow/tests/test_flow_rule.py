@@ -109,6 +109,10 @@ def test_a_parent_without_an_earlier_occurrence_misses_the_child(rule):
     assert rule.decide("early", view()) == Admission.skip("future has not been due yet", missed=True)
 
 
+def test_a_reason_names_three_jobs_at_most(rule):
+    assert rule.decide("orders", view({"database": "edcba"})).reason == "pool database is full: a, b, c and 2 more"
+
+
 def test_reasons_stay_short_and_count_what_they_leave_out():
     names, pool = [f"{i:03}" + "x" * 200 for i in range(100)], "p" * 100
     jobs = "".join(f"  - {{name: {name}, command: x, schedule: '@daily'}}\n" for name in names)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.api import Json, Problem, RuleContext, Severity
 from cronstable_flow.checks import check_jobs
 from cronstable_flow.parents import read_parents
-from cronstable_flow.pools import read_pools
+from cronstable_flow.pools import read_pools, report_unused
 from cronstable_flow.rule import FlowRule, Needs, Parent, When
 
 
@@ -24,6 +24,7 @@ def build_rule(context: RuleContext) -> FlowRule:
         if job.options.timezone and str(job.schedule.zone) != str(zone) and context.is_written(name, "timezone"):
             message = f"has no effect, because the job takes its parents' times in {zone}"
             context.report(Problem(("timezone",), message, Severity.ADVISORY, hint="remove `timezone`"), name)
+    report_unused(context, {pool.name for pool in pools.values()})
     check_jobs(context, needs, links)
     return FlowRule(needs)
 

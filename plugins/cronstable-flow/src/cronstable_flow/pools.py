@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from cronstable.api import Problem, RuleContext, is_printable
+from cronstable.api import Problem, RuleContext, Severity, is_printable
 from cronstable_flow import POOL_KEY, POOLS_KEY
 from cronstable_flow.rule import Pool
 from cronstable_flow.wording import Speller, quote
@@ -42,3 +42,11 @@ def read_pools(context: RuleContext) -> dict[str, Pool]:
         allowed = () if meant or len(pools) > _MAX_LISTED else tuple(pools)
         context.report(Problem(("pool",), f"unknown pool {quote(wanted)}", allowed=allowed, hint=hint), job.name)
     return by_job
+
+
+def report_unused(context: RuleContext, used: Collection[str]) -> None:
+    """Note the pools that limit nothing, because a forgotten ``pool`` is no error."""
+    for name in context.sections.get(POOLS_KEY, {}) if POOL_KEY in context.keys else ():
+        if name not in used:
+            hint = f"write `pool: {quote(name)[1:-1]}` in jobs or under `defaults`"
+            context.report(Problem((POOLS_KEY, name), "no job uses this pool", Severity.NOTE, hint=hint))

@@ -7,8 +7,9 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 _MAX_NAME: Final = 80
+_MAX_ITEMS: Final = 3
 _MAX_LIST: Final = 160
-_MAX_COMPARISONS: Final = 200_000
+_MAX_COMPARISONS: Final = 20_000
 
 
 def shorten(name: str) -> str:
@@ -22,11 +23,11 @@ def quote(name: str) -> str:
 
 
 def list_briefly(items: Sequence[str]) -> str:
-    """Join as many items as fit a short line, and count the rest."""
+    """Join the first few items that fit a short line, and count the rest."""
     length = 0
     for i, item in enumerate(items):
         length += len(item) + 2
-        if i and length > _MAX_LIST:
+        if i == _MAX_ITEMS or (i and length > _MAX_LIST):
             return f"{', '.join(items[:i])} and {len(items) - i} more"
     return ", ".join(items)
 
