@@ -260,7 +260,7 @@ def _format_run(row: Row) -> list[Cell]:
         reason = f"{count} occurrences from {first} to {last}: {reason}"
     return [
         Cell(format_time(row.get("started_at")) or format_time(row.get("finished_at"))),
-        Cell(outcome, OUTCOMES.get(outcome, "")),
+        Cell("missed", WARNING) if str(skipped) in RULE_MISSES else Cell(outcome, OUTCOMES.get(outcome, "")),
         Cell("" if code is None else str(code)),
         Cell(format_duration(row.get("duration"))),
         Cell(by),

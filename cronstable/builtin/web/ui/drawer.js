@@ -135,7 +135,7 @@ export class Drawer {
     const parts = [
       job.removed && "removed from the configuration",
       describeProgress(job),
-      job.waiting && `${job.waiting[0].detail} (${describeWait(job)})`,
+      job.waiting && `${job.waiting[0].detail} (${describeWait(job.waiting[0], job.runs_source)})`,
       !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
       handle,
       job.slow && "slower than usual",

@@ -62,7 +62,7 @@ function renderRelatives(label, names, model, { open, expand }) {
 function renderNode(name, model, open) {
   const job = model.jobs.get(name);
   const { text, icon, tone } = STATES[job?.state ?? "unseen"];
-  const detail = job ? describeState(job, model) : "";
+  const detail = job && open ? describeState(job, model) : "";
   const content = [
     h("b", {}, name),
     renderHidden(": "),
@@ -75,7 +75,7 @@ function renderNode(name, model, open) {
 
 function describeState(job, model) {
   if (job.running_on) return `for ${formatSpan(getElapsed(job))}`;
-  if (job.state === "waiting" && job.waiting) return `· ${job.waiting[0].detail}`;
+  if (job.state === "waiting" && job.waiting) return `· ${job.waiting[0].detail}`.replace(/^· waits /, "");
   const run = job.incident ?? job.last_run;
   if (!run || ["off", "paused", "waiting"].includes(job.state)) return "";
   const why = run.skip_reason ? model.explainReason(run.skip_reason, run.skip_detail) : null;
@@ -87,7 +87,7 @@ function renderAttempts(job) {
   const items = job.waiting.slice(0, MAX_ATTEMPTS).map((each) => {
     const due = each.scheduled_at && ["due ", renderTime(each.scheduled_at)];
     const attempt = each.attempt ? ` (attempt ${each.attempt})` : null;
-    const facts = [due, attempt, due || attempt ? ", " : null, "waiting ", describeWait(job, each)];
+    const facts = [due, attempt, due || attempt ? ", " : null, "waiting ", describeWait(each, job.runs_source)];
     return h("li", { class: "run" }, h("p", {}, each.detail), h("p", { class: "dim fact" }, facts));
   });
   const more = job.waiting.length - items.length;

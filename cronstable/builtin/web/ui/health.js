@@ -85,10 +85,10 @@ export function describeProgress(job) {
   return `for ${formatSpan(getElapsed(job))}${node}, ${describeEstimate(job)}`;
 }
 
-/** Describe a waiting attempt of a job, such as "for 3 min on node-a, missed in 27 min". */
-export function describeWait(job, { since, node, deadline } = job.waiting[0]) {
+/** Describe a waiting attempt, such as "for 3 min on node-a, missed in 27 min". */
+export function describeWait({ since, node, deadline }, withNode = false) {
   const end = deadline ? `, missed in ${formatSpan((Date.parse(deadline) - now()) / 1000)}` : "";
-  return `for ${formatSpan((now() - Date.parse(since)) / 1000)}${job.runs_source ? ` on ${node}` : ""}${end}`;
+  return `for ${formatSpan((now() - Date.parse(since)) / 1000)}${withNode ? ` on ${node}` : ""}${end}`;
 }
 
 /** Only the node that runs a job checks its SLA, once a minute. The page therefore also compares the runs itself. */

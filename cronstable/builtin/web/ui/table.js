@@ -356,6 +356,7 @@ export class JobsView {
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${STATES[job.state].tone}`;
     element.classList.toggle("dimmed", job.state === "off");
+    element.classList.toggle("held", job.state === "waiting");
     element.classList.toggle("open", job.name === this.#actions.getOpenJob());
     setChildren(state.lastChild, renderChip(job.state));
     name.children[0].title = [job.name, job.description].filter(Boolean).join("\n");
@@ -408,7 +409,7 @@ export class JobsView {
       const count = job.running_on.length > 1 ? `${job.running_on.length} runs, ` : "";
       return [[elapsed, on(listRunningNodes(job).join(", "))], count + describeEstimate(job)];
     }
-    if (job.waiting) return [job.waiting[0].detail, describeWait(job)];
+    if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
     const run = job.incident ?? job.last_run;
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];

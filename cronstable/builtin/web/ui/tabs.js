@@ -214,7 +214,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const current = [
     ...decisions.filter((row) => row.reason !== "waiting").map(moveWords),
     ...(job.waiting ?? []).map((each) => {
-      const wait = `${each.attempt ? `attempt ${each.attempt} ` : ""}waiting ${describeWait(job, each)}`;
+      const wait = `${each.attempt ? `attempt ${each.attempt} ` : ""}waiting ${describeWait(each)}`;
       return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
     }),
   ];

@@ -163,7 +163,7 @@ async def test_a_skip_is_told_in_the_words_of_its_rule(host, serve, invoke, make
     async with serve() as call:
         assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0]["skip_detail"] == detail
         assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words}"
-        assert (await invoke(runs_command, "job"))[-1].endswith(f" {words} ({reason})")
+        assert (await invoke(runs_command, "job"))[-1].split()[1:] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
         assert (await invoke(why_command, "job", "08:00"))[1:] == [
             f"{state} on node-b: {words} ({reason})",
             "decided 2027-01-15T08:00:00Z",
