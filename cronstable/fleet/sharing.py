@@ -177,8 +177,10 @@ class RunSharing(RunObserver):
 
     async def _check_waits(self) -> None:
         """Tell the other nodes if the waiting attempts or the pools have changed since the last update."""
-        if (self._uses_store or self._uses_peers) and self._replica.own_waits.refresh():
-            self._announce_state()
+        if self._uses_store and self._replica.own_waits.refresh():
+            self._store.announce_waits()
+        elif self._uses_peers and self._replica.own_waits.refresh():
+            self._peers.announce()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Add rows that were read from the store."""
@@ -203,13 +205,10 @@ class RunSharing(RunObserver):
         term = view.lease.fence if view is not None and view.is_leader and view.lease is not None else None
         if term != self._term:
             self._term = term
-            self._announce_state()
-
-    def _announce_state(self) -> None:
-        if self._uses_store:
-            self._store.announce_state()
-        if self._uses_peers:
-            self._peers.announce()
+            if self._uses_store:
+                self._store.announce_term()
+            if self._uses_peers:
+                self._peers.announce()
 
     async def run(self) -> None:
         """Keep in touch with the other nodes until cancelled."""

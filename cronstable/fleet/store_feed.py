@@ -100,9 +100,14 @@ class StoreFeed:
         self._ran.add(job)
         self._writer.request()
 
-    def announce_state(self) -> None:
-        """Write an update, because this node has gained or lost the lease, or its waiting attempts have changed."""
+    def announce_term(self) -> None:
+        """Write an update, because this node has gained or lost the lease."""
         self._writer.request()
+
+    def announce_waits(self) -> None:
+        """Write an update, unless one about a run has already carried the latest waiting attempts and pools."""
+        if self._waits_written != self._replica.own_waits.version:
+            self._writer.request()
 
     def announce_busy(self) -> None:
         """Write an update if the last one is wrong about whether this node looks for requests."""

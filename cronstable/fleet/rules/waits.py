@@ -45,15 +45,15 @@ class WaitLog:
         self._view: View = ({}, {})
         self._entries: dict[Gone, Entry] = {}
         self._versions: dict[Gone, int] = {}  # of the current and the ended entries, in ascending order
-        self._version = 0
+        self.version = 0
         self._oldest = 0  # A reader before this version has missed an end that is forgotten.
         self._announced = 0
 
     def refresh(self) -> bool:
         """Return True if an entry has changed since the previous call."""
         self._update()
-        before, self._announced = self._announced, self._version
-        return before != self._version
+        before, self._announced = self._announced, self.version
+        return before != self.version
 
     def _update(self) -> None:
         if (view := self._read()) == self._view:
@@ -62,23 +62,23 @@ class WaitLog:
         self._entries = {_identify(entry): entry for entry in _list_entries(view)}
         changed = [key for key in before | self._entries if before.get(key) != self._entries.get(key)]
         if len(self._versions) - len(before) > MAX_GONE:
-            self._oldest = self._version = self._version + 1
+            self._oldest = self.version = self.version + 1
             self._versions, changed = {}, [*self._entries]
         for key in changed:
-            self._version += 1
+            self.version += 1
             self._versions.pop(key, None)
-            self._versions[key] = self._version
+            self._versions[key] = self.version
 
     def build(self, since: int) -> Waits | None:
         """Return the next page for a reader that has version ``since``, or None if there has never been an entry."""
         self._update()
         if not self._entries:
-            return Waits(0, self._version) if self._version else None
-        since = since if self._oldest <= since <= self._version else 0
+            return Waits(0, self.version) if self.version else None
+        since = since if self._oldest <= since <= self.version else 0
         newer = [*takewhile(lambda key: self._versions[key] > since, reversed(self._versions))][::-1]
         keys = [key for key in newer if since or key in self._entries]
         changes, more = take_page((self._entries.get(key, key) for key in keys), WAITS_BYTES)
-        return Waits(since, self._versions[keys[len(changes) - 1]] if more else self._version, changes, more)
+        return Waits(since, self._versions[keys[len(changes) - 1]] if more else self.version, changes, more)
 
 
 class WaitCopy:
