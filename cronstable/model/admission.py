@@ -156,6 +156,7 @@ class PoolUse:
     """The use of a pool, as one node sees it. ``active`` names the job of each run that takes room.
 
     ``waits`` counts the attempts that have left the pool's queue on this node, and ``waited`` their seconds in it.
+    ``queued_since`` is the Unix time at which the longest current wait in the queue began.
     """
 
     limit: int | None
@@ -163,6 +164,7 @@ class PoolUse:
     waiting: int = 0
     waits: int = 0
     waited: Seconds = 0.0
+    queued_since: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

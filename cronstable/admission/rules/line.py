@@ -356,15 +356,12 @@ class Line:
 
     def describe_pools(self) -> dict[str, PoolUse]:
         """Return the use of each pool."""
-        return {
-            pool: PoolUse(
-                limit,
-                tuple(attempt.job for attempt in self.occupancy.list_pool(pool, is_local=False)),
-                sum(len(self._queues.get((pool, is_local), ())) for is_local in (False, True)),
-                *self._waited.get(pool, (0, 0.0)),
-            )
-            for pool, limit in self.rules.limits.items()
-        }
+        return {pool: self._describe_pool(pool, limit) for pool, limit in self.rules.limits.items()}
+
+    def _describe_pool(self, pool: str, limit: int | None) -> PoolUse:
+        active = tuple(attempt.job for attempt in self.occupancy.list_pool(pool, is_local=False))
+        times = [waiter.queued_at for is_local in (False, True) for waiter in self._queues.get((pool, is_local), ())]
+        return PoolUse(limit, active, len(times), *self._waited.get(pool, (0, 0.0)), min(times, default=None))
 
 
 class _View:

@@ -41,6 +41,7 @@ async def test_a_follower_sees_each_step_of_a_drain_within_two_seconds(source):
         for head in range(3):
             await fleet.wait_until(10 * head + 1.5)
             assert await look(b) == expect_queue("a", head)
+            assert a.snapshot().pools["db"].queued_since == pytest.approx(DUE, abs=0.5)
             (pool,) = b.runs.list_members()[0].pools.values()
             assert (pool.limit, pool.active, pool.waiting) == (1, (f"j{head}",), COUNT - head - 1)
         await a.reload({"name": "other", "command": "true", "schedule": "@yearly"})
@@ -81,7 +82,7 @@ async def test_a_new_node_asks_for_the_waits_that_the_stream_has_lost():
 
 
 @SOURCES
-@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("fault", ["kill", "pause", "request_stop"])
 @virtual
 async def test_the_waits_of_a_replaced_leader_do_not_linger(source, fault):
     async with make_cluster(source).running() as fleet:

@@ -180,15 +180,13 @@ def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:
 
 def collect_admission(snapshot: HostSnapshot) -> Iterator[Sample]:
     """Yield the samples about this node's waiting attempts and pools."""
-    attempts = [each for found in snapshot.waiting.values() for each in found]
-    oldest = {each.pool: each.since for each in sorted(attempts, key=lambda each: -each.since)}
-    yield f.WAITING, (), len(attempts)
+    yield f.WAITING, (), sum(map(len, snapshot.waiting.values()))
     for name, use in snapshot.pools.items():
         if use.limit is not None:
             yield f.POOL_LIMIT, (name,), use.limit
         yield f.POOL_ACTIVE, (name,), len(use.active)
         yield f.POOL_WAITING, (name,), use.waiting
-        yield f.POOL_OLDEST, (name,), max(0.0, snapshot.at - oldest.get(name, snapshot.at))
+        yield f.POOL_OLDEST, (name,), max(0.0, snapshot.at - (use.queued_since or snapshot.at))
         yield f.POOL_WAITS, (name,), use.waits
         yield f.POOL_WAITED, (name,), use.waited
 

@@ -136,14 +136,15 @@ async def test_each_node_has_its_own_queue_for_an_every_node_job(host, serve, in
 
 
 async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, leader):
-    host.set(waiting=leader.waiting, pools={"db": PoolUse(2, ("a", "b"), 2, 5, 42.5), "free": PoolUse(None)})
+    use = PoolUse(2, ("a", "b"), 2, 5, 42.5, host.clock.wall - 100)
+    host.set(waiting=leader.waiting, pools={"db": use, "free": PoolUse(None)})
     async with serve() as call:
         status, metrics = [(await call("GET", path)).body.decode().splitlines() for path in ("/status", "/metrics")]
     assert status == [f"users: waiting ({FULL})", "report: waiting (waits for users)"]
     assert "cronstable_waiting_attempts 3.0" in metrics
     found = dict(line.removeprefix("cronstable_pool_").split('{pool="db"} ') for line in metrics if '"db"' in line)
     assert {name: float(value) for name, value in found.items()} == {
-        "limit": 2, "active": 2, "waiting": 2, "oldest_wait_seconds": 120, "waits_total": 5, "wait_seconds_total": 42.5,
+        "limit": 2, "active": 2, "waiting": 2, "oldest_wait_seconds": 100, "waits_total": 5, "wait_seconds_total": 42.5,
     }  # fmt: skip
 
 
@@ -163,7 +164,9 @@ async def test_a_skip_is_told_in_the_words_of_its_rule(host, serve, invoke, make
     async with serve() as call:
         assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0]["skip_detail"] == detail
         assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words}"
-        assert (await invoke(runs_command, "job"))[-1].split()[1:] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
+        assert (await invoke(runs_command, "job"))[-1].split()[
+            1:
+        ] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
         assert (await invoke(why_command, "job", "08:00"))[1:] == [
             f"{state} on node-b: {words} ({reason})",
             "decided 2027-01-15T08:00:00Z",
