@@ -1,0 +1,197 @@
+"""The stores of release 2.1.0. Each starts its server, and dumps or loads its raw contents without cronstable."""
+
+import base64
+import runpy
+import shutil
+import ssl
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import httpx
+import pytest
+import redis
+import yaml
+
+from tests.live import test_kubernetes as kubernetes
+from tests.live.conftest import Etcd as EtcdServer
+from tests.live.conftest import wait_until
+
+HERE = Path(__file__).parent
+PLUGINS = HERE.parents[2] / "plugins"
+TTL = 3
+
+
+def to_text(data):
+    return data.decode(errors="surrogateescape")
+
+
+def to_bytes(text):
+    return text.encode(errors="surrogateescape")
+
+
+def encode_base64(text):
+    return base64.b64encode(to_bytes(text)).decode()
+
+
+def decode_base64(text):
+    return to_text(base64.b64decode(text))
+
+
+def load_server_class(path):
+    return runpy.run_path(str(PLUGINS / path))["Server"]
+
+
+class Store:
+    """An empty store in the working directory. ``stack`` stops its server. ``sections`` is its configuration."""
+
+    def write_config(self, **more):
+        jobs = yaml.safe_load((HERE / "jobs.yaml").read_bytes())
+        Path("cronstable.yaml").write_text(yaml.safe_dump({**self.sections, **jobs, **more}))
+
+
+class Single(Store):
+    """A daemon without a cluster, which keeps its idempotency keys in the state store."""
+
+    def __init__(self, stack, free_ports):
+        self.sections = {"state": {"path": "store/state", "topology": "single-node"}}
+
+    def dump(self):
+        files = (path for path in Path("store").rglob("*") if path.is_file() and path.suffix != ".lock")
+        return {str(path): to_text(path.read_bytes()) for path in sorted(files)}
+
+    def load(self, contents):
+        for name, text in contents.items():
+            Path(name).parent.mkdir(parents=True, exist_ok=True)
+            Path(name).write_bytes(to_bytes(text))
+
+
+class Directory(Single):
+    def __init__(self, stack, free_ports):
+        self.sections = {
+            "cluster": {
+                "backend": "filesystem",
+                "filesystem": {"path": "store/election", "topology": "shared", "ttl": TTL},
+            },
+            "state": {"path": "store/state", "topology": "shared"},
+        }
+
+
+class Etcd(Store):
+    def __init__(self, stack, free_ports):
+        if not shutil.which("etcd"):
+            pytest.skip("etcd is not installed: apt-get install etcd-server")
+        self.server = EtcdServer("etcd", Path.cwd(), *free_ports(2))
+        self.server.bring_up()
+        stack.callback(self.server.take_down)
+        wait_until(lambda: self.server.call("/v3/kv/range", {"key": "eA=="}), 30, "etcd to answer")
+        self.sections = {
+            "cluster": {"backend": "etcd", "etcd": {"endpoints": [self.server.url], "ttl": TTL}},
+            "state": {"backend": "etcd", "etcd": {"endpoints": [self.server.url]}},
+        }
+
+    def dump(self):
+        """Return [key, value, lease ID] in the order of their last change."""
+        pairs = self.server.call("/v3/kv/range", {"key": "AA==", "range_end": "AA==", "sort_target": "MOD"})["kvs"]
+        return [[decode_base64(kv["key"]), decode_base64(kv.get("value", "")), kv.get("lease", "0")] for kv in pairs]
+
+    def load(self, contents):
+        for lease in {lease for _, _, lease in contents} - {"0"}:
+            assert self.server.call("/v3/lease/grant", {"ID": lease, "TTL": TTL})["ID"] == lease
+        for key, value, lease in contents:
+            pair = {"key": encode_base64(key), "value": encode_base64(value), "lease": lease}
+            assert "header" in self.server.call("/v3/kv/put", pair)
+
+
+class Kubernetes(Store):
+    """A Lease on the plugin's stand-in, or on the real apiserver of ``make test-kubernetes``."""
+
+    LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
+
+    def __init__(self, stack, free_ports):
+        if kubernetes.REAL:
+            server, cluster = kubernetes.start_real(Path.cwd(), free_ports(3))
+            stack.callback(cluster.stop)
+        else:
+            server = kubernetes.start_stand_in(Path.cwd(), *free_ports(1))
+            stack.enter_context(server.process)
+            stack.callback(server.process.kill)
+        self.sections = {"cluster": yaml.safe_load(server.section(0))}
+        self.client = httpx.Client(
+            base_url=f"https://127.0.0.1:{server.port}",
+            headers={"authorization": f"Bearer {server.token_file.read_text()}"},
+            verify=ssl.create_default_context(cafile="ca.pem"),
+            trust_env=False,
+            timeout=30,
+        )
+        stack.enter_context(self.client)
+
+    def dump(self):
+        """Return the Lease without the metadata that the server assigns."""
+        lease = self.client.get(f"{self.LEASES}/live").raise_for_status().json()
+        assigned = {"uid", "resourceVersion", "creationTimestamp", "managedFields"}
+        return lease | {"metadata": {key: value for key, value in lease["metadata"].items() if key not in assigned}}
+
+    def load(self, contents):
+        self.client.post(self.LEASES, json=contents).raise_for_status()
+
+
+class Postgres(Store):
+    def __init__(self, stack, free_ports):
+        kind = load_server_class("cronstable-postgres/tests/postgres_server.py")
+        if not kind.find():
+            pytest.skip(kind.MISSING)
+        self.server = stack.enter_context(closing(kind(*free_ports(1))))
+        self.server.start()
+        self.sections = {
+            "cluster": {"backend": "postgres", "postgres": {"url": self.server.url, "ttl": TTL}},
+            "state": {"backend": "postgres", "postgres": {"url": self.server.url}},
+        }
+
+    def dump(self):
+        """Return the SQL lines of pg_dump, without its comments, settings and psql commands."""
+        command = [self.server.find("pg_dump"), "--inserts", "--no-owner", self.server.url]
+        environ = {"PGOPTIONS": "-c bytea_output=escape"}
+        lines = subprocess.run(command, env=environ, capture_output=True, text=True, check=True).stdout.splitlines()
+        return [line for line in lines if line and not line.startswith(("--", "SET ", "\\"))]
+
+    def load(self, contents):
+        self.server.query("\n".join(contents))
+
+
+class Redis(Store):
+    def __init__(self, stack, free_ports):
+        server = load_server_class("cronstable-redis/tests/server.py")(Path.cwd(), free_ports, {}, durable=False)
+        stack.enter_context(server)
+        self.client = stack.enter_context(redis.Redis.from_url(server.url, protocol=2, decode_responses=True))
+        self.sections = {"cluster": {"backend": "redis", "redis": {"url": server.url, "ttl": TTL}}}
+
+    def dump(self):
+        """Return each hash as a mapping, and each stream as a list."""
+        read = {"hash": self.client.hgetall, "stream": self.client.xrange}
+        return {key: read[self.client.type(key)](key) for key in sorted(self.client.keys())}
+
+    def load(self, contents):
+        for key, value in contents.items():
+            if isinstance(value, dict):
+                self.client.hset(key, mapping=value)
+            else:
+                for entry, fields in value:
+                    self.client.xadd(key, fields, id=entry)
+
+
+class Consul(Store):
+    def __init__(self, stack, free_ports):
+        kind = load_server_class("cronstable-consul/tests/server.py")
+        self.server = stack.enter_context(kind(Path.cwd(), free_ports, {}, durable=False))
+        self.sections = {"cluster": {"backend": "consul", "consul": {"url": self.server.url, "ttl": TTL}}}
+
+    def dump(self):
+        return {pair["Key"]: decode_base64(pair["Value"]) for pair in self.server.call("GET", "kv/?recurse")}
+
+    def load(self, contents):
+        steps = [{"KV": {"Verb": "set", "Key": key, "Value": encode_base64(text)}} for key, text in contents.items()]
+        assert self.server.call("PUT", "txn", steps)
+
+
+STORES = {kind.__name__.lower(): kind for kind in (Single, Directory, Etcd, Kubernetes, Postgres, Redis, Consul)}
