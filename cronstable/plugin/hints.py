@@ -37,6 +37,8 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (NOTIFIER, "webhook"): _WEBHOOK,
         (NOTIFIER, "apprise"): _APPRISE,
         **{(CALENDAR_SOURCE, name): _CALENDARS for name in ("dates", "holidays", "ical")},
+        ("command", "certs"): _GOSSIP,
+        ("command", "postgres"): "cronstable-postgres",
         ("command", "import cronjob"): "cronstable-k8s",
         ("command", "import celery-beat"): "cronstable-celery",
     }

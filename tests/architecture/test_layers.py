@@ -87,6 +87,7 @@ def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_so
     tools = tomllib.loads((repo / "pyproject.toml").read_text())["tool"]
     packages = {path.parts[3] for path in plugin_sources}
     assert packages <= set(tools["importlinter"]["root_packages"])
+    assert packages == set(tools["importlinter"]["contracts"][-1]["source_modules"])
     assert {f"plugins/{path.parts[1]}/src" for path in plugin_sources} == set(tools["mypy"]["mypy_path"])
 
 

@@ -14,6 +14,7 @@ import yaml
 
 from cronstable import __version__
 from cronstable.config import format_findings, load
+from cronstable.plugin import hints
 from cronstable.plugin.manager import load_plugins
 from tests.packaging.pages import REPO, read_blocks
 
@@ -32,6 +33,10 @@ BACKENDS = {
     "etcd": {"config": {"cluster": {"backend": "etcd", "etcd": {"ttl": 9}}}, "auth": {"enabled": False}},
     "filesystem": {"config": {"cluster": {"backend": "filesystem", "filesystem": {"path": "/mnt"}}}, **VOLUME},
     "gossip": {"config": {"cluster": {"backend": "gossip"}}, "gossip": {"tlsSecret": "tls"}, "replicas": 5},
+    **{
+        name: {"config": {"cluster": {"backend": name, name: {"url": url}}}}
+        for name, url in {"postgres": "postgresql://db/app", "redis": "redis://db", "consul": "http://db:8500"}.items()
+    },
 }
 SERVICE_MONITORS = """\
 apiVersion: apiextensions.k8s.io/v1
@@ -85,7 +90,12 @@ def mount_volumes(objects, root):
 
 
 def test_the_chart_names_the_current_version():
-    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    assert (chart["version"], chart["appVersion"]) == (__version__, __version__)
+
+
+def test_the_chart_is_tested_with_every_backend():
+    assert set(BACKENDS) == {name for kind, name in hints.PROVIDERS if kind == hints.ELECTION_BACKEND}
 
 
 @needs_helm
