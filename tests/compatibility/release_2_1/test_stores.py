@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import gc
 import json
 from contextlib import ExitStack
 from datetime import datetime
@@ -42,6 +43,7 @@ def store(name, memory_path, monkeypatch, free_ports):
         store = STORES[name](stack, free_ports)
         store.write_config()
         yield store
+    gc.collect()
 
 
 @pytest.fixture
@@ -102,7 +104,7 @@ async def expect_state(fleet, node, released):
     assert "paused" not in {run.job for run in fleet.starts}
 
 
-# anyio drops the socket of a request that is cancelled while it connects.
+# The state commands leave their connections to etcd to the end of the process. The `store` fixture collects them.
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("name", STORES)
 def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released, monkeypatch):
