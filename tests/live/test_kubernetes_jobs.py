@@ -124,13 +124,16 @@ def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, ma
         backend_of=lambda i: f"  backend: kubernetes\n  kubernetes: {json.dumps(lease)}\n",
         jobs=f"  - {json.dumps(job)}\n",
     )
-    outcomes = {}
+    outcomes, unknown = {}, set()
 
     def has_recorded(node, run_ids):
         threading.Event().wait(0.3)
         rows = httpx.get(f"http://127.0.0.1:{node.port}/jobs/job/runs", trust_env=False, timeout=30).json()["runs"]
         for row in rows:
-            outcomes.setdefault(row["run_id"], set()).add(row["outcome"])
+            if row["skip_reason"] == "fate-unknown":
+                unknown.add(datetime.fromisoformat(row["scheduled_at"]).timestamp())
+            else:
+                outcomes.setdefault(row["run_id"], set()).add(row["outcome"])
         return set(run_ids) <= {row["run_id"] for row in rows}
 
     def kill_once():
@@ -158,5 +161,7 @@ def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, ma
     assert times == list(range(times[0], times[-1] + 1, 10))
     waiting(lambda: has_recorded(leader, {run["RUN_ID"] for run in runs} - outcomes.keys()), 60, "the end of every run")
     assert set().union(*outcomes.values()) == {"success"}
+    # A new cluster skips an occurrence that falls into its first seconds.
+    assert unknown <= {times[0] - 10}
     assert not any("kubernetesJob: " in node.log.read_text() for node in fleet.nodes)
     print(f"{KILLS} kills, {len(jobs)} Jobs")
