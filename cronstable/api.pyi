@@ -125,6 +125,8 @@ from cronstable.plugin.contract.commands import NoSuchJob as NoSuchJob
 from cronstable.plugin.contract.commands import Pause as Pause
 from cronstable.plugin.contract.commands import PauseJobs as PauseJobs
 from cronstable.plugin.contract.commands import Refused as Refused
+from cronstable.plugin.contract.commands import Rerun as Rerun
+from cronstable.plugin.contract.commands import RerunOccurrence as RerunOccurrence
 from cronstable.plugin.contract.commands import Resume as Resume
 from cronstable.plugin.contract.commands import ResumeJobs as ResumeJobs
 from cronstable.plugin.contract.commands import Shutdown as Shutdown

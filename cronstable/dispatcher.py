@@ -75,6 +75,6 @@ class Dispatcher:
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
         # With a claim log the refusal is provisional, because a leader may still catch up the occurrence.
         provisional = attempt.cause is Cause.DUE and self._claims.needs_claim(attempt.job)
-        self._journal.record(attempt.job, attempt.scheduled_at, refusal, provisional=provisional)
+        self._journal.record(attempt.job, attempt.scheduled_at, refusal, provisional=provisional, rerun=attempt.rerun)
         attempt.finish(refusal)
         return refusal

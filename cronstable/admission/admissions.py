@@ -23,7 +23,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.runs import LiveRun, RunKey, RunRecord
+from cronstable.model.runs import MAX_LABEL, LiveRun, RunKey, RunRecord, Trigger
 from cronstable.runs.observer import RunObserver
 
 Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
@@ -105,9 +105,7 @@ class Admissions(RunObserver):
         if not self.covers(attempt.job.name) or attempt.is_forced:
             return proceed(attempt, decision)
         if attempt.cause is Cause.MANUAL:
-            self.update()
-            request, is_local = _describe_request(attempt), self._is_local(attempt)
-            refusal = self.line.ask_now(request, is_local=is_local, now=self._claims.wall)
+            refusal = self.ask(attempt, is_elsewhere=False)
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
         key = _identify(attempt)
         if attempt.cause is Cause.RETRY and self.line.occupancy.is_admitted(key):
@@ -122,6 +120,43 @@ class Admissions(RunObserver):
         elif not self.logged.needs_log(attempt):
             self._unlogged[waiter] = attempt
         return decision
+
+    def ask(self, attempt: Attempt, *, is_elsewhere: bool) -> Decision | None:
+        """Return the refusal of a manual start on this node or another, or None. Nothing is recorded."""
+        if not self.covers(attempt.job.name):
+            return None
+        self.update()
+        held, request, now = self.logged.held, _describe_request(attempt), self._claims.wall
+        self.hold({run: each for run, each in held.items() if run != attempt.run_id})
+        is_local = self._is_local(attempt) and not is_elsewhere
+        refusal = self.line.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
+        self.hold(held)
+        return refusal
+
+    def hold(self, runs: Mapping[str, ActiveAttempt]) -> None:
+        """Replace the manual runs for which other nodes hold room, by run id."""
+        if runs != self.logged.held:
+            self.logged.held = runs
+            self.logged.follow()
+            self._woken.set()
+
+    def list_waiting(self, job: str) -> list[Waiter]:
+        """Return the job's attempts in the line. A retry is left out, because it belongs to its sequence."""
+        return [each for each in self.line.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY]
+
+    def cancel(self, job: str, until: float, by: str) -> int:
+        """Skip the job's waiting attempts up to a scheduled time. Return their number."""
+        self.logged.follow()
+        skip = Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
+        dropped = [each for each in self.list_waiting(job) if (each.key.scheduled_at or 0) <= until]
+        for waiter in dropped:
+            self.line.dismiss(waiter, skip)
+        self._woken.set()
+        return len(dropped)
+
+    def has_unlogged_skips(self, job: str) -> bool:
+        """Return True while the claim log lacks the skip of a waiting occurrence of the job."""
+        return (session := self._claims.open_session) is not None and session.waits.has_skips(job)
 
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.
@@ -171,7 +206,7 @@ class Admissions(RunObserver):
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
         attempt = replace(attempt, job=waiter.request.job)
         if answer.verdict is Verdict.DEFER and answer.reason is Reason.WAITING:
-            self._daemon.record(attempt.job, attempt.scheduled_at, answer)
+            self._daemon.record(attempt.job, attempt.scheduled_at, answer, attempt.rerun)
             return
         is_logged = self._unlogged.pop(waiter, None) is None
         if answer.verdict is Verdict.RUN:
@@ -190,7 +225,7 @@ class Admissions(RunObserver):
         attempt.finish(refusal)
 
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
-        self._daemon.record(attempt.job, attempt.scheduled_at, refusal)
+        self._daemon.record(attempt.job, attempt.scheduled_at, refusal, attempt.rerun)
         attempt.finish(refusal)
         return refusal
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -11,6 +12,7 @@ from cronstable.admission.rules.line import Line, Waiter, explain_overflow
 from cronstable.admission.rules.statuses import Statuses
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
 from cronstable.claims.local import NOT_NOW, LocalClaims
+from cronstable.claims.rules.results import Result
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.types import Skip, Start
 from cronstable.claims.rules.waits import WAIT_BYTES, Wait, Waits
@@ -19,7 +21,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy
-from cronstable.model.runs import Trigger
+from cronstable.model.runs import Outcome, Trigger
 
 RECENT: Final[Seconds] = 60.0
 """Without a claim log, how late an occurrence may ask for its parents and still find them in memory."""
@@ -33,6 +35,8 @@ class LoggedWaits:
         self._statuses = statuses
         self._claims = claims
         self._daemon = daemon
+        self.held: Mapping[str, ActiveAttempt] = {}
+        """The manual runs for which other nodes hold room, by run id."""
         self._waits: Waits | None = None  # of the term that is followed
         self._own: dict[ActiveAttempt, None] = {}  # the attempts in the line that stand for `_waits`
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
@@ -115,10 +119,11 @@ class LoggedWaits:
             self._line.touch(job, at)
 
     def _list_active(self, session: Session) -> dict[str, ActiveAttempt]:
-        """Return the open claims without a known result, and the other runs that handover notes list."""
+        """Return the open claims without a known result, and the other runs that notes and bulletins list."""
         claims, notes = session.state.ledger.open, session.handover
         listed = notes.find_remote_runs(self._claims.boot)
         active = {run: ActiveAttempt(job) for job, runs in listed.items() for run in runs}
+        active |= self.held
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in claims.items()}
         return {run: each for run, each in active.items() if not (run in notes.results or session.runs.has_ended(run))}
 
@@ -143,10 +148,21 @@ class LoggedWaits:
             since = self._claims.wall if start.late or not wait.is_kept else start.at
             answer = partial(self._answer, session, start)
             self._own[key] = None
+            if start.attempt:
+                # Any result of the rerun outranks this one. An earlier success must not count in the meantime.
+                self._statuses.results.add(start.job, start.at, Result(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
             self._line.enter(Waiter(key, request, answer, False, since, wait.deadline, not_before=start.at))
 
     # -- into the log -------------------------------------------------------------------------------------------------
+
+    def add_reruns(self, starts: Sequence[Start]) -> bool:
+        """Have further attempts logged. Return False if they find no room, and raise ``OSError`` without a term."""
+        self.follow()
+        if self._waits is None:
+            raise OSError("the leader has changed")
+        self._claims.wake()
+        return self._waits.add_all(starts)
 
     def _answer(self, session: Session, start: Start, waiter: Waiter, answer: Decision) -> None:
         if self._waits is not session.waits:
@@ -156,7 +172,7 @@ class LoggedWaits:
             self._skip(start, excuse_pause(self._daemon, job, answer))
         elif answer.verdict is Verdict.DEFER:
             if session.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
-                self._daemon.record(job, start.at, answer)
+                self._daemon.record(job, start.at, answer, start.attempt)
             else:
                 self._line.dismiss(
                     waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")

@@ -13,11 +13,16 @@ from cronstable.admission.admissions import Admissions
 from cronstable.admission.rules.line import Occurrence
 from cronstable.admission.rules.statuses import STATUSES, is_repair, read_result
 from cronstable.claims.local import LocalClaims
+from cronstable.claims.rules.results import Result
+from cronstable.claims.rules.types import OccurrenceState
 from cronstable.launch.gate import Gate
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
+from cronstable.runs.active import ActiveRuns
+from cronstable.runs.journal import Journal
 
 POLL_INTERVAL: Final[Seconds] = 0.5
 """How often this node's memory is checked for an occurrence that may still start or be retried."""
@@ -59,6 +64,8 @@ class Lookups:
         admissions: Admissions,
         claims: LocalClaims,
         gate: Gate,
+        active: ActiveRuns,
+        journal: Journal,
         past: Past,
         repeats: Repeats,
         clock: Clock,
@@ -69,6 +76,8 @@ class Lookups:
         self._statuses = admissions.statuses
         self._claims = claims
         self._gate = gate
+        self._active = active
+        self._journal = journal
         self._past = past
         self._repeats = repeats
         self._woken = admissions.curious
@@ -158,3 +167,56 @@ class Lookups:
         result = self._statuses.results.get(job, at)
         self._statuses.conclude(job, at, OccurrenceStatus.UNKNOWN if result is None else STATUSES[result.outcome])
         self._admissions.touch(job, at)
+
+    # -- for an operator's rerun, of any job --------------------------------------------------------------------------
+
+    def is_in_progress(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this node's memory shows an attempt of the occurrence that waits, runs or is planned."""
+        self._active.ends.flush(job.name)
+        if any(run.key.nominal_time == at for run in self._active.list_runs(job.name)):
+            return True
+        if (session := self._claims.open_session) is not None and self._claims.needs_claim(job):
+            claims = (run for run, each in session.state.ledger.open.items() if (each.job, each.at) == (job.name, at))
+            if not all(session.runs.has_ended(run) or run in session.handover.results for run in claims):
+                return True
+        return self._is_open(job, at)
+
+    def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
+        """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
+        rows = self._journal.recent.get_history().get(name, ())
+        keys = (*(row.key for row in rows if read_result(row, at)), *(run.key for run in self._active.list_runs(name)))
+        numbers = [key.attempt for key in keys if key.scheduled_at == at]
+        if (decision := self._journal.decisions.get(name, at)) is not None:
+            numbers.append(decision.rerun)
+        if (result := self._statuses.results.get(name, at)) is not None:
+            numbers.append(result.attempt)
+        if (session := self._claims.open_session) is not None:
+            numbers += (session.state.ledger.get_last_attempt(name, at), session.waits.get_attempt(name, at))
+        return max([0, *numbers])
+
+    async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[tuple[OccurrenceStatus, int]] | None:
+        """Return the status and the last attempt of each occurrence, or None if the state store does not answer."""
+        was_open = {at for at in times if self.is_in_progress(job, at) or await self._past.is_listed(job, at)}
+        if (rows := await self._past.read_rows(job, min(times), is_thorough=True)) is None:
+            return None
+        endings = []
+        for at in times:
+            known = self._statuses.results.get(job.name, at), self._find_logged_skip(job.name, at)
+            found = filter(None, (*known, *(read_result(row, at) for row in rows)))
+            result = max(found, key=lambda each: each.rank, default=None)
+            last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
+            status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
+            ended_at = max((row.finished_at for row in rows if read_result(row, at)), default=-math.inf)
+            if any(is_repair(row, at) and row.finished_at >= ended_at for row in rows):
+                status = OccurrenceStatus.SUCCESS
+            is_retried = status is OccurrenceStatus.FAILURE and await self._repeats.is_stored(job, at, last)
+            is_pending = is_retried or at in was_open or self.is_in_progress(job, at)
+            endings.append((OccurrenceStatus.PENDING if is_pending else status, last))
+        return endings
+
+    def _find_logged_skip(self, name: str, at: EpochSeconds) -> Result | None:
+        session = self._claims.open_session
+        logged = None if session is None else session.state.ledger.get_decision(name, at)
+        if logged is None or logged.state is not OccurrenceState.SKIPPED:
+            return None
+        return Result(Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt)

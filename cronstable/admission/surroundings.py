@@ -27,7 +27,7 @@ class Surroundings(Protocol):
     def list_runs(self) -> Iterable[RunKey]: ...
     def is_paused(self, job: Job) -> bool: ...
     def has_started(self, job: str, at: EpochSeconds) -> bool: ...
-    def record(self, job: Job, at: EpochSeconds | None, decision: Decision) -> None: ...
+    def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None: ...
 
 
 class DaemonSurroundings:
@@ -58,8 +58,8 @@ class DaemonSurroundings:
         record = self._journal.decisions.get(job, at)
         return record is not None and record.decision.verdict is Verdict.RUN
 
-    def record(self, job: Job, at: EpochSeconds | None, decision: Decision) -> None:
-        self._journal.record(job, at, decision)
+    def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None:
+        self._journal.record(job, at, decision, rerun=rerun)
 
 
 def excuse_pause(daemon: Surroundings, job: Job, skip: Decision) -> Decision:

@@ -53,7 +53,8 @@ class ClaimReports:
         # A provisional decision adds no second history row.
         has_row = self._abandoned.take_recorded(skip) or skip.reason == Reason.RETRY_SETTLED
         evidence = MappingProxyType({"detail": skip.detail} if skip.detail else {})
-        self._record(skip.job, skip.at, Decision(Verdict.SKIP, Reason(skip.reason), evidence), provisional=has_row)
+        decision = Decision(Verdict.SKIP, Reason(skip.reason), evidence)
+        self._record(skip.job, skip.at, decision, provisional=has_row, rerun=skip.attempt)
 
     def record_append(self, seconds: Seconds, result: str) -> None:
         self._on_append(seconds, result)
@@ -65,7 +66,7 @@ class ClaimReports:
             self._warned_at[kind] = boot
             self._log.warning("cluster: %s", text)
 
-    def _record(self, name: str, at: EpochSeconds, decision: Decision, *, provisional: bool) -> None:
+    def _record(self, name: str, at: EpochSeconds, decision: Decision, *, provisional: bool, rerun: int = 0) -> None:
         job = self._gate.jobs.get(name)
         if job is not None:
-            self._journal.record(job, at, decision, provisional=provisional)
+            self._journal.record(job, at, decision, provisional=provisional, rerun=rerun)

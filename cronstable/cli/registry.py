@@ -31,6 +31,7 @@ COMMANDS: Final = MappingProxyType(
         "pause": ("pause the schedules of jobs for a while", "remote.control:pause_command"),
         "plugins": ("list the installed plugins and their health", "plugins:plugins_command"),
         "pressure": ("show the minutes in which most jobs start", "remote.plan:pressure_command"),
+        "rerun": ("repeat a failed occurrence and the jobs that follow it", "remote.rerun:rerun_command"),
         "resume": ("resume paused jobs", "remote.control:resume_command"),
         "run": ("start a job now, or run a past occurrence again", "remote.run:run_command"),
         "runs": ("list the recent runs of a job", "remote.list_status:runs_command"),
@@ -45,5 +46,5 @@ COMMANDS: Final = MappingProxyType(
 )
 """The help line of each subcommand and its click command, as ``module:attribute`` below ``cronstable.cli``."""
 
-REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "undrain"})
+REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "rerun", "undrain"})
 """The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

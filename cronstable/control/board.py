@@ -74,6 +74,11 @@ class Board:
         self._said: Bulletin | None = None
         self._count = 0
         self._read_at = self._said_at = self._news_until = self._book_until = self._quick_until = -math.inf
+        self.calls: dict[str, Json] = {}
+        self.answers: dict[str, Json] = {}
+        """``LeaderCalls`` fills these two fields of the bulletin."""
+        self.readers: list[Callable[[], None]] = []
+        """The functions to call after each read."""
         claims.bulletin_readers.append(self._receive)
 
     @cached_property
@@ -94,7 +99,11 @@ class Board:
 
     def list_heard(self) -> list[Bulletin]:
         """Return the recent bulletins of the other processes."""
-        return [each.bulletin for each in bulletins.list_valid(self._heard, self._boot())]
+        return [each.bulletin for each in self.list_valid()]
+
+    def list_valid(self) -> list[Heard]:
+        """Return the same bulletins, with what this node has observed about them."""
+        return bulletins.list_valid(self._heard, self._boot())
 
     @contextmanager
     def ask(self, key: str) -> Iterator[None]:
@@ -137,7 +146,7 @@ class Board:
             carrier = None  # Spare a store that does not even answer the election.
         if carrier is not None and self._is_read_due():
             await carrier.read()
-        await self._differences.update(bulletins.list_valid(self._heard, self._boot()))
+        await self._differences.update(self.list_valid())
         if carrier is None:
             return
         bulletin = self._compose()
@@ -190,6 +199,8 @@ class Board:
             if is_asked and self._claims.open_session is not None:
                 self._quick_until = boot + QUICK_FOR
             self.wake()
+        for read in self.readers:
+            read()
 
     def _compose(self) -> Bulletin:
         boot, others, book = self._boot(), self.list_heard(), self._pauses.book
@@ -219,10 +230,12 @@ class Board:
             book=book if announces or self._asks or any(other.pauses != self._digest for other in others) else None,
             sketch=sketch,
             missing=missing,
+            calls=dict(self.calls),
+            answers=dict(self.answers),
         )
 
     def _has_something_to_say(self, bulletin: Bulletin) -> bool:
-        has_details = bulletin.book is not None or bulletin.sketch is not None
+        has_details = bulletin.book is not None or bulletin.sketch is not None or bool(bulletin.calls)
         return has_details or bool(bulletin.heard) or self._boot() < max(self._news_until, self._book_until)
 
     def _encode(self, bulletin: Bulletin) -> Json:

@@ -29,6 +29,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         current=base.current,
         gate=layers.launching.gate,
         dispatcher=layers.dispatching.dispatcher,
+        rooms=layers.control.rooms,
+        rerunning=layers.control.rerunning,
         pausing=layers.control.pausing,
         draining=layers.control.draining,
         cancelling=layers.monitoring.sharing.cancelling,

@@ -1,4 +1,4 @@
-"""Executes operator commands (start, cancel, pause, resume, drain, shut down) and logs who gave each one."""
+"""Executes operator commands (start, rerun, cancel, pause, resume, drain, shut down) and logs who gave each one."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from cronstable.config.current import Current
 from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.control.draining import Draining
 from cronstable.control.pausing import Pausing
+from cronstable.control.rerunning import Rerunning
+from cronstable.control.rooms import Rooms
 from cronstable.dispatcher import Dispatcher
 from cronstable.fleet.cancelling import Cancelling
 from cronstable.idempotency.starts import IdempotentStarts
@@ -22,6 +24,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
 from cronstable.model.job import Job
 from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.printable import format_count
 from cronstable.model.runs import MAX_LABEL, Params
 from cronstable.plugin.contract.commands import (
     Actor,
@@ -34,6 +37,7 @@ from cronstable.plugin.contract.commands import (
     Pause,
     PauseJobs,
     Refused,
+    RerunOccurrence,
     Resume,
     ResumeJobs,
     StartRun,
@@ -56,6 +60,8 @@ class Commands(RunObserver):
         current: Current,
         gate: Gate,
         dispatcher: Dispatcher,
+        rooms: Rooms,
+        rerunning: Rerunning,
         pausing: Pausing,
         draining: Draining,
         cancelling: Cancelling,
@@ -68,6 +74,8 @@ class Commands(RunObserver):
         self._current = current
         self._gate = gate
         self._dispatcher = dispatcher
+        self._rooms = rooms
+        self._rerunning = rerunning
         self._pausing = pausing
         self._draining = draining
         self._cancelling = cancelling
@@ -82,6 +90,10 @@ class Commands(RunObserver):
         """Execute ``command`` on behalf of ``by``."""
         if isinstance(command, StartRun):
             outcome = await self._start(command, by)
+        elif isinstance(command, RerunOccurrence):
+            outcome = await self._rerunning.do(command, by.label)
+            if command.dry_run:
+                return outcome
         elif isinstance(command, CancelRun):
             outcome = await self._cancelling.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
@@ -101,7 +113,7 @@ class Commands(RunObserver):
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
         job = self._gate.jobs.get(command.job)
         if job is None or (command.idempotency_key is None and command.scheduled_at is None):
-            return self._dispatch(command, by, self._ids.token(8), None)
+            return await self._dispatch(command, by, self._ids.token(8), None)
         if isinstance(params := _accept_params(job, command), Refused):
             return params
         command = replace(command, params=params)
@@ -117,7 +129,7 @@ class Commands(RunObserver):
 
         self._awaited[run_id] = note
         try:
-            outcome = self._dispatch(command, by, run_id, note)
+            outcome = await self._dispatch(command, by, run_id, note)
             if isinstance(outcome, Done) and not self._active.is_waiting(command.job, run_id):
                 with anyio.move_on_after(SPAWN_WAIT):
                     await decided.wait()
@@ -129,7 +141,7 @@ class Commands(RunObserver):
         if record.run_id in self._awaited and record.decision.verdict is Verdict.RUN:
             self._awaited[record.run_id](None)
 
-    def _dispatch(
+    async def _dispatch(
         self, command: StartRun, by: Actor, run_id: str, on_over: Callable[[Decision | None], None] | None
     ) -> CommandOutcome:
         job = self._gate.jobs.get(command.job)
@@ -141,16 +153,31 @@ class Commands(RunObserver):
             return Refused("the job is disabled")
         if self._current.stopping:
             return Refused("the daemon is stopping")
+
+        def finish(refusal: Decision | None) -> None:
+            self._rooms.release(run_id)
+            if on_over is not None:
+                on_over(refusal)
+
         attempt = Attempt(
             job,
             Cause.MANUAL,
             requested_for=command.scheduled_at,
             run_id=run_id,
-            on_over=on_over,
+            on_over=finish,
             params=params,
             started_by=by.label[:MAX_LABEL],
+            is_forced=command.force,
         )
-        decision = self._dispatcher.start(attempt)
+        decision = None
+        try:
+            admitted = await self._rooms.take(attempt, run_id)
+            if isinstance(admitted, Refused):
+                return admitted
+            decision = self._dispatcher.start(admitted)
+        finally:
+            if decision is None:
+                self._rooms.release(run_id)
         return Done(run_id) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
 
 
@@ -158,7 +185,9 @@ def _describe_command(command: Command) -> str:
     """Return a command in words. Parameters and idempotency keys are left out, because they may be secret."""
     match command:
         case StartRun(job):
-            return f"start of job {job}"
+            return f"{'forced ' if command.force else ''}start of job {job}"
+        case RerunOccurrence(job, _, force):
+            return f"{'forced ' if force else ''}rerun of job {job}"
         case CancelRun(job, all_nodes):
             return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
         case Pause() | PauseJobs():
@@ -193,6 +222,11 @@ def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
         unit = "run" if isinstance(command, CancelRun) else "job"
         count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
         detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count
+    if outcome.cancelled is not None and (waiting := sum(each.waiting for each in outcome.cancelled.nodes)):
+        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
+    if outcome.reruns:
+        count = format_count(len(outcome.reruns), "occurrence")
+        detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
     repeat = "a repeated delivery" if outcome.duplicate else None
     return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
 

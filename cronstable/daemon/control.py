@@ -2,35 +2,25 @@
 
 from __future__ import annotations
 
-from cronstable.claims.driver import ClaimsDriver
-from cronstable.claims.local import LocalClaims
-from cronstable.config.current import Current
+from cronstable.admission.lookups import Lookups
 from cronstable.control.board import Board
+from cronstable.control.calls import LeaderCalls
 from cronstable.control.differences import Differences
 from cronstable.control.draining import Draining
 from cronstable.control.pausing import Pausing
-from cronstable.daemon.host import DaemonHost
-from cronstable.election.manager import ClusterManager
-from cronstable.launch.lease_guard import LeaseGuard
-from cronstable.launch.pauses import Pauses
-from cronstable.state.client import StateClient
+from cronstable.control.rerunning import Rerunning
+from cronstable.control.rooms import Rooms
+from cronstable.daemon.lower_layers import Base, Dispatching, Launching, Storage
 
 
 class Control:
-    """Pauses, drains, and the comparison of job sets."""
+    """Pauses, drains, reruns, the room for manual starts, and the comparison of job sets."""
 
     def __init__(
-        self,
-        *,
-        current: Current,
-        host: DaemonHost,
-        cluster: ClusterManager,
-        claims: LocalClaims,
-        state: StateClient,
-        pauses: Pauses,
-        guard: LeaseGuard,
-        driver: ClaimsDriver,
+        self, base: Base, storage: Storage, launching: Launching, dispatching: Dispatching, lookups: Lookups
     ) -> None:
+        current, host, cluster, claims, state = base.current, base.host, base.cluster, base.claims, base.state
+        pauses, guard, driver, admissions = storage.pauses, launching.guard, dispatching.driver, dispatching.admissions
         clock, ids, log = host.clock, host.ids, host.log
         self.differences = Differences(current=current, cluster=cluster, threads=host.threads, clock=clock, log=log)
         board = self.board = Board(
@@ -57,4 +47,19 @@ class Control:
         )
         self.draining = Draining(
             current=current, cluster=cluster, driver=driver, guard=guard, board=board, clock=clock, ids=ids
+        )
+        calls = self.calls = LeaderCalls(
+            tasks=base.tasks, current=current, claims=claims, board=board, clock=clock, ids=ids, log=log
+        )
+        self.rooms = Rooms(current=current, claims=claims, admissions=admissions, board=board, calls=calls)
+        self.rerunning = Rerunning(
+            current=current,
+            gate=launching.gate,
+            claims=claims,
+            admissions=admissions,
+            lookups=lookups,
+            dispatcher=dispatching.dispatcher,
+            calls=calls,
+            clock=clock,
+            log=log,
         )

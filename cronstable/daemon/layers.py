@@ -258,6 +258,8 @@ class Waiting:
             admissions=admissions,
             claims=base.claims,
             gate=gate,
+            active=base.active,
+            journal=base.journal,
             past=past,
             repeats=repeating.lookup,
             clock=base.clock,
@@ -269,7 +271,14 @@ class Monitoring:
     """Those who tell people, plugins and other nodes how runs go."""
 
     def __init__(
-        self, deps: Dependencies, base: Base, storage: Storage, gate: Gate, retries: Retries, control: Control
+        self,
+        deps: Dependencies,
+        base: Base,
+        storage: Storage,
+        gate: Gate,
+        dispatching: Dispatching,
+        retries: Retries,
+        control: Control,
     ) -> None:
         tasks, current, host, state = base.tasks, base.current, base.host, base.state
         self.events = RunEvents(base.bus)
@@ -333,6 +342,8 @@ class Monitoring:
             state=state,
             active=base.active,
             retries=retries,
+            admissions=dispatching.admissions,
+            leader=control.calls,
             archive=storage.archive,
             exchange=host.find_exchange,
             answer_bulletin=control.board.answer,
@@ -356,14 +367,5 @@ class Layers:
         self.scheduling = Scheduling(base, storage, launching, dispatching)
         self.repeating = Repeating(base, storage, gate, recovery, dispatching, self.scheduling.markers)
         self.waiting = Waiting(base, gate, dispatching.admissions, self.scheduling.gaps, self.repeating)
-        self.control = Control(
-            current=base.current,
-            host=base.host,
-            cluster=base.cluster,
-            claims=base.claims,
-            state=base.state,
-            pauses=storage.pauses,
-            guard=launching.guard,
-            driver=self.dispatching.driver,
-        )
-        self.monitoring = Monitoring(deps, base, storage, gate, self.repeating.retries, self.control)
+        self.control = Control(base, storage, launching, dispatching, self.waiting.lookups)
+        self.monitoring = Monitoring(deps, base, storage, gate, dispatching, self.repeating.retries, self.control)

@@ -12,8 +12,9 @@ import anyio
 from anyio.abc import TaskGroup
 
 from cronstable import __version__
+from cronstable.admission.admissions import Admissions
 from cronstable.config.current import Current
-from cronstable.fleet.cancelling import Cancelling
+from cronstable.fleet.cancelling import Cancelling, Leader
 from cronstable.fleet.listening import AFTER_RUN, Listening
 from cronstable.fleet.messenger import Messenger
 from cronstable.fleet.output import RunOutput
@@ -60,6 +61,8 @@ class RunSharing(RunObserver):
         state: StateClient,
         active: ActiveRuns,
         retries: WaitingRetries,
+        admissions: Admissions,
+        leader: Leader,
         archive: Archive,
         exchange: Callable[[], PeerExchange | None],
         answer_bulletin: Callable[[bytes], bytes | None],
@@ -76,7 +79,7 @@ class RunSharing(RunObserver):
         self._state = state
         self._current = current
         clock, share_call = host.clock, partial(SharedCall, tasks=tasks, clock=host.clock, log=host.log)
-        own = self._own = OwnWork(current=current, active=active, retries=retries)
+        own = self._own = OwnWork(current=current, active=active, retries=retries, admissions=admissions)
         listening = self._listening = Listening(clock, own.is_busy)
         replica = Replica(
             clock=clock,
@@ -109,7 +112,9 @@ class RunSharing(RunObserver):
         )
         messenger = Messenger(exchange, self._requests)
         self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, archive=archive, own=own)
-        self.cancelling = Cancelling(own=own, runs=self, replica=replica, messenger=messenger, clock=clock)
+        self.cancelling = Cancelling(
+            own=own, runs=self, replica=replica, messenger=messenger, leader=leader, clock=clock, log=host.log
+        )
 
     @property
     def _uses_peers(self) -> bool:
@@ -336,12 +341,8 @@ class RunSharing(RunObserver):
         match request:
             case AskOutput():
                 return encode(await (self._output.wait_own if is_patient else self._output.read_own)(request))
-            case AskWork(job):
-                return encode(self._own.describe(job))
-            case AskCancel(job, ids, by):
-                cancelled = self._own.cancel(job, frozenset(ids), by)
-                self._host.log.info("job %s: %s cancels it through another node: %s", job, by, cancelled)
-                return encode(cancelled)
+            case AskWork() | AskCancel():
+                return encode(await self.cancelling.answer(request))
         return encode(self._peers.answer(request))
 
 

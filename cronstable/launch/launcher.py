@@ -119,7 +119,7 @@ class Launcher:
         runs = self._active.list_runs(job.name)
         overlap = _check_overlap(attempt, runs)
         if refusal := self._gate.check_conditions(attempt) or _refuse_overlap(overlap):
-            self._journal.record(job, attempt.scheduled_at, refusal)
+            self._journal.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
             attempt.finish(refusal)
             return refusal
         key = attempt.make_key(attempt.run_id or self._ids.token(8))
@@ -130,7 +130,7 @@ class Launcher:
         self._notify(RunObserver.on_admitted, job, key)
         if isinstance(overlap, Enqueue):
             queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": overlap.behind.key.run_id}))
-            self._journal.record(job, key.scheduled_at, queued, run_id=key.run_id)
+            self._journal.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
         self._tasks.start_soon(self._run, active, attempt, decision, claim)
         return decision
 
@@ -147,7 +147,7 @@ class Launcher:
             final = final if claim is None else claim.permit(final)
             if final.verdict is not Verdict.RUN:
                 raise Denied(final)
-            self._journal.record(job, key.scheduled_at, decision, run_id=key.run_id)
+            self._journal.record(job, key.scheduled_at, decision, run_id=key.run_id, rerun=attempt.rerun)
 
         def finish() -> None:
             self._remove(active)
@@ -168,7 +168,7 @@ class Launcher:
             record = await self._execute(request, partial(self._active.set_started, active), permit)
         except Denied as denied:
             refusal = denied.decision if claim is None else claim.refuse(denied.decision)
-            self._journal.record(job, key.scheduled_at, refusal)
+            self._journal.record(job, key.scheduled_at, refusal, rerun=attempt.rerun)
         except RunLeft:
             is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run

@@ -25,7 +25,7 @@ class Cause(Enum):
     MISSED = auto()
     """``onMissed`` catches up an occurrence."""
     RERUN = auto()
-    """The previous attempt was interrupted."""
+    """The previous attempt was interrupted, or an operator repeats the occurrence."""
     MANUAL = auto()
     """An operator or a program asked for it."""
 
@@ -64,6 +64,11 @@ class Attempt(Struct, frozen=True):
     started_by: str | None = None
     is_forced: bool = False
     deadline: float | None = None
+
+    @property
+    def rerun(self) -> int:
+        """The attempt's number if it is a rerun, or else 0."""
+        return self.number if self.cause is Cause.RERUN else 0
 
     def make_key(self, run_id: str) -> RunKey:
         """Return the identity of this attempt's run."""

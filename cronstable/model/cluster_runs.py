@@ -50,11 +50,15 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Cancelled:
-    """A node's confirmation that it has signalled ``runs`` runs. ``retry``: it has dropped a waiting retry."""
+    """A node's confirmation that it has signalled ``runs`` runs. ``retry``: it has dropped a waiting retry.
+
+    ``waiting`` counts the dropped attempts that admission rules held back.
+    """
 
     node: str
     runs: int
     retry: bool
+    waiting: int = field(default=0, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

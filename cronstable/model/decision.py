@@ -99,6 +99,7 @@ class Reason(StrEnum):
     WAIT_EXPIRED = "wait-expired", "it waited for longer than allowed"
     WAIT_ABANDONED = "wait-abandoned", "the daemon stopped while it waited, and no store could keep it"
     TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
+    CANCELLED = "cancelled", "it was cancelled while it waited"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
 
 
@@ -145,7 +146,8 @@ class DecisionRecord:
     """The decision of ``node`` about one occurrence. ``scheduled_at`` is None for a manual or @reboot run.
 
     ``provisional``: a later record for the same occurrence may replace this one. A DEFER is always provisional.
-    ``run_id``: the run that was started, if the verdict is RUN.
+    ``run_id``: the run that was started, if the verdict is RUN. ``rerun``: the number of the attempt that repeats the
+    occurrence, or 0.
     """
 
     node: str
@@ -155,6 +157,7 @@ class DecisionRecord:
     decision: Decision
     run_id: str | None = None
     provisional: bool = False
+    rerun: int = field(default=0, repr=False)
 
 
 def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> DecisionRecord:
@@ -169,7 +172,8 @@ def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> D
 
 
 def _gives_way(old: DecisionRecord, new: DecisionRecord) -> bool:
-    return old.provisional or (old.decision.verdict is Verdict.SKIP and new.decision.verdict is Verdict.RUN)
+    starts_after_all = old.decision.verdict is Verdict.SKIP and new.decision.verdict is Verdict.RUN
+    return old.provisional or starts_after_all or new.rerun > old.rerun
 
 
 _Key: TypeAlias = tuple[str, EpochSeconds | None, int]
@@ -179,8 +183,8 @@ _Key: TypeAlias = tuple[str, EpochSeconds | None, int]
 class DecisionRing:
     """A bounded buffer of decision records that drops the oldest first.
 
-    It keeps one record per occurrence. A second record replaces a provisional one, and a start replaces a skip. Any
-    other is ignored. Records without a scheduled time never replace each other.
+    It keeps one record per occurrence. A second record replaces a provisional one, a start replaces a skip, and a
+    rerun's replaces an earlier one. Any other is ignored. Records without a scheduled time never replace each other.
     """
 
     def __init__(self, capacity: int = 10_000) -> None:

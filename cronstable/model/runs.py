@@ -202,7 +202,8 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
         return key.run_id, None, None, None
     if key.scheduled_at is None or record.outcome is not Outcome.SKIPPED:
         return "", record.finished_at, None, None
-    return "", key.scheduled_at, record.skip_reason or "", None if own_node is None else record.node or own_node
+    reason = f"{record.skip_reason}/{key.attempt}" if key.attempt else record.skip_reason or ""
+    return "", key.scheduled_at, reason, None if own_node is None else record.node or own_node
 
 
 def is_lost(record: RunRecord) -> bool:

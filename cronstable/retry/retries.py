@@ -219,8 +219,10 @@ class Retries(RunObserver):
         return sequence is not None and key.run_id in sequence.members
 
     def _is_outdated(self, key: RunKey) -> bool:
-        """Return True for a late start that is older than another run of its job."""
+        """Return True for a late start that is older than another run of its job, unless an operator asked for it."""
         if key.trigger is not Trigger.CATCHUP or key.scheduled_at is None:
+            return False
+        if self._sequences[key.job].policy.is_repeated(key.attempt):
             return False
         rows = self._journal.recent.get_history().get(key.job, ())
         return has_newer_occurrence((row.key for row in rows), key.scheduled_at, self._clock.now().wall)
@@ -527,11 +529,11 @@ class Retries(RunObserver):
             if self._pending.pop(name, None) is None:
                 return
         else:
-            shown = self._pending.get(name)
+            shown, number = self._pending.get(name), sequence.policy.count_retries(wait.attempt)
             at = now.wall + (wait.due - now.boot)
-            if shown is not None and shown.attempt == wait.attempt and abs(shown.at - at) < 1e-3:
+            if shown is not None and shown.attempt == number and abs(shown.at - at) < 1e-3:
                 return
-            self._pending[name] = PendingRetry(wait.attempt, sequence.policy.attempts, at, wait.delay)
+            self._pending[name] = PendingRetry(number, sequence.policy.attempts, at, wait.delay)
         self._pending_view = None
         self._sleep.cancel()
 
@@ -542,9 +544,9 @@ class Retries(RunObserver):
             case Defer(wait, again):
                 level = logging.DEBUG if again else logging.INFO
                 self._log.log(level, "job %s: retry %d may not start yet and is deferred", name, wait.attempt)
-            case GiveUp() if before is not None and before.attempt:
-                unit = "retry" if before.attempt == 1 else "retries"
-                self._log.warning("job %s: failed for good after %d %s", name, before.attempt, unit)
+            case GiveUp() if before is not None and (count := before.policy.count_retries(before.attempt)):
+                unit = "retry" if count == 1 else "retries"
+                self._log.warning("job %s: failed for good after %d %s", name, count, unit)
             case Abandon() | GiveUp() | Nothing() | Relaunch():
                 pass
             case _:

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from types import MappingProxyType
+from typing import Final
 
 from cronstable.config.current import Current
 from cronstable.model.clock import Clock, EpochSeconds
@@ -14,6 +15,9 @@ from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.runs.observer import Observers, RunObserver
 from cronstable.runs.recent_runs import RecentRuns
+
+DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED}
+"""The skips whose row keeps the words of their evidence."""
 
 
 class Journal:
@@ -35,24 +39,27 @@ class Journal:
         *,
         run_id: str | None = None,
         provisional: bool = False,
+        rerun: int = 0,
     ) -> None:
         """Record a decision. A final skip also gets a log line and a history row.
 
-        A ``provisional`` decision may be replaced by a later one about the same occurrence.
+        A ``provisional`` decision may be replaced by a later one about the same occurrence. So may any decision by
+        one about a ``rerun`` with a higher attempt number.
         """
         now = self._clock.now().wall
         # A follower's "not leader" is provisional, because this node may still take over and catch up.
         provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
-        record = DecisionRecord(self._current.node, job.name, scheduled_at, now, decision, run_id, provisional)
+        if scheduled_at is not None and (before := self.decisions.get(job.name, scheduled_at)) is not None:
+            rerun = max(rerun, before.rerun)
+        record = DecisionRecord(self._current.node, job.name, scheduled_at, now, decision, run_id, provisional, rerun)
         if not self.decisions.add(record):
             return
         self._observers.notify(RunObserver.on_decided, record)
         if decision.verdict is Verdict.SKIP and not provisional:
-            has_words = decision.reason in RULE_SKIPS or decision.reason is Reason.STARTING_DEADLINE
-            words = str(decision.evidence.get("detail", "")) if has_words else ""
+            words = str(decision.evidence.get("detail", "")) if decision.reason in DETAILED_SKIPS else ""
             detail = words or ", ".join(f"{k}={v}" for k, v in decision.evidence.items() if v != "")
             self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
-            key = RunKey("", job.name, scheduled_at)
+            key = RunKey("", job.name, scheduled_at, rerun)
             row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
             self.add_row(replace(row, skip_detail=words) if words else row)
 

@@ -274,11 +274,17 @@ class Line:
             return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
         return explain_overflow(f"{MAX_WAITING:,} attempts wait already") if self._held > MAX_WAITING else None
 
-    def ask_now(self, request: AdmissionRequest, *, is_local: bool, now: float) -> Decision | None:
-        """Return the refusal of an attempt that cannot wait, or None. Call ``decide`` first, so it jumps no queue."""
-        answer = self._ask(request, _View(self, request, is_local, now))
+    def ask_now(self, request: AdmissionRequest, *, is_local: bool, is_elsewhere: bool, now: float) -> Decision | None:
+        """Return the refusal of an attempt that cannot wait, or None. Call ``decide`` first, so it jumps no queue.
+
+        ``is_elsewhere``: another node would run it. The evidence has ``waits`` if a rule would have let it wait.
+        """
+        view = _View(self, request, is_local, now)
+        view.is_elsewhere = is_elsewhere
+        answer = self._ask(request, view)
         if isinstance(answer, Admission):
-            return _explain(Verdict.SKIP, Reason.NOT_ADMITTED, answer.reason)
+            evidence = dict[str, str | bool](detail=answer.reason, waits=True)
+            return Decision(Verdict.SKIP, Reason.NOT_ADMITTED, MappingProxyType(evidence))
         return None if answer is ADMITTED else answer
 
     def _ask(self, request: AdmissionRequest, view: _View) -> Admission | Decision:
@@ -368,6 +374,7 @@ class _View:
     """Implements ``AdmissionView``, and notes what is read."""
 
     applied: AppliedRule
+    is_elsewhere = False
 
     def __init__(self, line: Line, request: AdmissionRequest, is_local: bool, now: float) -> None:
         self.now = now
@@ -382,7 +389,8 @@ class _View:
         # Such an attempt replaces its job's run or is skipped for it, so it needs no room beside that run.
         policy = job.options.concurrency_policy
         is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
-        found = self._line.occupancy.list_pool(pool, is_local=self._is_local, but=job.name if is_exclusive else None)
+        but = job.name if is_exclusive and not self.is_elsewhere else None
+        found = self._line.occupancy.list_pool(pool, is_local=self._is_local, but=but)
         # A claim that was won earlier for this very attempt.
         own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
         return [each for each in found if each != own] if is_retry else found

@@ -123,7 +123,8 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
             decision = updates.get(at, {}).get(job) or ledger.decisions[at][job]
             put(job, at, replace(decision, state=OccurrenceState.STARTED))
     for skip in record.skips:
-        attempt = max(0, ledger.get_last_attempt(skip.job, skip.at))
+        waited = (wait.attempt for wait in memos.list_waits(ledger, skip.job) if wait.at == skip.at)
+        attempt = max(0, ledger.get_last_attempt(skip.job, skip.at), *waited)
         put(skip.job, skip.at, LoggedDecision(OccurrenceState.SKIPPED, number, head.at, attempt, reason=skip.reason))
     for index, start in enumerate(record.starts):
         run_id = record.derive_run_id(index)

@@ -34,9 +34,9 @@ class Result(Struct, frozen=True):
     attempt: int = 0
 
     @property
-    def rank(self) -> tuple[bool, int, int]:
-        """Orders the results of one occurrence. A skip never hides a run."""
-        return self.outcome is not Outcome.SKIPPED, self.attempt, _CODES.index(self.outcome)
+    def rank(self) -> tuple[int, int]:
+        """Orders the results of one occurrence. Only the skip of a rerun has a higher attempt than a run."""
+        return self.attempt, _CODES.index(self.outcome)
 
 
 class Results:

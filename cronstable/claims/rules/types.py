@@ -52,6 +52,7 @@ class Skip(Struct, frozen=True):
     at: EpochSeconds
     reason: str
     detail: str = ""  # an admission rule's words, which are not stored in the log
+    attempt: int = 0  # the number of a rerun that waited, which the log has in the memo of that wait
 
 
 class Head(Struct, frozen=True):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from typing import Final, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.claims.rules.memos import WAIT, LoggedWait, is_waiting, list_waits, measure
 from cronstable.claims.rules.types import Ledger, Skip, Start
@@ -98,6 +99,27 @@ class Waits:
         self._insert(wait := Wait(start))
         self._unlogged[start.job, start.at] = wait
 
+    def add_all(self, starts: Sequence[Start]) -> bool:
+        """Have further attempts logged as waiting, in this order. Return False, and add none, if there is no room."""
+        if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > WAIT_BYTES:
+            return False
+        for start in starts:
+            self.add(start)
+            self.keep(start.job, start.at, None)
+        return True
+
+    def get_attempt(self, job: str, at: EpochSeconds) -> int:
+        """Return the number of the occurrence's waiting attempt, or -1."""
+        return self._by_job[job][at].start.attempt if self.has(job, at) else -1
+
+    def is_unlogged(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the log lacks the occurrence's wait, as of the last ``follow``."""
+        return (job, at) in self._unlogged
+
+    def has_skips(self, job: str) -> bool:
+        """Return True if the log lacks a skip of the job, as of the last ``follow``."""
+        return any(name == job for name, _ in self._skips)
+
     @property
     def released(self) -> Iterable[Start]:
         """The starts that the rules have admitted."""
@@ -162,7 +184,7 @@ class Waits:
         """Have a waiting occurrence logged as skipped, unless its claim is logged first."""
         self._new.pop((skip.job, skip.at), None)
         self._released.pop((skip.job, skip.at), None)
-        self._skips[skip.job, skip.at] = skip
+        self._skips[skip.job, skip.at] = replace(skip, attempt=max(0, self.get_attempt(skip.job, skip.at)))
 
 
 def _decode(job: str, logged: LoggedWait) -> Wait:

@@ -30,6 +30,8 @@ OUTAGE_TIME: Final[Seconds] = 60.0
 """How long a request is repeated while the node or its store does not answer."""
 REFUSAL_TIME: Final[Seconds] = 10.0
 """How long a refused start is repeated. The cause may pass, such as a run that has only just started."""
+HELD_POLL: Final[Seconds] = 2.0
+"""The time between starts that an admission rule holds back, as for a full pool. These are repeated without end."""
 LOST_TIME: Final[Seconds] = 120.0
 """How long a run may be neither active nor in the history. The row of a lost node's run arrives within this time."""
 
@@ -98,7 +100,7 @@ class Backfill:
         self._flights: dict[EpochSeconds, _Flight] = {}
         self._newest: Row | None = None
         self._refused_since: float | None = None
-        self._began = timer.now()
+        self._began = self._held_until = timer.now()
         self._is_stopped = False
 
     def run(self, times: Iterable[EpochSeconds]) -> Iterator[Event]:
@@ -150,7 +152,7 @@ class Backfill:
         if self._plan.exclusive and evidence.is_busy:
             self._refused_since = None
             return Event(at, Step.WAITING, "waiting for another run of the job to end")
-        return self._start(at, now)
+        return None if now < self._held_until else self._start(at, now)
 
     def _start(self, at: EpochSeconds, now: float) -> Event | None:
         body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.params)}
@@ -160,6 +162,9 @@ class Backfill:
         except ApiError as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
+            if error.document.get("admission") == "wait":
+                self._refused_since, self._held_until = None, self._timer.now() + HELD_POLL
+                return Event(at, Step.WAITING, str(error.document.get("error")).rpartition("; ")[0])
             self._refused_since = self._refused_since or now
             if now < self._refused_since + REFUSAL_TIME:
                 return None

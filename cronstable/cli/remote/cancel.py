@@ -19,10 +19,10 @@ from cronstable.model.printable import format_count
 @click.option("--all-nodes", is_flag=True, help="Cancel an EveryNode job on all nodes, not only on the given one.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 def cancel_command(job: str, node: Node, all_nodes: bool, as_json: bool) -> None:
-    """Cancel the active runs and the waiting retry of JOB, on whichever node has them.
+    """Cancel the active runs, the waiting retry and the waiting attempts of JOB, on whichever node has them.
 
     A command gets SIGTERM, and SIGKILL after killTimeout. A runner is asked to end its run. Cancelled runs are neither
-    reported nor retried.
+    reported nor retried. An attempt that waits for a pool or a parent is skipped.
 
     \b
     cronstable cancel charge-cards --url http://node-a:8080
@@ -44,5 +44,7 @@ def cancel_command(job: str, node: Node, all_nodes: bool, as_json: bool) -> None
 
 def _describe(part: Mapping[str, Json]) -> str:
     count, retry = part.get("instances"), "the waiting retry" if part.get("retry") else ""
-    runs = format_count(count, "run") if count or not retry else ""
-    return " and ".join(filter(None, (runs, retry))) + (f" on {sanitize(part['node'])}" if "node" in part else "")
+    waiting = format_count(part["waiting"], "waiting attempt") if part.get("waiting") else ""
+    runs = format_count(count, "run") if count or not (retry or waiting) else ""
+    where = f" on {sanitize(part['node'])}" if "node" in part else ""
+    return " and ".join(filter(None, (runs, retry, waiting))) + where

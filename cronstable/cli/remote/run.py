@@ -11,6 +11,7 @@ import click
 from cronstable.cli.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
+    ApiError,
     ConnectionLost,
     Node,
     NodeError,
@@ -18,8 +19,8 @@ from cronstable.cli.remote.client import (
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
-from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
-from cronstable.cli.remote.time_of_day import Moment, get_job_zone, parse_moment
+from cronstable.cli.remote.start_options import check_params, param_option, read_node_time, resolve_moment
+from cronstable.cli.remote.time_of_day import Moment, parse_moment
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_duration, sanitize, show_json
@@ -33,7 +34,7 @@ from cronstable.system.clock import SystemIds
 @node_options
 @param_option
 @click.option("--scheduled-at", "when", metavar="T", help="Run the occurrence of this time again.")
-@click.option("--force", is_flag=True, help="Accept a T that is in the future or not in the job's schedule.")
+@click.option("--force", is_flag=True, help="Start even into a full pool, and accept any T.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
@@ -43,7 +44,7 @@ def run_command(
     """Start JOB now on the given node, even if that node is not the leader.
 
     The job's concurrencyPolicy applies on that node. If another node runs the job, a terminal asks first, and a script
-    gets a warning.
+    gets a warning. A start into a full pool is refused.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone. The job gets it in
     CRONSTABLE_SCHEDULED_AT, and runs as often as you ask. A future T is refused. If the job was not due at T, a
@@ -69,7 +70,17 @@ def run_command(
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
         started += f" for {at}"
-    response = start_with_consent(lambda query: post(build_job_path(job, f"/start{query}")), yes=yes)
+
+    def start(query: str) -> dict[str, Json]:
+        forced = f"{query}{'&' if query else '?'}force=true" if force else query
+        try:
+            return post(build_job_path(job, f"/start{forced}"))
+        except ApiError as error:
+            if error.document.get("admission"):
+                raise NodeError(f"{sanitize(error.message)} (--force)") from None
+            raise
+
+    response = start_with_consent(start, yes=yes)
     run_id = response.get("run_id")
     if not wait:
         _print_result(response, as_json, f"{started}{f', run {run_id}' if run_id else ''}")
@@ -87,13 +98,9 @@ def run_command(
 
 
 def _choose_time(node: Node, job: str, entry: dict[str, Json], moment: Moment, *, force: bool, ask: bool) -> int:
-    """Return the Unix time that ``moment`` stands for. A time of day means the latest past occurrence within it."""
-    now, zone = read_node_time(node), get_job_zone(entry)
-    if moment.instant is None and moment.is_in_dst_gap(now, zone):
-        raise click.ClickException(f"clocks go forward today and skip {moment.text}; give a time with its offset")
-    spans = moment.get_spans(now, zone)
-    due = [at for start, end in spans for at in list_occurrences(node, job, start, end - 1, end - start)]
-    at = max((at for at in due if at <= now), default=due[0] if due else spans[0][0])
+    """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then."""
+    now = read_node_time(node)
+    at, is_due = resolve_moment(node, job, entry, moment, now)
     if force:
         return at
     if at > now:
@@ -101,7 +108,7 @@ def _choose_time(node: Node, job: str, entry: dict[str, Json], moment: Moment, *
         raise click.ClickException(
             f"{today}{format_rfc3339(at)} is in the future; give a past time, or --force to run it ahead of time"
         )
-    if not due and (reason := fetch_not_due_reason(node, job, at, at + 1)) is not None:
+    if not is_due and (reason := fetch_not_due_reason(node, job, at, at + 1)) is not None:
         first, *details = map(sanitize, format_not_due(job, format_rfc3339(at), reason, in_gap=False))
         click.echo("\n".join([f"cronstable: warning: {first}", *details]), err=True)
         if ask and not click.confirm("Run it for that time?", err=True):

@@ -1,4 +1,4 @@
-"""What ``run`` and ``backfill`` share: the option ``-p``, the node's time, and a job's occurrences."""
+"""What ``run``, ``rerun`` and ``backfill`` share: the option ``-p``, the node's time, and a job's occurrences."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import click
 
 from cronstable.cli.remote.client import Node, NodeError, to_rows
 from cronstable.cli.remote.node_options import build_query
+from cronstable.cli.remote.time_of_day import Moment, get_job_zone
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import parse_time, sanitize
 from cronstable.config.validation.params import InvalidParams, accept_values
@@ -82,3 +83,16 @@ def list_occurrences(node: Node, job: str, first: int, last: int, limit: int) ->
         if len(inside) < count:
             break
     return times
+
+
+def resolve_moment(node: Node, job: str, entry: Mapping[str, Json], moment: Moment, now: float) -> tuple[int, bool]:
+    """Return the Unix time that ``moment`` stands for, and whether the job is due then.
+
+    A time of day means the latest past occurrence within it.
+    """
+    zone = get_job_zone(entry)
+    if moment.instant is None and moment.is_in_dst_gap(now, zone):
+        raise click.ClickException(f"clocks go forward today and skip {moment.text}; give a time with its offset")
+    spans = moment.get_spans(now, zone)
+    due = [at for start, end in spans for at in list_occurrences(node, job, start, end - 1, end - start)]
+    return max((at for at in due if at <= now), default=due[0] if due else spans[0][0]), bool(due)

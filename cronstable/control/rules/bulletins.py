@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -38,6 +38,8 @@ class Bulletin(Struct, frozen=True, omit_defaults=True):
     book: Book | None = None
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
+    calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
+    answers: dict[str, Any] = {}  # to the calls of other bulletins
 
 
 class Heard(Struct, frozen=True):

@@ -22,12 +22,13 @@ class Findings(Struct):
 
     confirmed: list[Cancelled] = []
     doubts: list[Doubt] = []
+    answered: list[str] = []
     spared: list[str] = []
     gap: str | None = None
 
     def add(self, cancelled: Cancelled) -> None:
         """Add a node's confirmation, unless it had nothing to cancel."""
-        if cancelled.runs or cancelled.retry:
+        if cancelled.runs or cancelled.retry or cancelled.waiting:
             self.confirmed.append(cancelled)
 
     def to_report(self) -> CancelReport:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
+from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.cluster_runs import CancelReport
 
 
@@ -25,17 +26,47 @@ class StartRun:
 
     ``params`` holds (name, value) pairs for parameters that the job declares. A key that is repeated with other values
     is refused.
+
+    ``force`` starts the job even if an admission rule objects, as that of a full pool does.
     """
 
     job: str
     idempotency_key: str | None = field(default=None, repr=False)
     scheduled_at: int | None = field(default=None, repr=False)
     params: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    force: bool = field(default=False, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class RerunOccurrence:
+    """A command to repeat an occurrence of a job, and the occurrences of its descendants that depend on it.
+
+    ``scheduled_at`` is a Unix time, by default the job's newest. Without ``force``, an occurrence that has or may have
+    succeeded is refused. ``dry_run`` only lists the occurrences with their statuses, even while they are in progress.
+    """
+
+    job: str
+    scheduled_at: int | None = None
+    force: bool = False
+    dry_run: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Rerun:
+    """An occurrence that a ``RerunOccurrence`` covers. ``attempt`` is the number of the attempt that repeats it.
+
+    ``status`` is how the occurrence stood before the command.
+    """
+
+    job: str
+    scheduled_at: int
+    attempt: int
+    status: OccurrenceStatus
 
 
 @dataclass(frozen=True, slots=True)
 class CancelRun:
-    """A command to end a job's active runs and its waiting retry. They are neither reported nor retried.
+    """A command to end a job's active runs, waiting retry and waiting attempts. They are neither reported nor retried.
 
     It reaches whichever node has them. For a job that each node runs for itself, that takes ``all_nodes``.
     """
@@ -104,7 +135,9 @@ class Shutdown:
     """A command to stop the daemon as SIGTERM does."""
 
 
-Command: TypeAlias = StartRun | CancelRun | Pause | Resume | PauseJobs | ResumeJobs | Drain | Undrain | Shutdown
+Command: TypeAlias = (
+    StartRun | RerunOccurrence | CancelRun | Pause | Resume | PauseJobs | ResumeJobs | Drain | Undrain | Shutdown
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +149,9 @@ class Done:
 
     After a pause or resume in a cluster, ``confirmed`` tells whether the leader has acknowledged it. For several jobs,
     ``detail`` is their number. ``message`` tells people what holds.
+
+    After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
+    why the command would be refused.
     """
 
     detail: str | int | None = None
@@ -124,6 +160,7 @@ class Done:
     cancelled: CancelReport | None = field(default=None, repr=False, compare=False)
     confirmed: bool | None = field(default=None, repr=False)
     message: str | None = field(default=None, repr=False)
+    reruns: tuple[Rerun, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,12 +174,14 @@ class NoSuchJob:
 class Refused:
     """The command was refused. ``reason`` may be shown to the caller. ``temporary`` blames a store, not the job.
 
-    ``invalid`` blames the command, as for a wrong parameter.
+    ``invalid`` blames the command, as for a wrong parameter. ``admission`` is set if ``StartRun.force`` would override
+    the refusal. It is ``wait`` if the cause may pass, as with a full pool.
     """
 
     reason: str
     temporary: bool = field(default=False, repr=False)
     invalid: bool = field(default=False, repr=False)
+    admission: Literal["wait", "skip"] | None = field(default=None, repr=False)
 
 
 CommandOutcome: TypeAlias = Done | NoSuchJob | Refused

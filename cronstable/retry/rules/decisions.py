@@ -159,7 +159,10 @@ def _find_later_run(place: PlannedAttempt, facts: JobFacts, now: float) -> Settl
         begun = [*(run.key for run in since), *(() if current is None else (current,))]
         is_newer = any(key.scheduled_at is not None or key.trigger is Trigger.REBOOT for key in begun)
     else:
-        is_newer = has_newer_occurrence([*(run.key for run in runs), *(() if current is None else (current,))], at, now)
+        later = since if facts.policy.is_repeated(place.attempt) else runs
+        is_newer = has_newer_occurrence(
+            [*(run.key for run in later), *(() if current is None else (current,))], at, now
+        )
         # An occurrence that a wrong clock started early is older than one that began after the correction.
         is_newer |= at > now + CLOCK_TOLERANCE + TAKEOVER_GRACE and current is not None
     return SettleReason.SUPERSEDED_BY_RUN if is_newer else None

@@ -37,12 +37,27 @@ class RetryPolicy(Struct, frozen=True):
 
     def allows(self, attempt: int) -> bool:
         """Return True if ``attempt`` is within the retry limit. The first retry is attempt 1."""
-        return self.maximum < 0 or attempt <= self.maximum
+        return self.maximum < 0 or attempt <= self.maximum or 0 < self.count_retries(attempt) <= self.maximum
+
+    def count_retries(self, attempt: int) -> int:
+        """Return the place of ``attempt`` in its round. An operator's rerun begins a round, which has all retries.
+
+        The last number of a round is left for the rerun of an interrupted run. So the number alone tells the place.
+        """
+        return attempt % (self.maximum + 2) if self.maximum > 0 else attempt
+
+    def begin_round(self, last: int) -> int:
+        """Return the number of an operator's rerun that follows the attempt ``last``."""
+        return last - self.count_retries(last) + self.maximum + 2 if self.maximum > 0 else last + 1
+
+    def is_repeated(self, attempt: int) -> bool:
+        """Return True if ``attempt`` is known to belong to an operator's rerun."""
+        return self.count_retries(attempt) < attempt
 
     def compute_delay(self, attempt: int, run_id: str = "") -> Seconds:
         """Return the delay before ``attempt`` (1 is the first retry). The first run's ``run_id`` seeds the jitter."""
         try:
-            grown = self.initial * self.multiplier ** (attempt - 1)
+            grown = self.initial * self.multiplier ** (self.count_retries(attempt) - 1)
         except OverflowError:
             grown = self.longest
         fraction = int.from_bytes(sha256(f"{run_id}/{attempt}".encode()).digest()[:8]) / 2**64

@@ -48,7 +48,7 @@ class SimSurroundings:
         record = self._decisions.get(job, at)
         return record is not None and record.decision.verdict is Verdict.RUN
 
-    def record(self, job: Job, at: EpochSeconds | None, decision: Decision) -> None:
+    def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None:
         self._record(job, at, decision)
 
 

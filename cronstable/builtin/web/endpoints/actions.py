@@ -1,4 +1,4 @@
-"""The endpoints that start a run and that stop the daemon."""
+"""The endpoints that start a run, repeat an occurrence, and stop the daemon."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ from cronstable.api import (
     ConcurrencyPolicy,
     Decided,
     Job,
+    Json,
     RunFinished,
     Shutdown,
     Verdict,
     because,
 )
+from cronstable.builtin.web.documents.as_json import format_time
 from cronstable.builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
-from cronstable.builtin.web.endpoints.start_request import KEY_HEADER, parse_start
+from cronstable.builtin.web.endpoints.start_request import FORCE, KEY_HEADER, parse_rerun, parse_start
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import fail, respond_json
@@ -45,7 +47,7 @@ class ActionEndpoints:
         409,
         503,
         body="Start",
-        query=(_KEY, ON_OVERLAP),
+        query=(_KEY, ON_OVERLAP, FORCE),
     )
     async def _start(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
@@ -91,6 +93,22 @@ class ActionEndpoints:
                         return f"{holder} runs the job, and its concurrencyScope is cluster"
                     return f"not started: {because(decision.reason.value)}"
         return None
+
+    @post("/jobs/{name}/rerun", "Repeat an occurrence and its descendants", "Reruns", 400, 404, 409, 503, body="Rerun")
+    async def _rerun(self, request: web.Request) -> web.Response:
+        command = await parse_rerun(request)
+        done = await self._context.run_command(request, command)
+        occurrences: list[Json] = [
+            {
+                "job": each.job,
+                "scheduled_at": format_time(each.scheduled_at),
+                "attempt": each.attempt,
+                "status": each.status.value,
+            }
+            for each in done.reruns
+        ]
+        refusal: dict[str, Json] = {"refusal": done.message} if done.message else {}
+        return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **refusal})
 
     @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
     async def _shut_down(self, request: web.Request) -> web.Response:

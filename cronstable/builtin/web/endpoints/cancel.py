@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import CancelReport, CancelRun, Json
+from cronstable.api import Cancelled, CancelReport, CancelRun, Json
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import parse_flag, respond_json
 from cronstable.builtin.web.server.routes import Query, post
@@ -33,10 +33,15 @@ class CancelEndpoint:
 def _describe(report: CancelReport, own_node: str) -> dict[str, Json]:
     """Return the fields that say more than that runs of this node were cancelled."""
     fields: dict[str, Json] = {}
-    if any(each.node != own_node or each.retry for each in report.nodes):
-        fields["nodes"] = [{"node": each.node, "instances": each.runs, "retry": each.retry} for each in report.nodes]
+    if any(each.node != own_node or each.retry or each.waiting for each in report.nodes):
+        fields["nodes"] = [*map(_describe_node, report.nodes)]
     if report.unconfirmed:
         fields["unconfirmed"] = [*report.unconfirmed]
     if report.note is not None:
         fields["note"] = report.note
     return fields
+
+
+def _describe_node(each: Cancelled) -> Json:
+    waiting: dict[str, Json] = {"waiting": each.waiting} if each.waiting else {}
+    return {"node": each.node, "instances": each.runs, "retry": each.retry, **waiting}

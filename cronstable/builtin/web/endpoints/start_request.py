@@ -1,4 +1,4 @@
-"""Reads the idempotency key, the scheduled time and the parameters of POST /jobs/{name}/start."""
+"""Reads the idempotency key, the scheduled time and the parameters of a request to start or rerun a job."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Job, Json, StartRun
-from cronstable.builtin.web.server.responses import fail
+from cronstable.api import Job, Json, RerunOccurrence, StartRun
+from cronstable.builtin.web.server.responses import fail, parse_flag
+from cronstable.builtin.web.server.routes import Query
 
 KEY_HEADER: Final = "Idempotency-Key"
 MAX_KEY_LENGTH: Final = 255
+FORCE: Final = Query("force", "Start even if an admission rule objects, as for a full pool", {"type": "boolean"})
+"""It is no key of the body, because a webhook's own payload could have one of that name."""
 _PARAMS_EXAMPLE: Final = '{"REGION": "us"}'
 
 
@@ -23,7 +26,23 @@ async def parse_start(request: web.Request, time_header: str | None, job: Job | 
     if scheduled_at is None and time_header:
         scheduled_at = _parse_time(time_header, request.headers.get(time_header))
     params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if job is not None and job.options.params else None
-    return StartRun(request.match_info["name"], _parse_key(request), scheduled_at, _parse_params(params))
+    name, force = request.match_info["name"], parse_flag(request, FORCE.name)
+    return StartRun(name, _parse_key(request), scheduled_at, _parse_params(params), force)
+
+
+async def parse_rerun(request: web.Request) -> RerunOccurrence:
+    """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
+    try:
+        body: Json = json.loads(await request.read() or b"{}")
+    except (ValueError, RecursionError):
+        body = None
+    if not isinstance(body, dict) or not body.keys() <= {"scheduledAt", "force", "dryRun"}:
+        fail(400, "the body must be a JSON object with no other keys than scheduledAt, force and dryRun")
+    force, dry_run = body.get("force", False), body.get("dryRun", False)
+    if not (isinstance(force, bool) and isinstance(dry_run, bool)):
+        fail(400, "force and dryRun must be true or false")
+    scheduled_at = _parse_time("scheduledAt", body.get("scheduledAt"))
+    return RerunOccurrence(request.match_info["name"], scheduled_at, force, dry_run)
 
 
 def _parse_key(request: web.Request) -> str | None:

@@ -28,7 +28,7 @@ from cronstable.builtin.web.documents.as_json import dumps
 from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.documents.removed_jobs import make_stand_in
 from cronstable.builtin.web.server.auth import AccessControl, Caller, find_token
-from cronstable.builtin.web.server.responses import CachedBody, accepts_gzip, fail, respond_encoded
+from cronstable.builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded
 from cronstable.builtin.web.server.routes import Query
 from cronstable.builtin.web.settings import WebSettings
 
@@ -136,5 +136,6 @@ class ApiContext:
         if isinstance(outcome, NoSuchJob):
             fail(404, f"there is no job {outcome.job!r}")
         if isinstance(outcome, Refused):
-            fail(400 if outcome.invalid else 503 if outcome.temporary else 409, outcome.reason)
+            status = 400 if outcome.invalid else 503 if outcome.temporary else 409
+            raise ApiError(status, outcome.reason, {"admission": outcome.admission} if outcome.admission else None)
         return outcome

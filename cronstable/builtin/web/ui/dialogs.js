@@ -72,6 +72,21 @@ export function askOverlap(name, warning) {
   return showDialog({ title: `Start a second run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
+/** Ask whether to start a job against an admission rule. `refusal` is the node's explanation, and ends in a remedy. */
+export function askForce(name, refusal) {
+  const body = h("p", {}, `${refusal.replace(/^not/, "Not").replace(/; [^;]*$/, "")}.`);
+  return showDialog({ title: `Force a run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
+}
+
+/** Ask whether to repeat the listed occurrences. */
+export function askRerun(name, occurrences) {
+  const items = occurrences.map(({ job, scheduled_at: at, status }) =>
+    h("li", {}, `${job} for `, renderTime(at), ` (${status})`),
+  );
+  const body = [h("p", {}, "These occurrences are repeated in order:"), h("ul", {}, items)];
+  return showDialog({ title: `Rerun ${name}?`, body, yes: "Rerun", cautious: true });
+}
+
 /** Ask whether to cancel a job's runs. Resolves to {allNodes}, or to null. */
 export function askCancel(job, node) {
   const nodes = listRunningNodes(job);
@@ -86,6 +101,7 @@ export function askCancel(job, node) {
       job.runs_source && nodes.length ? h("p", {}, `It is running on ${nodes.join(", ")}.`) : null,
       nodes.length ? h("p", {}, `${effect} They are neither reported nor retried.`) : null,
       job.retry || job.queued ? h("p", {}, `Its ${job.retry ? "waiting retry" : "queued run"} is dropped.`) : null,
+      job.waiting?.length ? h("p", {}, "Its waiting attempts are skipped.") : null,
       isPerNode ? h("label", {}, everywhere, ` on all nodes, not only on ${node}`) : null,
     ],
     yes: "Cancel the run",

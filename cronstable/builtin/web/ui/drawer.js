@@ -3,7 +3,7 @@
 import { jobPath } from "./api.js";
 import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTree } from "./dom.js";
-import { hasFlow, renderFlow } from "./flow.js";
+import { hasFlow, hasRelatives, renderFlow } from "./flow.js";
 import { capitalize, formatExit } from "./format.js";
 import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
 import { Log } from "./log.js";
@@ -188,6 +188,9 @@ export class Drawer {
     if (job.removed) return cancel;
     return [
       job.enabled ? renderButton("running", "Run now", (event) => this.#actions.run(name, event)) : null,
+      job.enabled && hasRelatives(job, this.#model)
+        ? renderButton("running", "Rerun…", () => this.#actions.rerun(name))
+        : null,
       canCancel(job) ? cancel : null,
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name))

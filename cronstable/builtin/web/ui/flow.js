@@ -13,7 +13,12 @@ const URGENCY = ["bad", "warn", "run", "dim", "good"];
 
 /** Return true if a job has parents, children, a pool or a waiting attempt. */
 export function hasFlow(job, model) {
-  return Boolean(job.parents || job.pools || job.waiting) || listChildren(job, model).length > 0;
+  return Boolean(job.pools || job.waiting) || hasRelatives(job, model);
+}
+
+/** Return true if a job has parents or children. */
+export function hasRelatives(job, model) {
+  return Boolean(job.parents) || listChildren(job, model).length > 0;
 }
 
 function listChildren({ name }, model) {

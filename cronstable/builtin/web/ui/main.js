@@ -3,7 +3,7 @@
 import { formatAddress, parseAddress, setOptions } from "./address.js";
 import { Api, jobPath } from "./api.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
-import { askCancel, askOverlap, askPause, askRun, askToken, showKeys } from "./dialogs.js";
+import { askCancel, askForce, askOverlap, askPause, askRerun, askRun, askToken, showKeys } from "./dialogs.js";
 import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
@@ -26,6 +26,7 @@ const model = new Model(api);
 const actions = {
   open: (name, tab) => show(name, tab),
   run,
+  rerun,
   cancel,
   pause,
   resume,
@@ -109,14 +110,33 @@ async function run(name, event, earlier = {}) {
   if (!body) return;
   // Without a new key, the node would start only one run for a scheduled time.
   const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
-  const start = (query) => model.act([name], jobPath(name, `/start${query}`), body, headers);
+  const start = (query) =>
+    showProgress(`Starting ${name}…`, model.act([name], jobPath(name, `/start${query}`), body, headers));
   let { response, error } = await start("?onOverlap=refuse");
   if (error?.body.overlaps) {
     if (!(await askOverlap(name, error.message))) return;
     ({ response, error } = await start(""));
   }
+  if (error?.body.admission) {
+    if (!(await askForce(name, error.message))) return;
+    ({ response, error } = await start("?force=true"));
+  }
   if (error) showFailure(name, error);
   else showToast(`Started ${name} (run ${response.run_id})`);
+}
+
+/** Repeat the newest occurrence of a job with its descendants, after showing which those are. */
+async function rerun(name) {
+  if (isRefused()) return;
+  const send = (text, body) => showProgress(text, model.act([name], jobPath(name, "/rerun"), body));
+  const plan = await send(`Looking up ${name}…`, { dryRun: true });
+  if (plan.error) return showFailure(name, plan.error);
+  const { occurrences, refusal } = plan.response;
+  if (refusal) return showToast(`${name}: ${refusal}`, "doubt");
+  if (!(await askRerun(name, occurrences))) return;
+  const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at });
+  if (error) showFailure(name, error);
+  else showToast(`Repeating ${name}`);
 }
 
 async function cancel(name) {

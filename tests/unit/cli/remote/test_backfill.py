@@ -130,6 +130,19 @@ def test_after_ctrl_c_it_waits_for_the_run_that_goes_on(node):
     assert (fill().return_value, node.starts, node.most_at_once) == (0, [0, 1, 2, 3, 4, 5], 1)
 
 
+def test_it_waits_for_a_full_pool_without_end(node):
+    post, full_until = node.post, node.time + 600
+
+    def post_if_room(*arguments):
+        if node.time < full_until:
+            raise ApiError("refused", 409, {"error": "pool db is full: b; force it", "admission": "wait"})
+        return post(*arguments)
+
+    node.post = post_if_room
+    result = fill(last="01:00")
+    assert (result.return_value, node.starts, result.stdout.count("pool db is full: b\n")) == (0, [0, 1], 1)
+
+
 def test_lost_answers_do_not_start_a_time_twice(node):
     node.lost_answers, node.failing = 2, {0}
     assert (fill().return_value, node.starts) == (1, [0])

@@ -1,0 +1,61 @@
+"""Which occurrences a rerun covers, and when it is refused."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+from cronstable.model.admission import JobRules, OccurrenceStatus
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Job
+from cronstable.model.occurrence import format_scheduled_at
+
+MAX_RERUNS: Final = 200
+"""The most occurrences that one command repeats."""
+
+
+def list_occurrences(
+    jobs: Mapping[str, Job], rules: JobRules, name: str, at: EpochSeconds, now: EpochSeconds
+) -> list[tuple[str, EpochSeconds]]:
+    """Return an occurrence and the past ones that depend on it, parents first. Stop soon after ``MAX_RERUNS``.
+
+    An occurrence of a child depends on each parent's newest occurrence at or before its own time.
+    """
+    children: dict[str, list[str]] = {}
+    for child, scopes in rules.scopes.items():
+        for parent in {parent: None for scope in scopes for parent in scope.parents}:
+            children.setdefault(parent, []).append(child)
+    found: dict[tuple[str, EpochSeconds], list[tuple[str, EpochSeconds]]] = {(name, at): []}  # with their parents
+    queue = [(name, at)]
+    for parent, since in queue:
+        following = jobs[parent].schedule.next_after(since)
+        until = now if following is None else min(now, following - 1)
+        for child in (each for each in children.get(parent, ()) if each in jobs and jobs[each].options.enabled):
+            for time in jobs[child].schedule.fires(since - 1, until, MAX_RERUNS):
+                if (child, time) not in found:
+                    queue.append((child, time))
+                found.setdefault((child, time), []).append((parent, since))
+            if len(found) > MAX_RERUNS:
+                return queue
+    try:
+        return list(TopologicalSorter(found).static_order())
+    except CycleError:  # Only a third party's rule can have one.
+        return queue
+
+
+def explain_refusal(statuses: Sequence[tuple[str, EpochSeconds, OccurrenceStatus]], *, force: bool) -> str | None:
+    """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
+    for name, at, status in statuses:
+        if status is OccurrenceStatus.PENDING:
+            return explain_pending(name, at)
+    name, at, status = statuses[0]
+    if force or status not in (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN):
+        return None
+    fact = "has succeeded" if status is OccurrenceStatus.SUCCESS else "has no known result, so it may have succeeded"
+    return f"{name} for {format_scheduled_at(at)} {fact}; name a job and a time that failed, or force the rerun"
+
+
+def explain_pending(name: str, at: EpochSeconds) -> str:
+    """Return the refusal for an occurrence that has not ended."""
+    return f"{name} for {format_scheduled_at(at)} still waits, runs or will be retried; let it end, or cancel it"
