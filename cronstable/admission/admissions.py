@@ -110,6 +110,9 @@ class Admissions(RunObserver):
         key = _identify(attempt)
         if attempt.cause is Cause.RETRY and self.line.occupancy.is_admitted(key):
             return proceed(attempt, decision)
+        if attempt.cause is Cause.DUE:
+            self.logged.follow()
+            self.logged.give_up(key)
         if self.line.has(key):
             attempt.finish(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
         elif (

@@ -62,6 +62,13 @@ class LoggedWaits:
             self._tidy_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
 
+    def give_up(self, key: ActiveAttempt) -> None:
+        """Take an occurrence from the log's waits, because it is to start without a claim."""
+        if key in self._own:
+            del self._own[key]
+            self._line.withdraw(key)
+            self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
+
     def find_horizon(self, job: str) -> EpochSeconds:
         """Return the time after which occurrences may not have asked for the results of ``job`` yet."""
         session, recent = self._claims.session, int(self._claims.wall - RECENT)
@@ -122,7 +129,8 @@ class LoggedWaits:
         """Return the open claims without a known result, and the other runs that notes and bulletins list."""
         claims, notes = session.state.ledger.open, session.handover
         listed = notes.find_remote_runs(self._claims.boot)
-        active = {run: ActiveAttempt(job) for job, runs in listed.items() for run in runs}
+        shared = session.runs.announced
+        active = {run: ActiveAttempt(job) for job, runs in listed.items() if job in shared for run in runs}
         active |= self.held
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in claims.items()}
         return {run: each for run, each in active.items() if not (run in notes.results or session.runs.has_ended(run))}
@@ -170,6 +178,9 @@ class LoggedWaits:
         job = waiter.request.job
         if answer.verdict is Verdict.SKIP:
             self._skip(start, excuse_pause(self._daemon, job, answer))
+            if job.name not in self._daemon.jobs:
+                # The logged skip of a removed job gets no row.
+                self._daemon.record(job, start.at, answer, start.attempt)
         elif answer.verdict is Verdict.DEFER:
             if session.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
                 self._daemon.record(job, start.at, answer, start.attempt)

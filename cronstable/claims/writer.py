@@ -15,7 +15,6 @@ from cronstable.claims.handover import Entries, HandoverNotes, LocalRuns
 from cronstable.claims.launch import ClaimLauncher
 from cronstable.claims.local import LocalClaims
 from cronstable.claims.rules import clocks
-from cronstable.claims.rules import log as claim_log
 from cronstable.claims.rules.health import LOG_FULL, describe_full_log, describe_silence
 from cronstable.claims.rules.pending import LocalFacts
 from cronstable.claims.rules.session import STAND_DOWN_SECONDS, STORE_RETRY_DELAY, Session
@@ -351,6 +350,6 @@ class LogWriter:
 
     def give_back(self) -> int:
         """Return the unstarted claims to the next leader, after ``close``. The result is their number."""
-        self.session.state, ids = claim_log.give_back(self.session.state)
+        ids = self.session.give_back()
         self.log.give_back(ids)
         return len(ids)

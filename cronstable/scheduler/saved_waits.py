@@ -107,7 +107,7 @@ class SavedWaits:
             return
         self._due.mark(job.name, Gap.of(wait.at))
         if not wait.attempt and is_overtaken(job, wait.at, self._rosters.saved_at, now - SHORTEST_WINDOW):
-            self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.DOWNTIME))
+            self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
             return
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
         self._dispatcher.start(Attempt(job, cause, wait.at, wait.attempt, deadline=wait.deadline), is_last_try=True)

@@ -40,7 +40,7 @@ def handle_span(state: ClaimState, span: Span, now: Instant) -> ClaimState:
         return state
     ledger, remembered = state.ledger, state.remembered
     if (ledger.fence, ledger.last) > (remembered.fence, remembered.last):
-        remembered = Remembered(ledger.fence, ledger.last, ledger.decided, ledger.reach)
+        remembered = Remembered(ledger.fence, ledger.last, ledger.decided, ledger.reach, ledger.memos)
     state = clocks.record_store_time(state, span.at, now)
     state = replace(state, ledger=Ledger(), remembered=remembered, fence=max(state.fence, ledger.fence))
     term = replace(term, hole_until=0, has_jumped=False)
@@ -132,6 +132,18 @@ def _choose_first_record(term: Term, number: int, record: Record | None) -> Term
     return replace(term, peek=number - 1, raise_floor=True)
 
 
+def has_gone_back(state: ClaimState) -> bool:
+    """Return True if the log that was read for this term is whole, but shorter than this process has seen it."""
+    ledger, remembered, is_whole = state.ledger, state.remembered, state.term is None or not state.term.raise_floor
+    return is_whole and (ledger.fence, ledger.last) < (remembered.fence, remembered.last)
+
+
+def remembers_all(state: ClaimState) -> bool:
+    """Return True if the log that was read for this term has no record that this process has not seen before."""
+    ledger, remembered = state.ledger, state.remembered
+    return has_gone_back(state) or (ledger.fence, ledger.last) == (remembered.fence, remembered.last)
+
+
 def cover_lost_records(
     state: ClaimState, term: Term, now: Instant
 ) -> tuple[EpochSeconds, RunChanges, tuple[Alarm, ...]]:
@@ -144,7 +156,7 @@ def cover_lost_records(
     latest = math.floor(max(now.wall, clocks.estimate_store_time(state, now) or 0) + clocks.CLOCK_TOLERANCE)
     floor = latest if term.raise_floor else min(latest, term.hole_until)
     decided, alarms = ledger.decided, []
-    if not term.raise_floor and (ledger.fence, ledger.last) < (remembered.fence, remembered.last):
+    if has_gone_back(state):
         text = (
             f"the store went back in time: the claim log ends at record {ledger.last}, but this node has seen "
             f"{remembered.last}; what this node remembers does not start again, but other forgotten occurrences can"

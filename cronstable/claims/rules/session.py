@@ -13,6 +13,7 @@ from cronstable.claims.rules.gaps import Gaps
 from cronstable.claims.rules.handover import Handover, runs_to_announce
 from cronstable.claims.rules.health import Health
 from cronstable.claims.rules.known_jobs import ROSTER_LIMIT
+from cronstable.claims.rules.reading import remembers_all
 from cronstable.claims.rules.run_tracker import RunTracker
 from cronstable.claims.rules.sweep import (
     LATE_AFTER,
@@ -24,6 +25,7 @@ from cronstable.claims.rules.sweep import (
 )
 from cronstable.claims.rules.types import (
     IDS_PER_APPEND,
+    Append,
     AppendAnswered,
     ClaimState,
     Command,
@@ -31,6 +33,7 @@ from cronstable.claims.rules.types import (
     JobsLoaded,
     OpenClaim,
     Phase,
+    RecordReceived,
     RunKind,
     SweepResult,
     TermBegan,
@@ -55,6 +58,8 @@ SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
 STAND_DOWN_SECONDS: Final[Seconds] = 60.0
 REOPEN_AFTER: Final[Seconds] = 5.0
 TRIM_BATCH_RECORDS: Final = 100
+LARGE_RECORD_BYTES: Final = 10 * 1024
+"""A larger record is trimmed as soon as possible. Two copies of all memos would not fit a Kubernetes Lease."""
 TERMS_WATCHED: Final = 64
 ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
 """Seconds after the end of a term during which its unlogged starts are listed in the handover note."""
@@ -84,6 +89,7 @@ class Session:
         self.horizon = DueOccurrences(window)
         self.gaps = Gaps()
         self.waits = Waits()
+        self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -104,19 +110,33 @@ class Session:
 
     def feed(self, event: Event, now: Instant) -> tuple[Command, ...]:
         """Apply an event to the state machine and return its commands."""
-        was_open, decided = self.is_open, self.state.ledger.decided
+        before, was_open, decided = self.state, self.is_open, self.state.ledger.decided
         self.state, commands = claim_log.step(self.state, event, now)
+        for record in (event, *commands):
+            if isinstance(record, RecordReceived | Append) and len(record.data or b"") > LARGE_RECORD_BYTES:
+                self._large.add(record.number)
         if was_open and (not self.is_open or self.state.ledger.decided < decided):
             # The term has ended, or the log was rewound.
-            self._forget_sweep()
-            self.gaps, self.waits = Gaps(), Waits()
+            self._forget_term()
             if self.is_open:
                 self.horizon.look_again()
+        elif self.is_open and not was_open and remembers_all(before):
+            self.waits.restore(self.state.ledger, before.remembered.memos)
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. The window then applies to what waits, as in any other outage.
             self._forget_sweep()
         self._resolve_withdrawn(now)
         return commands
+
+    def give_back(self) -> tuple[str, ...]:
+        """End the term, and return the run ids of the claims that were not started."""
+        self.state, ids = claim_log.give_back(self.state)
+        self._forget_term()
+        return ids
+
+    def _forget_term(self) -> None:
+        self._forget_sweep()
+        self.gaps, self.waits = Gaps(), Waits()
 
     def _resolve_withdrawn(self, now: Instant) -> None:
         if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
@@ -353,8 +373,10 @@ class Session:
             self._failures = 0
         self._was_full = self._was_full or is_full
         low = self.state.ledger.low
-        return low if low >= self._trimmed_below + (1 if self._was_full else TRIM_BATCH_RECORDS) else None
+        is_urgent = self._was_full or min(self._large, default=low) < low
+        return low if low >= self._trimmed_below + (1 if is_urgent else TRIM_BATCH_RECORDS) else None
 
     def record_trim(self, low: int) -> None:
         """Record that a trim below record ``low`` was requested."""
         self._trimmed_below, self._was_full = low, False
+        self._large = {number for number in self._large if number >= low}

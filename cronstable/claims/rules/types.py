@@ -297,12 +297,13 @@ class KnownJobs(Struct, frozen=True):
 
 
 class Remembered(Struct, frozen=True):
-    """How far a log reached when this process last knew it."""
+    """How far a log reached when this process last knew it, and the memos that it had."""
 
     fence: int = 0
     last: int = 0
     decided: EpochSeconds = 0
     reach: EpochSeconds = 0
+    memos: Mapping[str, Memo] = field(default_factory=lambda: MappingProxyType({}))
 
 
 class ClaimState(Struct, frozen=True):

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.claims.rules.memos import WAIT, LoggedWait, is_waiting, list_waits, measure
-from cronstable.claims.rules.types import Ledger, Skip, Start
+from cronstable.claims.rules.types import Ledger, Memo, Skip, Start
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
@@ -25,6 +25,12 @@ class Wait(Struct, eq=False):
     start: Start
     deadline: int | None = None
     is_kept: bool = False  # it belongs in the log
+    is_restored: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it can be claimed before it is logged as waiting. Otherwise its time may count as decided."""
+        return self.start.attempt == 0 and not self.is_restored
 
     def encode(self) -> Json:
         start = self.start
@@ -50,18 +56,29 @@ class Waits:
     def follow(self, ledger: Ledger) -> None:
         """Take on the waits of earlier terms once, and forget those whose claim or skip is logged."""
         if not self._is_loaded:
-            self._is_loaded = True
-            for job in (key.removeprefix(WAIT) for key in ledger.memos if key.startswith(WAIT)):
-                for logged in list_waits(ledger, job):
-                    self._insert(_decode(job, logged))
-                self._resize(job)
+            self._load(ledger)
         self._unlogged = {key: wait for key, wait in self._unlogged.items() if not is_waiting(ledger, *key)}
         for job, at in [key for key in (*self._released, *self._skips) if ledger.is_claimed(*key)]:
             if self.has(job, at) and not is_waiting(ledger, job, at) and self._is_decided(ledger, job, at):
                 self._forget(job, at)
 
+    def restore(self, ledger: Ledger, memos: Mapping[str, Memo]) -> None:
+        """Take on the waits in ``memos`` in place of those in the log, which may have lost records."""
+        self._load(Ledger(memos=memos))
+        self._changed = {key.removeprefix(WAIT): None for key in (*ledger.memos, *memos) if key.startswith(WAIT)}
+        self._unlogged = dict(self._new)
+        for wait in self._new.values():
+            wait.is_restored = True
+
+    def _load(self, ledger: Ledger) -> None:
+        self._is_loaded = True
+        for job in (key.removeprefix(WAIT) for key in ledger.memos if key.startswith(WAIT)):
+            for logged in list_waits(ledger, job):
+                self._insert(_decode(job, logged))
+            self._resize(job)
+
     def _is_decided(self, ledger: Ledger, job: str, at: EpochSeconds) -> bool:
-        return (job, at) not in self._unlogged or self._by_job[job][at].start.attempt == 0
+        return (job, at) not in self._unlogged or self._by_job[job][at].is_open
 
     def _insert(self, wait: Wait) -> None:
         self._by_job.setdefault(wait.start.job, {})[wait.start.at] = self._new[wait.start.job, wait.start.at] = wait
@@ -128,7 +145,7 @@ class Waits:
     def find_oldest_unlogged(self, memos: Container[str]) -> EpochSeconds | None:
         """Return the oldest time that the next leader could only find by its own sweep, once ``memos`` are logged."""
         left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in memos))
-        return min((wait.start.at for wait in left if wait.start.attempt == 0), default=None)
+        return min((wait.start.at for wait in left if wait.is_open), default=None)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the memos and the skips that are not logged yet."""
@@ -154,7 +171,7 @@ class Waits:
 
     def take_new(self) -> list[Wait]:
         """Return the waits that were not returned before."""
-        ready = [key for key, wait in self._new.items() if wait.start.attempt == 0 or key not in self._unlogged]
+        ready = [key for key, wait in self._new.items() if wait.is_open or key not in self._unlogged]
         return [self._new.pop(key) for key in ready]
 
     def take_done(self) -> list[Start]:

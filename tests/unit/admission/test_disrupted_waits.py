@@ -1,0 +1,76 @@
+"""Waiting attempts under the rarer faults, each first found by a seed of ``tests/fates``."""
+
+import copy
+
+import pytest
+
+from cronstable.api import Drain, Undrain
+from tests.daemons import virtual
+from tests.unit.admission.test_waiting import Flow, child, job, list_skips
+
+ONE = {"db": {"limit": 1}}
+
+
+@virtual
+async def test_a_node_that_was_drained_takes_on_the_waits_of_its_successor():
+    flow = Flow(job("a"), child("b", "a"), election="claims")
+    async with flow.running():
+        first, second = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(-10)
+        await first.do(Drain())
+        await flow.wait_until(2)
+        await first.do(Undrain())
+        await second.stop()
+        await flow.wait_until(30)
+        assert [(start.job, start.node) for start in flow.starts] == [("a", "b"), ("b", "a")]
+
+
+@pytest.mark.parametrize("saved_at", [-5, 5], ids=["before-the-waits", "before-a-start"])
+@virtual
+async def test_a_leader_restores_the_waits_that_it_remembers_after_a_rollback(saved_at):
+    flow = Flow(*(job(name, pool="db") for name in "abc"), election="claims", pools=ONE)
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(saved_at)
+        backup = copy.deepcopy(flow.lease)
+        await flow.wait_until(13)
+        flow.lease.record, flow.lease.records = backup.record, backup.records
+        await flow.wait_until(60)
+        assert node.logged("went back in time")
+        assert flow.timeline == [("a", 0), ("b", 10), ("c", 20)]
+
+
+@virtual
+async def test_a_waiting_prefer_leader_job_starts_when_the_store_is_lost():
+    jobs = (job(name, pool="db", clusterPolicy="PreferLeader") for name in "ab")
+    flow = Flow(*jobs, election="claims", pools=ONE)
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(1)
+        node.election_down = True
+        await flow.wait_until(30)
+        node.election_down = False
+        await flow.wait_until(60)
+        assert flow.timeline == [("a", 0), ("b", 10)]
+
+
+@virtual
+async def test_the_wait_of_a_removed_job_gets_one_row():
+    flow = Flow(job("a"), child("b", "a"), election="claims", state="shared")
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(5)
+        await node.reload(job("a"))
+        await flow.wait_until(30)
+        assert [row["skipReason"] for row in flow.read_stream("runs/b")] == ["disabled"]
+
+
+@virtual
+async def test_the_own_runs_of_followers_take_no_room_from_the_leader():
+    local = job("local", pool="db", clusterPolicy="EveryNode", concurrencyPolicy="Forbid")
+    flow = Flow(local, job("a", "10 0 * * * * *", pool="db"), election="claims", pools={"db": {"limit": 2}})
+    flow.lasts = 30
+    async with flow.running():
+        node, _ = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(20)
+        assert (flow.timeline[2:], list_skips(node, "a")) == ([("a", 10)], [])
