@@ -8,6 +8,7 @@ import time
 from collections import Counter, defaultdict
 
 from tests.fates.evidence import show_time
+from tests.fates.flow import run as flow
 from tests.fates.plan import KINDS, ON_REQUEST, SETUPS, draw_plan
 from tests.fates.run import run_plan
 
@@ -38,6 +39,12 @@ def list_timeline(evidence, job=""):
         if job in (key := message.record.key).job:
             what = f"{key.job}@{show_time(key.scheduled_at)}#{key.attempt} {message.record.outcome} {key.run_id}"
             events.append((message.at, message.life.node, f"message {message.event} {what}"))
+    reasons = {}
+    for each in getattr(evidence, "sightings", ()):
+        what = f"{each.wait.job}@{show_time(each.wait.scheduled_at)}#{each.wait.attempt}"
+        if job in what and reasons.get((each.life, what)) != each.wait.reason:
+            reasons[each.life, what] = each.wait.reason
+            events.append((each.at, each.life.node, f"waits   {what} {each.wait.reason}"))
     return [f"{show_time(at):>8} {node:3} {text}" for at, node, text in sorted(events, key=lambda event: event[0])]
 
 
@@ -51,6 +58,7 @@ def _parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.fates", description=__doc__)
     parser.add_argument("--setup", choices=(*SETUPS, "all"), default="both")
     parser.add_argument("--seeds", "--seed", type=_parse_seeds, default=range(20), help="a seed, or FIRST-LAST")
+    parser.add_argument("--flow", action="store_true", help="draw jobs with pools and parents")
     parser.add_argument("--faults", help=f"draw only these: none, or some of {','.join(kinds)}")
     parser.add_argument("--kinds", help="show only the findings of these kinds")
     parser.add_argument("--first", type=int, default=3, help="how many seeds of each kind of finding to show")
@@ -59,7 +67,7 @@ def _parse_arguments():
     parser.add_argument("--job", default="", help="limit the timeline to the jobs whose name contains this")
     arguments = parser.parse_args()
     arguments.faults = arguments.faults and arguments.faults.split(",")
-    if unknown := set(arguments.faults or ()) - {"none", *kinds}:
+    if unknown := set(arguments.faults or ()) - {"none", "start", *kinds}:
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
     return arguments
 
@@ -69,10 +77,11 @@ def main():
     logging.root.addHandler(logging.NullHandler())
     gc.set_threshold(20_000, 20, 20)
     setups = SETUPS if arguments.setup == "all" else [arguments.setup]
-    plans = [draw_plan(setup, seed, arguments.faults) for setup in setups for seed in arguments.seeds]
+    draw, run = (flow.draw_plan, flow.run_plan) if arguments.flow else (draw_plan, run_plan)
+    plans = [draw(setup, seed, arguments.faults) for setup in setups for seed in arguments.seeds]
     counts, examples, failed = Counter(), defaultdict(dict), 0
     for plan in plans:
-        evidence, findings = run_plan(plan)
+        evidence, findings = run(plan)
         findings = [each for each in findings if not arguments.kinds or each.kind in arguments.kinds.split(",")]
         failed += any(not each.excuse for each in findings)
         findings = [each for each in findings if arguments.excused or not each.excuse]

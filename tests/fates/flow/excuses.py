@@ -1,0 +1,68 @@
+"""What pools and parents add to the excuses for a broken promise."""
+
+from tests.fates.excuses import _ended_without_state
+from tests.fates.flow.plan import get_pool
+
+
+def _find_rows(evidence, text):
+    return [row for row in evidence.rows if str(row) in text]
+
+
+def _find_waits(evidence, text):
+    """Return the sightings of the occurrence with which a finding begins."""
+    waits = ((track, key, seen) for track in evidence.flow_tracks for key, seen in evidence.get_waits(track).items())
+    return next((seen for track, (at, _), seen in waits if text.startswith(f"{track.name(at)} ")), ())
+
+
+def retry_waited_too_long(evidence, text):
+    """A retry that waits past ``maxWaitSeconds`` is given up, and the failure is permanent."""
+    run = next(run for run in evidence.runs if run.id in text)
+    track = evidence.get_track(run.job.name, run.life)
+    configs = (jobs for life in track.lives for jobs in life.get_configs(run.end, evidence.end))
+    waits = [pool.max_wait for jobs in configs if (pool := get_pool(jobs.get(run.job.name))) and pool.max_wait]
+    return bool(waits) and any(
+        (row.at, row.attempt) == (run.at, run.attempt + 1)
+        and "is full" in (row.record.fail_reason or "")
+        and (row.made > run.end + min(waits) or evidence.find_episodes({"clock"}, run.end, row.made))
+        for row in evidence.list_shown(track)
+    )
+
+
+def wait_died_with_its_node(evidence, text):
+    """Rows outlive a node only with a state store. Nothing else knows what waited there without a claim."""
+    last = next(reversed(_find_waits(evidence, text)), None)
+    if last is None or evidence.has_state:
+        return False
+    is_claimed = evidence.get_track(last.wait.job, last.life).claimed
+    return not is_claimed and last.life.killed
+
+
+def wait_counts_as_downtime(evidence, text):
+    """Without a claim, only an orderly stop stores a wait. The next daemon cannot tell it from its downtime."""
+    for row in (row for row in _find_rows(evidence, text) if row.reason == "downtime"):
+        track = evidence.get_track(row.job, row.life)
+        for seen in evidence.get_waits(track).get((row.at, 0), ())[-1:]:
+            life = seen.life
+            return not track.claimed and (life.killed or _ended_without_state(evidence, life, life.stopping))
+    return False
+
+
+def decided_again_by_slow_clock(evidence, text):
+    """Without a store, a daemon that starts with a slow clock cannot know what its predecessor has decided."""
+    rows = _find_rows(evidence, text)
+    is_local = not evidence.has_state and not any(evidence.get_track(row.job, row.life).claimed for row in rows)
+    return is_local and any(row.at < row.life.start for row in rows)
+
+
+_BY_KIND = {
+    "retry-dropped": (retry_waited_too_long,),
+    "no-fate": (wait_died_with_its_node,),
+    "no-fate-under-wrong-clock": (wait_died_with_its_node,),
+    "wrong-reason": (wait_counts_as_downtime,),
+    "two-fates": (decided_again_by_slow_clock,),
+}
+
+
+def excuse_promise(evidence, finding):
+    """Name the excuse for a finding, or return None."""
+    return next((each.__name__ for each in _BY_KIND.get(finding.kind, ()) if each(evidence, finding.text)), None)

@@ -1,0 +1,138 @@
+"""A child starts after its parents have ended as it requires, or is skipped for a true reason."""
+
+import re
+
+from tests.fates import excuses
+from tests.fates.evidence import AMNESIA, show_time
+from tests.fates.flow.plan import get_parents
+from tests.fates.flow.truth import describe_end, find_verdict, is_lost, list_configs
+
+ENOUGH = {
+    "success": {"success"},
+    "failure": {"failure", "interrupted"},
+    "always": {"success", "failure", "cancelled", "interrupted", "nothing"},
+}
+"""The ends of a parent that let a child start, by ``when``."""
+WORDS = {
+    "succeeded": "success",
+    "failed": "failure",
+    "cancelled": "cancelled",
+    "interrupted": "interrupted",
+    "skipped": "nothing",
+    "disabled": "nothing",
+}
+"""The end that a word in the reason of a skip asserts."""
+
+
+def _list_parents(evidence, jobs, name, at, life):
+    """Yield the track, the awaited time and the ``when`` of each parent of an occurrence."""
+    for parent, when in get_parents(jobs.get(name)):
+        yield evidence.get_track(parent, life), jobs[parent].find_newest(at), when
+
+
+def judge_order(evidence):
+    """No child starts before its parents have really ended as required, after all their retries."""
+    for track in evidence.flow_tracks:
+        for run in (run for run in track.runs if run.at and not run.attempt):
+            configs = list_configs(evidence, run.life, run.start)
+            # An attempt that was admitted may start after an edit: behind its own job, or on the next leader.
+            configs += run.life.get_configs(run.at, run.start) if run.job.queue else []
+            faults = [list(_list_unmet(evidence, run, jobs)) for jobs in configs]
+            for text, excuse in faults[-1] if all(faults) else ():
+                yield "child-too-early", text, excuse
+
+
+def _list_unmet(evidence, run, jobs):
+    for track, at, when in _list_parents(evidence, jobs, run.job.name, run.at, run.life):
+        end, last = describe_end(evidence, track, at, run.start)
+        if end not in ENOUGH[when]:
+            text = f"{run} needs {when} of {track.name(at)}, but that was: {end}, {last}"
+            yield text, _excuse_view(evidence, track, at, last, run.life, run.start) if when != "success" else None
+
+
+def _excuse_view(evidence, track, at, last, life, now):
+    """Name the reason why a daemon took a parent for ended, or for ended otherwise than it had."""
+    if last is None:
+        return None
+    if last.start > now:
+        if evidence.find_episodes(AMNESIA, at - 1, last.start):
+            return "the_log_forgot_it"
+        if evidence.find_episodes({"clock"}, at - 60, last.start):
+            return "decided_under_a_wrong_clock"
+    runs = [run for run in track.runs if run.at == at]
+    if track.job.policy == "PreferLeader" and any(not run.claimed and run.life is not life for run in runs):
+        return "prefer_leader_without_store"
+    # The row of a run that counts as interrupted is judged by promise 4.
+    if find_verdict(evidence, last) <= now + 1:
+        return "counts_as_interrupted"
+    return is_lost(evidence, last, life, now) if last.start <= now < last.end else None
+
+
+def judge_skips(evidence):
+    """The reason for the skip of a child names a parent, and is true. Such a skip is no alert of its own."""
+    for track in evidence.flow_tracks:
+        for row in evidence.list_shown(track):
+            if row.reason in ("not-admitted", "missed-by-rule"):
+                yield from _judge_skip(evidence, track, row)
+    for message in evidence.messages:
+        if message.record.skip_reason == "not-admitted":
+            name = message.record.key.job
+            yield "alert-per-descendant", f"{message.event} for a skip of {name} at {show_time(message.at)}"
+
+
+def _judge_skip(evidence, track, row):
+    detail = row.record.skip_detail or ""
+    words = set(re.findall(r"[\w-]+", detail))
+    # A successor may write the row of a skip that its predecessor decided.
+    configs = [jobs for life in track.lives for jobs in life.get_configs(min(row.at, row.made), row.made)]
+    parents = {each for jobs in configs for each in _list_parents(evidence, jobs, row.job, row.at, row.life)}
+    named = sorted((each for each in parents if each[0].job.name in words), key=lambda each: each[1:])
+    if not named:
+        yield "skip-names-no-parent", f"{row}: {detail!r}"
+    said = {end for word, end in WORDS.items() if word in words}
+    lies = [_find_lie(evidence, row, said, *each) for each in named]
+    if named and all(lies):
+        kind, truth, excuse = max(lies, key=lambda lie: bool(lie[2]))
+        yield kind, f"{row}: {detail!r}, but {truth}", excuse
+
+
+def _find_lie(evidence, row, said, track, at, when):
+    end, last = describe_end(evidence, track, at, row.made)
+    truth = f"{track.name(at)} was: {end}, {last}"
+    if row.reason == "missed-by-rule" and end == "failure" and (last.id, "onFailure") in evidence.told and said:
+        return "alert-per-descendant", truth, None
+    if not said:
+        if end == "nothing" and not track.get_skips(at):
+            return None
+        return "parent-unknown", truth, _excuse_ignorance(evidence, track, at, last, row)
+    if end in said and end not in ENOUGH[when]:
+        return None
+    # A claim that never led to a process is an interrupted run too.
+    if end == "nothing" and said & {"interrupted", "cancelled", "failure"} and _has_row(evidence, track, at, said):
+        return None
+    could_go_on = end in ("failure", "interrupted") and last.attempt < last.job.retries + last.job.rerun
+    if could_go_on and _has_row(evidence, track, at, said):
+        return None
+    return "skip-untrue", truth, _excuse_view(evidence, track, at, last, row.life, row.made)
+
+
+def _has_row(evidence, track, at, said):
+    """Return True if an attempt of an occurrence that never had a process ended as said."""
+    ends = {"cancelled": "cancelled", "unknown": "interrupted", "failure": "failure", "skipped": "nothing"}
+    rows = (row for row in evidence.list_shown(track) if row.at == at and (at, row.attempt) not in track.attempts)
+    return any(
+        ("interrupted" if r.reason == "claimed-not-started" else ends.get(r.record.outcome)) in said for r in rows
+    )
+
+
+def _excuse_ignorance(evidence, track, at, last, row):
+    """Name the reason why no store could tell how a parent had ended."""
+    if last is None:
+        return "it_never_ran"
+    if why := _excuse_view(evidence, track, at, last, row.life, row.made):
+        return why
+    if last.life is row.life:
+        return None
+    if not evidence.has_state and (not last.claimed or evidence.find_episodes(AMNESIA, last.start - 1, row.made)):
+        return "no_store_has_the_result"
+    return excuses.for_lost_result(evidence, last)

@@ -1,0 +1,52 @@
+"""Runs one seed with pools and parents."""
+
+from dataclasses import replace
+
+from tests.fates import run as basic
+from tests.fates.flow.excuses import excuse_promise
+from tests.fates.flow.order import judge_order, judge_skips
+from tests.fates.flow.plan import draw_plan
+from tests.fates.flow.pools import judge_deadlines, judge_limits, judge_queues, judge_refusals
+from tests.fates.flow.waits import judge_idle_waits, judge_survival
+from tests.fates.flow.world import FlowSaboteur, FlowWorld
+from tests.fates.judge import PROMISES, Finding, judge
+from tests.fates.promises.lateness import judge_missed_runs
+
+
+def _judge_expired_waits(evidence):
+    return judge_missed_runs(evidence, {"wait-expired", "missed-by-rule", "wait-abandoned"})
+
+
+JUDGES = (
+    judge_limits,
+    judge_refusals,
+    judge_queues,
+    judge_deadlines,
+    _judge_expired_waits,
+    judge_order,
+    judge_skips,
+    judge_idle_waits,
+    judge_survival,
+)
+
+
+def judge_flow(evidence):
+    """Return the findings of all judges. Those of pools and parents are numbered after the promises."""
+    findings = [replace(each, excuse=each.excuse or excuse_promise(evidence, each)) for each in judge(evidence)]
+    return findings + [
+        Finding(number, kind, evidence.setup, evidence.seed, text, *excuse)
+        for number, each in enumerate(JUDGES, len(PROMISES))
+        for kind, text, *excuse in each(evidence)
+    ]
+
+
+def run_plan(plan):
+    """Return the evidence and the findings of a plan. Excused findings are included."""
+    return basic.run_plan(plan, (FlowWorld, FlowSaboteur, judge_flow))
+
+
+def check_seed(setup, seed):
+    """Fail with the first findings of a seed, and the command that shows its timeline."""
+    findings = [str(each) for each in run_plan(draw_plan(setup, seed))[1] if not each.excuse]
+    command = f"python -m tests.fates --flow --setup {setup} --seed {seed} --verbose"
+    assert not findings, "\n".join([*findings[:10], command])

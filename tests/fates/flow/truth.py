@@ -1,0 +1,89 @@
+"""What was really so at a time: who took room in a pool, and how an occurrence had ended."""
+
+import math
+
+from cronstable.api import Outcome
+from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS
+from tests.fates.flow.plan import get_pool
+from tests.fates.plan import TTL
+
+SILENCE = frozenset({*LOG_FAULTS, "freeze"})
+"""The faults that keep a node from being heard."""
+TROUBLE = frozenset({*SILENCE, *STATE_FAULTS, *AMNESIA, "kill", "clock"})
+
+
+def list_configs(evidence, life, at):
+    """Return the job sets by which a daemon may have admitted a run that started at a time."""
+    since = at - 0.1
+    while held_up := [e.start for e in evidence.find_episodes(TROUBLE, since - 1, at, life.node) if e.start < since]:
+        since = min(held_up)
+    return life.get_configs(since, at)
+
+
+def list_members(evidence, pool, job, life, at, jobs):
+    """Return the active runs that ``job`` shares a pool with on a daemon. ``jobs`` is that daemon's job set."""
+
+    def is_member(run):
+        is_local = "EveryNode" in (job.policy, run.job.policy)
+        is_in_pool = pool == get_pool(run.job) == get_pool(jobs.get(run.job.name))
+        return is_in_pool and (run.life.node == life.node or not is_local)
+
+    return [run for run in evidence.runs if run.start <= at < run.end and is_member(run)]
+
+
+def find_verdict(evidence, run):
+    """Return the time at which a node first called a run interrupted."""
+    rows = (row for row in evidence.shown if row.record.key.run_id == run.id and row.record.interrupted)
+    return min((row.made for row in rows), default=math.inf)
+
+
+def is_lost(evidence, run, life, at):
+    """Name the reason why a daemon cannot know that a run of another daemon is still active, or return None."""
+    if run.life is life:
+        return None
+    if run.life.killed and run.life.end <= at:
+        # The next daemon on a machine finds its processes.
+        if run.life.node == life.node:
+            return None
+        if not run.claimed or find_verdict(evidence, run) <= at + 1:
+            return "its_daemon_is_dead"
+    if evidence.find_episodes(AMNESIA, run.start - 1, at):
+        return "the_log_forgot_it"
+    for node in (run.life.node, life.node):
+        spells = evidence.find_episodes(SILENCE, run.start - TTL * (not run.claimed), at, node)
+        if spells and (not run.claimed or min(each.start for each in spells) <= at - TTL + 1):
+            return "its_daemon_was_silent"
+    return None
+
+
+def describe_end(evidence, track, at, now):
+    """Return how an occurrence had really ended by ``now``: "pending", "nothing" or an outcome. Add its last run."""
+    runs = [run for run in track.runs if run.at == at]
+    if not runs:
+        return "nothing", None
+    if success := next((run for run in runs if run.code == 0 and run.end <= now), None):
+        return "success", success
+    last = max(runs, key=lambda run: run.end)
+    if last.end > now:
+        return "pending", last
+    if last.code is not None:
+        return "failure", last
+    is_cancelled = any(row.record.outcome is Outcome.CANCELLED for row in track.rows_by_run[last.id])
+    return "cancelled" if is_cancelled or last.end < last.life.end else "interrupted", last
+
+
+def find_end(track, at):
+    """Return the time from which nothing more could come of an occurrence."""
+    runs = [run for run in track.runs if run.at == at]
+    rows = [row.made for row in track.rows if row.at is not None and row.at <= at <= row.until]
+    if not runs:
+        return min(rows, default=math.inf if at in track.possible and at >= track.evidence.first else at)
+    last = max(runs, key=lambda run: run.end)
+    if last.life.end <= last.end:
+        return max(last.end, *rows) if rows else math.inf
+    if last.code and last.attempt < last.job.retries:
+        # The sequence was cut short: it was given up, or a newer run took its place.
+        ends = [each.at for each in track.given_up.get(at, ())] + [made for made in rows if made > last.end + 1]
+        ends += [run.start for run in track.runs if run.start > last.start and run.at != at][:1]
+        return max(last.end, min(ends, default=math.inf))
+    return last.end

@@ -1,0 +1,118 @@
+"""An attempt waits only while something holds it back, and its wait survives a failover."""
+
+import math
+
+from tests.fates import excuses
+from tests.fates.evidence import AMNESIA, MISSED, show_time
+from tests.fates.flow.plan import get_parents, get_pool
+from tests.fates.flow.truth import SILENCE, TROUBLE, find_end
+from tests.fates.plan import TTL, WINDOW
+
+PROMPT = 1.0
+"""The seconds within which a healthy daemon starts an attempt that nothing holds back."""
+AFTER_HANDOVER = TTL + 3
+"""The seconds that a new leader may wait for word from the former one."""
+AFTER_TROUBLE = excuses.REOPEN_TIME + 4
+"""The seconds after a fault in which a daemon may still find out what has ended."""
+_LOST = frozenset({*MISSED, "stopping", "fate-unknown", "job-not-remembered", "coalesced", "fenced", "wait-abandoned"})
+
+
+def judge_idle_waits(evidence):
+    """Nothing waits while its parents have ended, its pool has room and its daemon is well."""
+    for track in evidence.flow_tracks:
+        waits = evidence.get_waits(track)
+        for at, attempt in dict.fromkeys([*((at, 0) for at in track.owed), *waits]):
+            seen = waits.get((at, attempt), ())
+            since = seen[0].at if attempt or at is None else at
+            until = max(_find_fate(track, at) if not attempt and at else 0, seen[-1].at if seen else 0)
+            if at and at <= evidence.last and seen and seen[-1].at > evidence.end - 1.5:
+                yield "still-waiting", f"{track.name(at)}#{attempt}: {seen[-1].wait.reason}"
+            for now in range(math.ceil(since), int(min(until, evidence.end) - PROMPT)):
+                is_pending = any(abs(each.at - now) < 1 for each in seen) or now < since + WINDOW / 2
+                if is_pending and _is_free(evidence, track, at, attempt, now):
+                    why = next((each.wait.reason for each in seen if each.at >= now), "it was not shown as waiting")
+                    yield "idle-wait", f"{track.name(at)}#{attempt} could have started at {show_time(now)}: {why}"
+                    break
+    for run in evidence.runs:
+        if run.at and run.at <= evidence.last and run.end > evidence.end - 10 and run.start > run.at + 5:
+            yield "still-waiting", f"{run} is too late to be judged"
+
+
+def _find_fate(track, at):
+    """Return when an occurrence started or got its row. One without a fate is a finding of promise 1."""
+    if run := track.started.get(at):
+        return run.start
+    return min((row.made for row in track.rows if row.at and row.at <= at <= row.until), default=0)
+
+
+def _is_free(evidence, track, at, attempt, now):
+    """Return True if nothing held an attempt back for ``PROMPT`` seconds from ``now``."""
+    end, name = now + PROMPT, track.job.name
+    able = (life for life in track.lives if life.start < now - AFTER_HANDOVER and end < min(life.end, life.stopping))
+    life = next((life for life in able if not track.claimed or life.led(now - AFTER_HANDOVER, end)), None)
+    if life is None or evidence.find_episodes({*TROUBLE, "drain"}, now - AFTER_TROUBLE, end):
+        return False
+    jobs, *newer = life.get_configs(now - 1, end)
+    job = jobs.get(name)
+    if newer or job is None or not track.is_deployed(min(at or now, now) - 1, end):
+        return False
+    if any(track.may_be_paused(each) for each in (at or now, now)):
+        return False
+    for parent, _ in get_parents(job) if at and not attempt else ():
+        if find_end(evidence.get_track(parent, life), jobs[parent].find_newest(at)) > now - 0.1:
+            return False
+    # The leader learns of the end of another node's run from a note, which is written once a second.
+    active = [run for run in evidence.runs if run.start <= end and now - (0 if run.life is life else 3) <= run.end]
+    if (job.queue or job.forbid or job.on_missed != "skip") and any(run.job.name == name for run in active):
+        return False
+    if not job.pool:
+        return True
+    members = [run for run in active if job.pool in (get_pool(run.job), get_pool(jobs.get(run.job.name)))]
+    members = [run for run in members if run.life.node == life.node or "EveryNode" not in (job.policy, run.job.policy)]
+    gone = sum(run.life is not life for run in members)
+    local = [run for run in members if run.life is life]
+    moments = [now, *(run.start for run in local if run.start > now)]
+    return gone + max(sum(run.start <= each <= run.end for run in local) for each in moments) < job.pool.limit
+
+
+def judge_survival(evidence):
+    """An attempt that was seen waiting is not lost with its leader. One that starts very late has waited."""
+    for track in evidence.flow_tracks:
+        waits = evidence.get_waits(track)
+        for (at, attempt), seen in waits.items():
+            if at is None or attempt or at > evidence.last or track.was_attempted(at):
+                continue
+            rows = track.get_skips(at)
+            lost = [row for row in rows if row.reason in _LOST]
+            if track.job.forbid or track.job.queue or track.job.on_missed == "run-once":
+                lost = [row for row in lost if row.reason != "coalesced"]
+            if len(lost) == len(rows):
+                text = f"{track.name(at)} waited until {show_time(seen[-1].at)}, and then: {[*map(str, rows)]}"
+                yield "wait-lost", text, _excuse_loss(evidence, track, at, seen)
+        for at, run in track.started.items():
+            is_old = run.start - at > WINDOW + 3 and not run.clock_error and evidence.first <= at <= evidence.last
+            if is_old and run.job.on_missed == "skip" and not run.job.queue and (at, 0) not in waits:
+                yield "started-too-late", f"{run} never waited", excuses.for_old_start(evidence, run)
+
+
+def _excuse_loss(evidence, track, at, seen):
+    first, last = seen[0], seen[-1]
+    rows = track.get_skips(at)
+    # Promise 2: after an outage that has cost the job a newer occurrence, `onMissed` decides on the waiting one too.
+    newer = [row for row in track.skips if row.reason in MISSED and last.at - 1 < row.until]
+    if rows and track.job.on_missed != "run-all" and any(row.made < rows[0].made + AFTER_TROUBLE for row in newer):
+        return "overtaken_in_an_outage"
+    if not rows and not last.life.led(last.at - 1, last.at + 2) and not track.is_deployed(at, last.at + WINDOW):
+        return "next_daemon_lacks_the_job"
+    if not track.claimed:
+        if not evidence.has_state and last.life.end < evidence.end:
+            return "no_store_for_the_wait"
+        if last.life.killed:
+            return "killed_without_a_log"
+        if excuses._ended_without_state(evidence, last.life, min(last.life.stopping, last.life.end)):
+            return "no_store_for_the_wait"
+        return None
+    if evidence.find_episodes(AMNESIA, first.at - 1, evidence.end):
+        return "the_log_forgot_it"
+    spells = [(each.start - 1, each.end + 2) for each in evidence.find_episodes(SILENCE, first.at - 1, last.at)]
+    return "never_logged" if spells and excuses._is_covered(first.at, last.at, spells) else None
