@@ -7,7 +7,7 @@ from functools import cached_property
 
 from cronstable.api import Outcome, RunRecord
 from tests.daemons import DUE
-from tests.fates.plan import WINDOW
+from tests.fates.plan import TTL, WINDOW
 
 LOG_FAULTS = frozenset({"log-outage", "log-lossy", "log-slow", "log-mute", "no-room", "full", "cut-off"})
 STATE_FAULTS = frozenset({"state-outage", "state-lossy", "state-slow", "cut-off"})
@@ -289,7 +289,11 @@ class Track:
         return None
 
     def find_leader_in_window(self, at):
-        """Return a daemon that could have caught up an occurrence. That needs no state store."""
+        """Return a daemon that could have caught up an occurrence. Only a new log needs the state store for that."""
+        find = self.evidence.find_episodes
+        for loss in find({"new-store"}, at - 2 * TTL, at + WINDOW):
+            if find(STATE_FAULTS, loss.end, at + WINDOW):
+                return None
         if self.claimed and self.is_deployed(at - 1, at + WINDOW):
             return self.find_able(at, at + WINDOW - 1, apart_from=STATE_FAULTS - LOG_FAULTS)
         return None
