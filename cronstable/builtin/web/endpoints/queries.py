@@ -63,7 +63,8 @@ class QueryEndpoints:
 
     @get("/status", "Get one status line per job", "Status", media=(TEXT, JSON))
     async def _get_status(self, request: web.Request) -> web.Response:
-        snapshot, wall = add_removed(self._host.snapshot(), own_only=True), self._context.wall
+        snapshot, wall = admission.drop_handed_over(self._host.snapshot()), self._context.wall
+        snapshot = add_removed(snapshot, own_only=True)
         if accepts(request, JSON):
             return respond_encoded(self._status_json.render(snapshot, wall))
         return web.Response(body=self._status_text.render(snapshot, wall), content_type=TEXT, charset="utf-8")

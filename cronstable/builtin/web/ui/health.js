@@ -9,7 +9,7 @@ export const OUTCOMES = {
   unknown: "unknown",
   skipped: "skipped",
 };
-const RULE_MISSES = new Set(["missed-by-rule", "wait-expired", "too-many-waiting", "rule-error"]);
+const RULE_MISSES = new Set(["missed-by-rule", "wait-expired", "wait-abandoned", "too-many-waiting", "rule-error"]);
 const LIMITS = {
   maxRuntime: "over its limit of",
   maxTimeSinceSuccess: "no success within",

@@ -227,7 +227,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
 
 /** Return a decision with the words of an admission rule as its `detail`, and no longer among its evidence. */
 function moveWords(row) {
-  if (row.reason !== "not-admitted" && !isMissed(row.reason)) return row;
+  if (!["not-admitted", "starting-deadline", "cancelled"].includes(row.reason) && !isMissed(row.reason)) return row;
   const { detail, ...evidence } = row.evidence;
   return { ...row, detail, evidence };
 }

@@ -1,5 +1,6 @@
 """What the API, the metrics and the commands say of waiting attempts, pools and the skips of admission rules."""
 
+import re
 from dataclasses import replace
 
 import anyio
@@ -20,8 +21,10 @@ from cronstable.api import (
     RunRecord,
     WaitingAttempt,
 )
+from cronstable.builtin.web.endpoints.dashboard import FOLDER
 from cronstable.cli.remote.list_status import runs_command, status_command
 from cronstable.cli.remote.why import why_command
+from cronstable.model.decision import RULE_MISSES
 
 pytestmark = pytest.mark.anyio
 
@@ -148,11 +151,25 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
     }  # fmt: skip
 
 
+async def test_a_stopping_leader_leaves_its_waits_to_its_successor(host, serve, leader):
+    host.set(waiting=leader.waiting, pools=leader.pools, stopping=True, cluster=None, cluster_runs=Leader(host))
+    async with serve() as call:
+        bodies = [(await call("GET", path)).body.decode() for path in ("/status", "/jobs", "/metrics")]
+    assert not any(FULL in body for body in bodies)
+    assert "cronstable_waiting_attempts 0.0" in bodies[-1]
+
+
+def test_the_dashboard_knows_every_reason_that_counts_as_missed():
+    (listed,) = re.findall(r"RULE_MISSES = new Set\((.*?)\)", (FOLDER / "health.js").read_text("utf-8"), re.DOTALL)
+    assert set(re.findall('"(.*?)"', listed)) == RULE_MISSES
+
+
 @pytest.mark.parametrize(
     ("reason", "detail", "state", "words"),
     [
         ("not-admitted", "orders failed", "skipped", "orders failed"),
         ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
+        ("starting-deadline", "waits", "skipped", "it was later than startingDeadlineSeconds allows: waits"),
         ("missed-by-rule", "a\n\x1b[2Jb", "missed", "a\\nb"),
     ],
 )
