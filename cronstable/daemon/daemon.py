@@ -322,7 +322,9 @@ class Daemon:
         layers, base = self._layers, self._layers.base
         recent, scheduling, monitoring = base.journal.recent, layers.scheduling, layers.monitoring
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
-        waiting, pools = layers.dispatching.admissions.describe()
+        # A stopping node has left its waiting attempts and its pools to the next leader.
+        has_left = self._current.stopping and self._current.config.cluster is not None
+        waiting, pools = ({}, {}) if has_left else layers.dispatching.admissions.describe()
         return HostSnapshot(
             version=__version__,
             node_name=self._current.node,

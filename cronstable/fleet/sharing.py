@@ -175,8 +175,8 @@ class RunSharing(RunObserver):
             self._waits_checker.request()
 
     def _read_waits(self) -> View:
-        """Return this node's waiting attempts and pools. A stopping node leaves them to its successor."""
-        if self._current.stopping or not self._current.config.rules.by_job:
+        """Return this node's waiting attempts and pools."""
+        if not self._current.config.rules.by_job:
             return {}, {}
         snapshot = self._host.snapshot()
         return snapshot.waiting, snapshot.pools

@@ -147,6 +147,7 @@ async def test_the_runs_of_a_stopping_leader_fill_the_pool_and_release_their_chi
         first, _ = await flow.start("a"), await flow.start("b")
         await flow.wait_until(5)
         first.request_stop()
+        assert (first.snapshot().waiting, first.snapshot().pools) == ({}, {})
         await flow.wait_until(100)
         assert [(start.job, start.node) for start in flow.starts] == list(
             zip([*"abcd", "report"], "aaabb", strict=True)

@@ -13,17 +13,11 @@ Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
 """A job's waiting attempts with their nodes, oldest first."""
 
 
-def drop_handed_over(snapshot: HostSnapshot) -> HostSnapshot:
-    """Return the snapshot without waiting attempts and pools if this node stops, because its successor has them."""
-    return replace(snapshot, waiting={}, pools={}) if snapshot.stopping and snapshot.election_configured else snapshot
-
-
 def _list_members(snapshot: HostSnapshot, node: str | None) -> list[Member]:
     """Return all nodes, or ``node``, with this one's attempts and pools filled in. The leader is last."""
     runs, own = snapshot.cluster_runs, Member(snapshot.node_name, "up")
     members = [each for each in (() if runs is None else runs.list_members()) if each.name != own.name]
-    shown = drop_handed_over(snapshot)
-    members.append(replace(own, waiting=shown.waiting, pools=shown.pools))
+    members.append(replace(own, waiting=snapshot.waiting, pools=snapshot.pools))
     leader = None if snapshot.cluster is None else snapshot.cluster.leader
     return sorted((each for each in members if node in (None, each.name)), key=lambda each: each.name == leader)
 

@@ -19,7 +19,6 @@ from aiohttp import web
 
 from cronstable.api import Histogram, HostSnapshot
 from cronstable.builtin.web.documents import metric_samples
-from cronstable.builtin.web.documents.admission import drop_handed_over
 from cronstable.builtin.web.documents.cluster_runs import find_slow_jobs
 from cronstable.builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable.builtin.web.documents.metric_samples import JobFacts, Sample
@@ -89,7 +88,7 @@ class _PageRenderer:
             "daemon": lambda: self._encode(metric_samples.collect_daemon(snapshot)),
             "jobs": lambda: self._render_jobs(snapshot, slow),
             "work": lambda: self._encode(metric_samples.collect_work(snapshot)),
-            "admission": lambda: self._encode(metric_samples.collect_admission(drop_handed_over(snapshot))),
+            "admission": lambda: self._encode(metric_samples.collect_admission(snapshot)),
             "web": lambda: self._encode(metric_samples.collect_web(snapshot, streams, certificates)),
             "state": lambda: self._encode(metric_samples.collect_state(snapshot)),
             "cluster": lambda: self._encode(metric_samples.collect_cluster(snapshot)),

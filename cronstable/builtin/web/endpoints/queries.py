@@ -63,7 +63,7 @@ class QueryEndpoints:
 
     @get("/status", "Get one status line per job", "Status", media=(TEXT, JSON))
     async def _get_status(self, request: web.Request) -> web.Response:
-        snapshot, wall = admission.drop_handed_over(self._host.snapshot()), self._context.wall
+        snapshot, wall = self._host.snapshot(), self._context.wall
         snapshot = add_removed(snapshot, own_only=True)
         if accepts(request, JSON):
             return respond_encoded(self._status_json.render(snapshot, wall))

@@ -151,14 +151,6 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
     }  # fmt: skip
 
 
-async def test_a_stopping_leader_leaves_its_waits_to_its_successor(host, serve, leader):
-    host.set(waiting=leader.waiting, pools=leader.pools, stopping=True, cluster=None, cluster_runs=Leader(host))
-    async with serve() as call:
-        bodies = [(await call("GET", path)).body.decode() for path in ("/status", "/jobs", "/metrics")]
-    assert not any(FULL in body for body in bodies)
-    assert "cronstable_waiting_attempts 0.0" in bodies[-1]
-
-
 def test_the_dashboard_knows_every_reason_that_counts_as_missed():
     (listed,) = re.findall(r"RULE_MISSES = new Set\((.*?)\)", (FOLDER / "health.js").read_text("utf-8"), re.DOTALL)
     assert set(re.findall('"(.*?)"', listed)) == RULE_MISSES
