@@ -104,6 +104,7 @@ class LogWriter:
         self._claims = claims
         self._pending = claims.pending
         self._launch = launch
+        self._runs = runs
         self._sync_pauses = sync_pauses
         self._take_over = take_over
         self._check_abandoned = check_abandoned
@@ -330,6 +331,7 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
+        session.stopped_with_room = session.takes_room(self._runs.get_jobs())
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()

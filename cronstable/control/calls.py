@@ -13,8 +13,10 @@ from msgspec import Struct, to_builtins
 from cronstable.claims.local import LocalClaims
 from cronstable.config.current import Current
 from cronstable.control.board import Board
+from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
+from cronstable.model.job import ClusterPolicy
 from cronstable.plugin.contract.system import Ids
 
 T = TypeVar("T")
@@ -48,6 +50,7 @@ class LeaderCalls:
         *,
         tasks: TaskGroup,
         current: Current,
+        cluster: ClusterManager,
         claims: LocalClaims,
         board: Board,
         clock: Clock,
@@ -56,6 +59,7 @@ class LeaderCalls:
     ) -> None:
         self._tasks = tasks
         self._current = current
+        self._cluster = cluster
         self._claims = claims
         self._board = board
         self._clock = clock
@@ -68,10 +72,14 @@ class LeaderCalls:
     # -- asking -------------------------------------------------------------------------------------------------------
 
     def is_remote(self, name: str) -> bool:
-        """Return True if the job's attempts may wait on a leader, and this node does not lead."""
-        job = self._current.jobs.get(name)
-        is_covered = job is not None and name in self._current.config.rules.by_job and self._claims.needs_claim(job)
-        return is_covered and self._claims.open_session is None
+        """Return True if a leader applies admission rules to the job, and this node does not lead."""
+        job, cluster = self._current.jobs.get(name), self._cluster
+        if job is None or name not in self._current.config.rules.by_job:
+            return False
+        # An election that has not started yet may turn out to have a claim log.
+        has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
+        is_elected = job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+        return has_log and is_elected and self._claims.open_session is None
 
     def find_name(self) -> str | None:
         """Return the name of the leader, if that is another node."""

@@ -55,10 +55,9 @@ class Rooms:
     def _needs_leader(self, attempt: Attempt) -> bool:
         """Return True if the attempt takes room in a pool that another node may count."""
         job = attempt.job
-        if not (self._current.config.rules.list_pools(job.name) and self._claims.needs_claim(job)):
-            return False
         is_alone = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
-        return self._claims.open_session is None and not is_alone
+        has_pool = bool(self._current.config.rules.list_pools(job.name))
+        return has_pool and self._calls.is_remote(job.name) and not is_alone
 
     async def take(self, attempt: Attempt, run_id: str) -> Attempt | Refused:
         """Return the attempt to dispatch at once, or the rules' refusal. Call ``release`` later in either case.

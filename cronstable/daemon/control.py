@@ -49,7 +49,14 @@ class Control:
             current=current, cluster=cluster, driver=driver, guard=guard, board=board, clock=clock, ids=ids
         )
         calls = self.calls = LeaderCalls(
-            tasks=base.tasks, current=current, claims=claims, board=board, clock=clock, ids=ids, log=log
+            tasks=base.tasks,
+            current=current,
+            cluster=cluster,
+            claims=claims,
+            board=board,
+            clock=clock,
+            ids=ids,
+            log=log,
         )
         self.rooms = Rooms(current=current, claims=claims, admissions=admissions, board=board, calls=calls)
         self.rerunning = Rerunning(

@@ -7,6 +7,8 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
+from cronstable.cli.main import run
+
 DUE = "2026-01-01T02:30:00Z"
 JOBS = (
     {"name": "single", "command": "echo begun; sleep 300", "captureStdout": True, "concurrencyPolicy": "Forbid"},
@@ -104,3 +106,39 @@ def test_an_outage_is_one_banner_and_an_unconfirmed_pause_says_so(pair, open_pag
     page.get_by_role("button", name="Pause export").click()
     confirm(page, "Pause")
     expect(page.locator("#toasts")).to_have_text("Pause of export: this node only")
+
+
+def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, open_page, page_errors):
+    page_errors.expected = ("409",)
+    jobs = (
+        {"name": "hog", "command": "sleep 300", "pool": "db"},
+        {"name": "orders", "command": "exit 1", "pool": "db", "schedule": "@yearly"},
+        {"name": "report", "command": "true", "after": ["orders"], "schedule": "@yearly"},
+    )
+    node = daemons(*jobs, pools={"db": {"limit": 1}})
+    node.wait_until_ready()
+    node.request("POST", "jobs/hog/start")
+    page = open_page(f"{node.url}#/jobs/job/orders/log")
+    drawer, dialog, toasts = page.locator("#drawer"), page.get_by_role("dialog"), page.locator("#toasts")
+    drawer.get_by_role("button", name="Rerun").click()
+    expect(toasts).to_contain_text("has no known result")
+
+    drawer.get_by_role("button", name="Run now").click()
+    expect(dialog).to_contain_text("Not started: pool db is full: hog.")
+    confirm(page, "Run anyway")
+    expect(toasts).to_contain_text("Started orders")
+
+    rerun = ("rerun", "orders", "--force", "--url", node.url)
+    assert run(rerun) == 0
+    drawer.get_by_role("button", name="Cancel").click()
+    expect(dialog).to_contain_text("waiting attempts are skipped")
+    confirm(page, "Cancel the run")
+    node.wait_for("jobs/report", lambda job: "waiting" not in job)
+
+    node.request("POST", "jobs/hog/cancel")
+    drawer.get_by_role("button", name="Rerun").click()
+    expect(dialog.get_by_role("listitem")).to_have_text(
+        [re.compile(f"{name} for .*skipped") for name in ("orders", "report")]
+    )
+    confirm(page, "Rerun")
+    node.wait_for("jobs/orders/runs", lambda rows: any(row["attempt"] == 2 for row in rows["runs"]))

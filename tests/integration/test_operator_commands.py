@@ -351,7 +351,7 @@ def test_status_watch_refreshes_on_a_terminal(daemon: Daemon, cronstable: Any) -
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("cronstable re", {"resume"}),
+        ("cronstable re", {"rerun", "resume"}),
         ("cronstable pause --n", {"--note"}),
         ("cronstable run ", {"good", "bad job/1", "chatty", "ticker"}),
         ("cronstable next ch", {"chatty"}),
@@ -383,7 +383,7 @@ def test_without_a_daemon_the_names_come_from_the_configuration(
 
 def test_each_help_has_exit_codes_and_an_example(cronstable: Any) -> None:
     looking = ("list", "status", "runs", "logs", "next", "pressure", "duplicates", "suggest", "calendar")
-    for name in (*looking, "run", "cancel", "pause", "resume", "diff", "completion"):
+    for name in (*looking, "run", "rerun", "cancel", "pause", "resume", "diff", "completion"):
         code, out, _ = cronstable(name, "--help")
         assert code == 0
         assert "Exit code: 0" in " ".join(out.split()), name
@@ -414,3 +414,19 @@ def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(
             waiting.communicate()
         one.process.terminate()
         one.process.wait(DEADLINE)
+
+
+def test_rerun_repeats_an_occurrence_and_waits_for_it(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    at = "2025-01-01T00:00:00Z"
+    code, out, err = cronstable("rerun", "good", "--scheduled-at", at, "--dry-run")
+    assert (code, out.splitlines()[1], "force the rerun" in err) == (1, f"  good for {at} (unknown)", True)
+    assert cronstable("rerun", "good", "--scheduled-at", at, "--force", "--wait")[:2] == (
+        0,
+        f"good for {at}: success\n",
+    )
+    assert "has succeeded" in cronstable("rerun", "good", "--scheduled-at", at)[2]
+    code, out, _ = cronstable("rerun", "bad job/1", "--force", "--wait", "--json")
+    assert (code, [row["status"] for row in json.loads(out)["occurrences"]]) == (1, ["failure"])
+    monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
+    monkeypatch.setenv("CRONSTABLE_TOKEN", "look")
+    assert "lacks the scope 'control'" in cronstable("rerun", "good", "--force")[2]

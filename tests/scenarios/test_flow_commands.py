@@ -11,7 +11,6 @@ from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 HOURLY = "0 * * * *"
-NEVER = "0 0 29 2 *"
 POOLS = {"db": {"limit": 1}}
 SETUPS = {
     "alone": {},
@@ -69,7 +68,7 @@ def list_rows(node, name):
 @everywhere
 @virtual
 async def test_a_start_into_a_full_pool_is_refused_unless_it_is_forced(setup):
-    async with running(setup, job("x", HOURLY, pool="db"), job("y", NEVER, pool="db"), lasts=60) as (fleet, node):
+    async with running(setup, job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=60) as (fleet, node):
         await fleet.wait_until(1)
         refusal = await node.do(StartRun("y", "key"))
         assert (refusal.admission, refusal.temporary) == ("wait", False)
@@ -85,7 +84,7 @@ async def test_a_start_into_a_full_pool_is_refused_unless_it_is_forced(setup):
 @pytest.mark.parametrize("force", [False, True])
 @virtual
 async def test_a_manual_run_takes_room_until_it_ends(setup, force):
-    y = job("y", NEVER, pool="db", params={"P": {"default": ""}})
+    y = job("y", "@manual", pool="db", params={"P": {"default": ""}})
     async with running(setup, job("x", HOURLY, pool="db"), y, lasts=30) as (fleet, node):
         assert isinstance(await node.do(StartRun("y", params=(("P", "value"),), force=force)), Done)
         await fleet.wait_until(25)
@@ -97,7 +96,7 @@ async def test_a_manual_run_takes_room_until_it_ends(setup, force):
 @pytest.mark.parametrize("policy", ["Allow", "Replace"])
 @virtual
 async def test_three_nodes_that_start_at_once_get_one_room(policy):
-    async with running("cluster", job("y", NEVER, pool="db", concurrencyPolicy=policy), lasts=8) as (fleet, _):
+    async with running("cluster", job("y", "@manual", pool="db", concurrencyPolicy=policy), lasts=8) as (fleet, _):
         for nodes in (fleet.nodes[1:], fleet.nodes):
             before = len(fleet.starts)
             async with anyio.create_task_group() as tasks:
@@ -110,7 +109,10 @@ async def test_three_nodes_that_start_at_once_get_one_room(policy):
 @pytest.mark.parametrize("how", ["kill", "stop"])
 @virtual
 async def test_the_next_leader_counts_the_manual_run_of_a_follower(how):
-    async with running("cluster", job("x", HOURLY, pool="db"), job("y", NEVER, pool="db"), lasts=60) as (fleet, node):
+    async with running("cluster", job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=60) as (
+        fleet,
+        node,
+    ):
         await node.do(StartRun("y"))
         await fail_over(fleet, how)
         await fleet.wait_until(70)
@@ -119,8 +121,38 @@ async def test_the_next_leader_counts_the_manual_run_of_a_follower(how):
 
 
 @virtual
+async def test_a_stopping_follower_keeps_its_room():
+    async with running("cluster", job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=40) as (
+        fleet,
+        node,
+    ):
+        await node.do(StartRun("y"))
+        await anyio.sleep(0.01)
+        node.request_stop()
+        await fleet.wait_until(35)
+        manual, scheduled = fleet.starts
+        assert scheduled.when >= manual.ended_at
+
+
+@virtual
+async def test_the_retry_of_a_followers_manual_run_waits_for_room():
+    retry = {"retry": {"maximumRetries": 1, "initialDelay": 14, "maximumDelay": 14, "backoffMultiplier": 1}}
+    jobs = job("x", HOURLY, pool="db"), job("y", "@manual", pool="db", onFailure=retry)
+    async with running("cluster with a store", *jobs, failing={"y"}, lasts=3) as (fleet, node):
+        await node.do(StartRun("y"))
+        await anyio.sleep(0.1)
+        fleet.lasts = 30
+        await fleet.wait_until(40)
+        assert list_starts(fleet) == [("y", 0), ("x", 0), ("y", 1)]
+        assert fleet.starts[2].when >= fleet.starts[1].ended_at
+
+
+@virtual
 async def test_a_killed_follower_loses_its_room():
-    async with running("cluster", job("x", HOURLY, pool="db"), job("y", NEVER, pool="db"), lasts=600) as (fleet, node):
+    async with running("cluster", job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=600) as (
+        fleet,
+        node,
+    ):
         await node.do(StartRun("y"))
         await anyio.sleep(1)
         node.kill()
@@ -130,7 +162,7 @@ async def test_a_killed_follower_loses_its_room():
 
 @virtual
 async def test_without_a_leader_only_a_forced_start_runs():
-    async with running("cluster", job("y", NEVER, pool="db")) as (fleet, node):
+    async with running("cluster", job("y", "@manual", pool="db")) as (fleet, node):
         node.cut_off = True
         refusal = await node.do(StartRun("y"))
         assert refusal.temporary
@@ -214,7 +246,7 @@ async def test_the_rerun_of_an_older_occurrence_has_all_its_retries(setup, how):
 @pytest.mark.parametrize(("setup", "how"), [("cluster", "kill"), ("cluster with a store", "stop")])
 @virtual
 async def test_a_rerun_survives_a_failover(setup, how):
-    jobs = *chain(pool="db"), job("y", NEVER, pool="db")
+    jobs = *chain(pool="db"), job("y", "@manual", pool="db")
     async with running(setup, *jobs, failing={"orders"}, lasts=1) as (fleet, node):
         await fleet.wait_until(5)
         fleet.failing, fleet.lasts, before = set(), 40, len(fleet.starts)
@@ -293,7 +325,7 @@ async def test_cancel_skips_the_waiting_attempts_and_their_children(setup):
 @in_clusters
 @virtual
 async def test_cancel_reaches_an_idle_leader(setup):
-    async with running(setup, job("x", HOURLY, pool="db"), job("y", NEVER, pool="db"), lasts=90) as (fleet, node):
+    async with running(setup, job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=90) as (fleet, node):
         await fleet.nodes[1].do(StartRun("y"))
         await fleet.wait_until(30)
         assert [each.waiting for each in (await node.do(CancelRun("x"))).cancelled.nodes] == [1]

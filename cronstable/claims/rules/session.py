@@ -90,6 +90,7 @@ class Session:
         self.gaps = Gaps()
         self.waits = Waits()
         self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
+        self.stopped_with_room = False  # a run of a pool was active when this process began to stop
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -238,13 +239,16 @@ class Session:
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
         unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
-        is_counted = any(job.name in self.runs.announced for job in active.values())
-        return self.handover.begin_refresh_if_due(active, unlogged or is_counted, boot)
+        return self.handover.begin_refresh_if_due(active, unlogged or self.takes_room(active), boot)
+
+    def takes_room(self, active: Mapping[str, Job]) -> bool:
+        """Return True if one of this node's runs counts in a pool of the cluster."""
+        return any(job.name in self.runs.announced for job in active.values())
 
     @property
     def must_hand_over(self) -> bool:
         """Whether a stopping process has to keep a handover note."""
-        return self.term is not None or not self.runs.is_idle
+        return self.term is not None or not self.runs.is_idle or self.stopped_with_room
 
     def plan_stop(self, now: Instant) -> SweepResult:
         """Return what a stopping leader must log."""

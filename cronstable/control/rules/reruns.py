@@ -8,7 +8,7 @@ from typing import Final
 
 from cronstable.model.admission import JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import Job
+from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.occurrence import format_scheduled_at
 
 MAX_RERUNS: Final = 200
@@ -32,7 +32,7 @@ def list_occurrences(
         following = jobs[parent].schedule.next_after(since)
         until = now if following is None else min(now, following - 1)
         for child in (each for each in children.get(parent, ()) if each in jobs and jobs[each].options.enabled):
-            for time in jobs[child].schedule.fires(since - 1, until, MAX_RERUNS):
+            for time in _list_times(jobs[child], since, until):
                 if (child, time) not in found:
                     queue.append((child, time))
                 found.setdefault((child, time), []).append((parent, since))
@@ -42,6 +42,14 @@ def list_occurrences(
         return list(TopologicalSorter(found).static_order())
     except CycleError:  # Only a third party's rule can have one.
         return queue
+
+
+def _list_times(job: Job, first: EpochSeconds, last: EpochSeconds) -> Sequence[EpochSeconds]:
+    """Return the times to repeat. They would start together, so a job that cannot overlap gets only its newest."""
+    if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW:
+        return job.schedule.fires(first - 1, last, MAX_RERUNS)
+    newest = job.schedule.prev_before(last + 1)
+    return () if newest is None or newest < first else (newest,)
 
 
 def explain_refusal(statuses: Sequence[tuple[str, EpochSeconds, OccurrenceStatus]], *, force: bool) -> str | None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.api import InvalidSettings, Refused, StartRun
+from cronstable.api import InvalidSettings, Refused, RerunOccurrence, StartRun
 from cronstable.builtin.web.settings import parse
 
 pytestmark = pytest.mark.anyio
@@ -17,6 +17,7 @@ AT = 1_800_000_000
         ({"idempotency-key": '"k"'}, '{"ref": "main"}', StartRun("a", "k")),
         ({"x-time": "2027-01-15T00:00:00.123456789-08:00"}, "", StartRun("a", None, AT)),
         ({"X-Time": "2020-01-01T00:00:00Z"}, '{"scheduledAt": "2027-01-15T08:00:00Z"}', StartRun("a", None, AT)),
+        ({}, '{"force": true}', StartRun("a")),
         ({}, "payload=anything", StartRun("a")),
         ({}, '{"scheduledAt": null}', StartRun("a")),
         ({"Idempotency-Key": ""}, "", None),
@@ -33,6 +34,28 @@ async def test_a_request_becomes_a_command_or_is_refused(serve, host, make_job, 
     host.add(make_job("a"))
     async with serve(scheduledAtHeader="X-Time") as call:
         reply = await call("POST", "/jobs/a/start", headers, body.encode())
+    assert (reply.status, [given for given, _ in host.commands]) == ((200, [command]) if command else (400, []))
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "command"),
+    [
+        ("start?force=true", "", StartRun("a", force=True)),
+        ("start?force=yes", "", None),
+        ("rerun", "", RerunOccurrence("a")),
+        ("rerun", '{"scheduledAt": "2027-01-15T08:00:00Z", "force": true}', RerunOccurrence("a", AT, force=True)),
+        ("rerun", '{"dryRun": true}', RerunOccurrence("a", dry_run=True)),
+        ("rerun", '{"dry_run": true}', None),
+        ("rerun", '{"dryRun": "yes"}', None),
+        ("rerun", '{"scheduledAt": "02:30"}', None),
+        ("rerun", "[]", None),
+        ("rerun", "{", None),
+    ],
+)
+async def test_forcing_and_rerunning_take_only_exact_requests(serve, host, make_job, path, body, command):
+    host.add(make_job("a"))
+    async with serve() as call:
+        reply = await call("POST", f"/jobs/a/{path}", {}, body.encode())
     assert (reply.status, [given for given, _ in host.commands]) == ((200, [command]) if command else (400, []))
 
 
