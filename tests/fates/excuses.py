@@ -10,6 +10,8 @@ WRITE_TIME = 0.6
 """The seconds that a daemon may take to store a result. It postpones the ends of a burst by half a second."""
 REOPEN_TIME = 16
 """The longest time between two tries to reopen the state store."""
+NOTICE_TIME = 3
+"""The seconds after which a daemon has noticed a corrected clock. It does so when its next job is due."""
 NO_LOG = frozenset({*LOG_FAULTS, *AMNESIA, "freeze"})
 
 
@@ -259,8 +261,7 @@ def edit_dated_by_wrong_clock(track, at):
         clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node) if before != after else []
         if loaded + sum(each.amount for each in clocks) <= at <= loaded:
             return True
-        # A daemon notices a correction when its next job is due.
-        fast = (each for each in clocks if each.amount > 0 and life.end - 3 <= each.end)
+        fast = (each for each in clocks if each.amount > 0 and life.end - NOTICE_TIME <= each.end)
         starts = (next((later.start for later in track.lives if later.start > each.end), 0) for each in fast)
         if any(loaded <= at <= start + 1 for start in starts):
             return True
@@ -319,14 +320,22 @@ def withdrawn_before_any_claim(track, at):
 
 
 def withdrawn_before_state_returned(track, at):
-    """Only the state store tells what a downtime has missed. The job was gone before any daemon could ask."""
+    """Only the state store tells what a downtime has missed. The job was gone before any daemon could ask.
+
+    A daemon whose clock is still before the occurrence has no reason to ask.
+    """
+
+    def list_spells(life):
+        clocks = track.evidence.find_episodes({"clock"}, life.start, life.start, life.node)
+        slow = [(each.start, each.end + NOTICE_TIME) for each in clocks if each.end + each.amount < at]
+        return slow + _list_spells_without_state(track.evidence, life)
+
     loads = ((loaded, jobs) for life in track.lives for loaded, jobs in life.configs)
     gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), None)
     lives = [life for life in track.lives if gone is not None and at < life.start < gone]
     is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
     return not (track.claimed or is_up or not lives) and all(
-        _is_covered(life.start, min(gone, life.stopping, life.end), _list_spells_without_state(track.evidence, life))
-        for life in lives
+        _is_covered(life.start, min(gone, life.stopping, life.end), list_spells(life)) for life in lives
     )
 
 
