@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from cronstable.claims.rules.session import Session
@@ -34,9 +34,18 @@ class Entries(Protocol):
 
 
 class HandoverNotes:
-    """Reads other nodes' handover notes and writes this node's own."""
+    """Reads other nodes' handover notes and writes this node's own. ``is_unread`` is true while no node leads."""
 
-    def __init__(self, claims: Entries, session: Session, active: LocalRuns, clock: Clock, ids: Ids) -> None:
+    def __init__(
+        self,
+        claims: Entries,
+        session: Session,
+        active: LocalRuns,
+        is_unread: Callable[[], bool],
+        clock: Clock,
+        ids: Ids,
+    ) -> None:
+        self._is_unread = is_unread
         self._claims = claims
         self._session = session
         self._handover = session.handover
@@ -77,5 +86,6 @@ class HandoverNotes:
         if notes is not None:
             for job, run in self._handover.find_cancelled_runs(notes, self._active.get_jobs(), self._clock.now().boot):
                 self._active.end(job.name, run, "replaced by a run of the current leader")
-            self._session.runs.count_announcement()
+            if not self._is_unread():
+                self._session.runs.count_announcement()
             await self.publish()

@@ -136,6 +136,13 @@ class LocalClaims(RunObserver):
             return None
         return view.leader, None if view.lease is None else view.lease.fence
 
+    def is_lease_lapsed(self) -> bool:
+        """Return True if the store answers, and shows a lease that is vacant or has expired."""
+        view = self._cluster.view()
+        if view is None or view.lease is None or not view.quorate:
+            return False
+        return view.leader is None or (view.lease.expiry or math.inf) < self._clock.now().wall
+
     @property
     def blocked(self) -> Blocked | None:
         """Why this node cannot start jobs, while it leads or has just given way."""

@@ -100,7 +100,7 @@ class LogWriter:
     ) -> None:
         self.log = log
         self.session = session
-        self.notes = HandoverNotes(entries, session, runs, clock, ids)
+        self.notes = HandoverNotes(entries, session, runs, claims.is_lease_lapsed, clock, ids)
         self._claims = claims
         self._pending = claims.pending
         self._launch = launch

@@ -106,6 +106,13 @@ PLANS = {
         (JobSpec("flaky", 30, offset=12, lasts=1.5, fails="first", retries=2, delay=7.0),),
         (Fault("all-down", 12.32, 42.27, cue="append", variant=True),),
     ),
+    "a run ends on a drained node while the leader is away": Plan(
+        "log",
+        1315,
+        "ab",
+        (JobSpec("long", 60, offset=25, lasts=4.5),),
+        (Fault("drain", 25, 55, variant=True), Fault("log-outage", 28.5, 45, variant=True)),
+    ),
 }
 
 
