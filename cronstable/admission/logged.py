@@ -20,7 +20,7 @@ from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy
+from cronstable.model.job import ClusterPolicy, OnMissed
 from cronstable.model.runs import Outcome, Trigger
 
 RECENT: Final[Seconds] = 60.0
@@ -107,7 +107,18 @@ class LoggedWaits:
                 self._line.withdraw(key)
         for wait in session.waits.take_new():
             self._enter(session, wait)
+        if session.state.full:
+            self._miss_stuck(session)
         self._line.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
+
+    def _miss_stuck(self, session: Session) -> None:
+        """Apply the rule for lateness to the admitted occurrences that a full log has held up for a whole window."""
+        oldest = self._claims.wall - self._claims.window
+        for start in session.waits.list_stuck(oldest):
+            job = session.jobs.get(start.job)
+            if job and (job.options.on_missed == OnMissed.SKIP or is_overtaken(job, start.at, start.at, oldest)):
+                self._line.withdraw(ActiveAttempt(start.job, start.at))
+                self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
 
     def _switch(self, waits: Waits | None) -> None:
         if waits is self._waits:
@@ -178,9 +189,6 @@ class LoggedWaits:
         job = waiter.request.job
         if answer.verdict is Verdict.SKIP:
             self._skip(start, excuse_pause(self._daemon, job, answer))
-            if job.name not in self._daemon.jobs:
-                # The logged skip of a removed job gets no row.
-                self._daemon.record(job, start.at, answer, start.attempt)
         elif answer.verdict is Verdict.DEFER:
             if session.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
                 self._daemon.record(job, start.at, answer, start.attempt)
@@ -189,7 +197,7 @@ class LoggedWaits:
                     waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")
                 )
         else:
-            session.waits.release(start.job, start.at)
+            session.waits.release(start.job, start.at, self._claims.wall)
         self._claims.wake()
 
     def _skip(self, start: Start, decision: Decision) -> None:

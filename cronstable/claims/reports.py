@@ -13,6 +13,7 @@ from cronstable.launch.gate import Gate
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.runs.journal import Journal
 
 LOG_INTERVAL: Final[Seconds] = 60.0
@@ -55,6 +56,10 @@ class ClaimReports:
         evidence = MappingProxyType({"detail": skip.detail} if skip.detail else {})
         decision = Decision(Verdict.SKIP, Reason(skip.reason), evidence)
         self._record(skip.job, skip.at, decision, provisional=has_row, rerun=skip.attempt)
+        if skip.reason == Reason.DISABLED and skip.job not in self._gate.jobs:
+            # A removed job has no decisions, but its history is kept.
+            key, now = RunKey("", skip.job, skip.at, skip.attempt), self._clock.now().wall
+            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
 
     def record_append(self, seconds: Seconds, result: str) -> None:
         self._on_append(seconds, result)

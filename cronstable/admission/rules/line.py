@@ -307,10 +307,11 @@ class Line:
         return ADMITTED if wait is None else wait
 
     def _hold(self, waiter: Waiter, wait: Admission, reads: set[_Topic], now: float) -> None:
-        if wait.timeout is None or wait.timeout == math.inf:
-            waiter.deadline = None
-        else:
+        if wait.timeout is not None and wait.timeout < math.inf:
             waiter.deadline = min(now + wait.timeout, waiter.deadline or math.inf)
+        elif wait.pool is not None or (waiter.wait is not None and waiter.wait.timeout is not None):
+            # Otherwise the deadline is inherited, and the attempt only waits until its parents are looked up again.
+            waiter.deadline = None
         if waiter.wait is None or waiter.wait.pool != wait.pool:
             self._count_wait(waiter, now)
             waiter.queued_at = now

@@ -26,6 +26,7 @@ class Wait(Struct, eq=False):
     deadline: int | None = None
     is_kept: bool = False  # it belongs in the log
     is_restored: bool = False
+    ready_at: float = 0.0  # since when only its claim is missing
 
     @property
     def is_open(self) -> bool:
@@ -193,9 +194,15 @@ class Waits:
         self._changed[job] = None
         return True
 
-    def release(self, job: str, at: EpochSeconds) -> None:
+    def release(self, job: str, at: EpochSeconds, wall: float) -> None:
         """Have a waiting occurrence claimed."""
-        self._released[job, at] = self._by_job[job][at].start
+        wait = self._by_job[job][at]
+        self._released[job, at], wait.ready_at = wait.start, wall if wait.is_kept else at
+
+    def list_stuck(self, before: float) -> list[Start]:
+        """Return the first attempts that have lacked only their claim since a wall time."""
+        waits = (self._by_job[job][at] for job, at in self._released)
+        return [wait.start for wait in waits if wait.ready_at < before and not wait.start.attempt]
 
     def skip(self, skip: Skip) -> None:
         """Have a waiting occurrence logged as skipped, unless its claim is logged first."""
