@@ -1,4 +1,4 @@
-"""Measures bursts, sustained load, validation, idle cost, failover and runners on Linux, for docs/performance.md."""
+"""Measures bursts, load, pools, validation, idle cost, failover and runners on Linux, for docs/performance.md."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from pathlib import Path
 
 import burst
 import failover
+import flow
 import idle
 import psutil
 import runners
@@ -26,10 +27,20 @@ import sustained
 import validation
 from harness import Case, MeasurementFailed
 
-SCENARIOS = (*burst.STORES, "sustained", "validate", "calendars", "idle", *failover.BACKENDS, *runners.ENGINES)
+SCENARIOS = (
+    *burst.STORES,
+    "sustained",
+    "after",
+    "pool",
+    "validate",
+    "calendars",
+    "idle",
+    *failover.BACKENDS,
+    *runners.ENGINES,
+)
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
-    **dict.fromkeys(("burst-postgres", "sustained"), ("initdb", "apt-get install postgresql")),
+    **dict.fromkeys(("burst-postgres", "sustained", "after", "pool"), ("initdb", "apt-get install postgresql")),
     "etcd": ("etcd", "apt-get install etcd-server"),
     "gossip": ("openssl", "apt-get install openssl"),
     **dict.fromkeys(("celery", "celery-results"), ("redis-server", "apt-get install redis-server")),
@@ -67,6 +78,10 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         return Scenario(burst.list_columns(store), partial(burst.measure, due=options.due, store=store), sizes)
     if name == "sustained":
         return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
+    if name == "after":
+        return Scenario(flow.AFTER_COLUMNS, flow.measure_after, (1000,))
+    if name == "pool":
+        return Scenario(flow.POOL_COLUMNS, partial(flow.measure_pool, seconds=options.seconds), (1000,))
     if name in runners.ENGINES:
         return Scenario(runners.COLUMNS, partial(runners.measure, name=name, bursts=options.bursts), (options.due,))
     stop = signal.Signals[f"SIG{options.signal}"]
@@ -156,7 +171,7 @@ def parse_options() -> argparse.Namespace:
     add("--jobs", type=_parse_count, nargs="+", help="the numbers of jobs (default: 1000 10000 100000)")
     add("--rounds", type=_parse_count, help="measurements per row (default: 1, and more for validate)")
     add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
-    add("--seconds", type=_parse_count, default=60, help="the duration of idle and sustained (default: 60)")
+    add("--seconds", type=_parse_count, default=60, help="the duration of idle, sustained and pool (default: 60)")
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")

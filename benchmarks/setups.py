@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import runpy
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -31,17 +31,22 @@ class Setup:
 
 
 @contextmanager
-def run_setup(case: Case, jobs: list[str], store: str | None) -> Iterator[Setup]:
-    """Start three nodes on the store ``postgres`` or ``directory``. Without a store, start one daemon."""
+def run_setup(
+    case: Case, jobs: list[str], store: str | None, settings: Mapping[str, str] | None = None, **sections: object
+) -> Iterator[Setup]:
+    """Start three nodes on the store ``postgres`` or ``directory``. Without a store, start one daemon.
+
+    ``settings`` are those of PostgreSQL, and ``sections`` are added to each configuration.
+    """
     if store is None:
-        with run_daemon(case, jobs) as daemon:
+        with run_daemon(case, jobs, None, **sections) as daemon:
             daemon.wait_until_up(case.timeout)
             yield Setup([daemon])
         return
     with ExitStack() as stack:
         server, (port, *ports) = None, find_free_ports(4)
         if store == "postgres":
-            server = stack.enter_context(closing(Server(port, fsync="on", shared_buffers="128MB")))
+            server = stack.enter_context(closing(Server(port, fsync="on", shared_buffers="128MB", **settings or {})))
             server.start()
             cluster = state = {"backend": "postgres", "postgres": {"url": server.url}}
         else:
@@ -52,7 +57,7 @@ def run_setup(case: Case, jobs: list[str], store: str | None) -> Iterator[Setup]
             )
         nodes = []
         for web in ports:
-            sections = {"cluster": {**cluster, "nodeName": f"n{web}"}, "state": state}
+            sections |= {"cluster": {**cluster, "nodeName": f"n{web}"}, "state": state}
             nodes.append(stack.enter_context(run_daemon(case, jobs, web, **sections)))
             nodes[-1].wait_until_up(case.timeout)
         wait_for(lambda: any(node.read_cluster().get("is_leader") for node in nodes), "leader", case.timeout)
