@@ -8,6 +8,7 @@ import time
 from collections import Counter, defaultdict
 
 from tests.fates.evidence import show_time
+from tests.fates.flow import plan as flow_plan
 from tests.fates.flow import run as flow
 from tests.fates.plan import KINDS, ON_REQUEST, SETUPS, draw_plan
 from tests.fates.run import run_plan
@@ -67,7 +68,7 @@ def _parse_arguments():
     parser.add_argument("--job", default="", help="limit the timeline to the jobs whose name contains this")
     arguments = parser.parse_args()
     arguments.faults = arguments.faults and arguments.faults.split(",")
-    if unknown := set(arguments.faults or ()) - {"none", "start", *kinds}:
+    if unknown := set(arguments.faults or ()) - {"none", *flow_plan.COMMANDS, *kinds}:
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
     return arguments
 
@@ -77,7 +78,7 @@ def main():
     logging.root.addHandler(logging.NullHandler())
     gc.set_threshold(20_000, 20, 20)
     setups = SETUPS if arguments.setup == "all" else [arguments.setup]
-    draw, run = (flow.draw_plan, flow.run_plan) if arguments.flow else (draw_plan, run_plan)
+    draw, run = (flow_plan.draw_plan, flow.run_plan) if arguments.flow else (draw_plan, run_plan)
     plans = [draw(setup, seed, arguments.faults) for setup in setups for seed in arguments.seeds]
     counts, examples, failed = Counter(), defaultdict(dict), 0
     for plan in plans:

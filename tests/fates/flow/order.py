@@ -33,7 +33,7 @@ def _list_parents(evidence, jobs, name, at, life):
 def judge_order(evidence):
     """No child starts before its parents have really ended as required, after all their retries."""
     for track in evidence.flow_tracks:
-        for run in (run for run in track.runs if run.at and not run.attempt):
+        for run in (run for run in track.runs if evidence.follows_parents(track, run.at, run.attempt)):
             configs = list_configs(evidence, run.life, run.start)
             # An attempt that was admitted may start after an edit: behind its own job, or on the next leader.
             configs += run.life.get_configs(run.at, run.start) if run.job.queue else []
@@ -63,7 +63,7 @@ def _excuse_view(evidence, track, at, last, life, now):
     if track.job.policy == "PreferLeader" and any(not run.claimed and run.life is not life for run in runs):
         return "prefer_leader_without_store"
     # The row of a run that counts as interrupted is judged by promise 4.
-    if find_verdict(evidence, last) <= now + 1:
+    if last.end <= now and find_verdict(evidence, last) <= now + 1:
         return "counts_as_interrupted"
     return is_lost(evidence, last, life, now) if last.start <= now < last.end else None
 
@@ -74,6 +74,9 @@ def judge_skips(evidence):
         for row in evidence.list_shown(track):
             if row.reason in ("not-admitted", "missed-by-rule"):
                 yield from _judge_skip(evidence, track, row)
+            cancels = (each for each in evidence.episodes if each.kind == "cancel" and each.job == row.job)
+            if row.reason == "cancelled" and not any(each.start <= row.made for each in cancels):
+                yield "skip-untrue", f"{row}, but nobody had cancelled the job"
     for message in evidence.messages:
         if message.record.skip_reason == "not-admitted":
             name = message.record.key.job

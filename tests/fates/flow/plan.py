@@ -6,6 +6,7 @@ from random import Random
 from tests.fates import plan as basic
 
 EDITS = ("limit", "pool", "link", "unlink", "when", "split")
+COMMANDS = ("start", "rerun")
 WHEN = ("success", "failure", "always")
 _ROOTS = ("orders", "users", "stock", "prices")
 _CHILDREN = ("report", "cleanup", "digest", "archive")
@@ -32,7 +33,7 @@ class FlowJob(basic.JobSpec):
 
     @property
     def own_reasons(self):
-        of_rules = {"not-admitted", "missed-by-rule", "wait-expired", "wait-abandoned"}
+        of_rules = {"not-admitted", "missed-by-rule", "wait-expired", "wait-abandoned", "cancelled"}
         return of_rules | ({"queue-full", "coalesced"} if self.queue else set())
 
     def find_newest(self, at):
@@ -69,7 +70,7 @@ def describe_pools(jobs):
 
 
 def draw_plan(setup, seed, kinds=None):
-    """Return the plan of a seed. ``kinds`` limits the kinds of faults. Manual starts are of the kind ``start``."""
+    """Return the plan of a seed. ``kinds`` limits the kinds of faults. ``COMMANDS`` count as such."""
     random = Random(f"flow/{setup}/{seed}")
     machines = "a" if setup == "single" else random.choice(("ab", "ab", "abc"))
     jobs = _draw_jobs(random, setup)
@@ -86,6 +87,8 @@ def draw_plan(setup, seed, kinds=None):
     if (kinds is None or "start" in kinds) and seed % 4 < 2:
         faults = [*(_draw_start(random, jobs) for _ in range(5)), *faults]
     tick = basic.JobSpec("tick", random.choice((2, 3, 20)))
+    if (kinds is None or "rerun" in kinds) and seed % 4 == 3:
+        faults = [*(_draw_rerun(random, jobs, faults) for _ in range(3)), *faults]
     return basic.Plan(setup, seed, machines, (*jobs, tick), tuple(faults))
 
 
@@ -104,6 +107,14 @@ def _draw_start(random, jobs):
     at = round(jobs[0].find_newest(random.randint(40, 80)) + random.uniform(0, 4), 2)
     target = random.choice(("leader", "follower"))
     return basic.Fault("start", at, 0, target, variant=random.random() < 0.25, job=job.name)
+
+
+def _draw_rerun(random, jobs, faults):
+    at = max(30, random.choice([each.at for each in faults] or [60]) - random.uniform(0, 5))
+    target = random.choice(("leader", "leader", "follower"))
+    return basic.Fault(
+        "rerun", round(at, 2), 0, target, variant=random.random() < 0.5, job=random.choice(jobs[:5]).name
+    )
 
 
 def _draw_jobs(random, setup):

@@ -37,15 +37,22 @@ def _list_crowd(evidence, run, jobs, earlier):
 
 
 def _is_forced(evidence, run):
-    forced = (each for each in evidence.requests if each.is_forced and each.job == run.job.name)
-    return run.at is None and not run.attempt and any(each.start <= run.start <= each.end + 15 for each in forced)
+    forced = (
+        each for each in evidence.requests if each.is_forced and (each.job, each.life) == (run.job.name, run.life)
+    )
+    return (
+        run.at is None
+        and not run.attempt
+        and any(e.answer is None or getattr(e.answer, "detail", "") == run.id for e in forced)
+    )
 
 
 def _excuse(evidence, other, run):
     is_alone = not run.claimed and run.job.policy == "PreferLeader" and other.life is not run.life
     if is_alone and evidence.find_episodes(excuses.NO_LOG, run.start - TTL, run.start, run.life.node):
         return "prefer_leader_without_store"
-    if _is_forced(evidence, other) and run.start - other.start < 1:
+    # The leader hears of a follower's forced run within one poll.
+    if _is_forced(evidence, other) and run.start - other.start < (0.05 if other.life is run.life else 1):
         return "admitted_before_the_forced_run"
     if other.job.policy == "EveryNode" != run.job.policy and other.life.end <= run.start and not evidence.has_state:
         return "its_daemon_is_dead"
@@ -132,6 +139,10 @@ def _judge_overrun(evidence, track, run, first):
     excuse = None
     if evidence.find_episodes(SILENCE, first.at - 1, run.start, run.life.node):
         excuse = "admitted_in_time"
+    elif evidence.find_episodes(SILENCE, first.at - 1, first.at + 1, first.life.node):
+        excuse = "never_logged"
+    elif not track.claimed and first.life.killed and first.life is not run.life:
+        excuse = "killed_without_a_log"
     elif evidence.find_episodes({*AMNESIA, "clock"}, first.at - 1, run.start):
         excuse = "deadline_was_lost"
     yield "waited-too-long", f"{run} was in the queue at {show_time(first.at)}", excuse

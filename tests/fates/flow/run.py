@@ -7,7 +7,7 @@ from tests.fates.flow.excuses import excuse_promise
 from tests.fates.flow.order import judge_order, judge_skips
 from tests.fates.flow.plan import draw_plan
 from tests.fates.flow.pools import judge_deadlines, judge_limits, judge_queues, judge_refusals
-from tests.fates.flow.waits import judge_idle_waits, judge_survival
+from tests.fates.flow.waits import judge_idle_waits, judge_reruns, judge_survival
 from tests.fates.flow.world import FlowSaboteur, FlowWorld
 from tests.fates.judge import PROMISES, Finding, judge
 from tests.fates.promises.lateness import judge_missed_runs
@@ -27,6 +27,7 @@ JUDGES = (
     judge_skips,
     judge_idle_waits,
     judge_survival,
+    judge_reruns,
 )
 
 

@@ -56,9 +56,19 @@ def is_lost(evidence, run, life, at):
     return None
 
 
+def _list_round(evidence, track, at, now):
+    """Return the runs of an occurrence that count at a time. An operator's rerun begins a new round."""
+    runs = [run for run in track.runs if run.at == at]
+    known = {each.attempt for each in (*runs, *evidence.list_shown(track)) if each.at == at}
+    repeats = [each for each in evidence.list_repeats(track, at) if each.attempt in known]
+    first = max((each.attempt for each in repeats if each.made <= now), default=0)
+    end = min((each.attempt for each in repeats if each.attempt > first), default=math.inf)
+    return [run for run in runs if first <= run.attempt < end]
+
+
 def describe_end(evidence, track, at, now):
     """Return how an occurrence had really ended by ``now``: "pending", "nothing" or an outcome. Add its last run."""
-    runs = [run for run in track.runs if run.at == at]
+    runs = _list_round(evidence, track, at, now)
     if not runs:
         return "nothing", None
     if success := next((run for run in runs if run.code == 0 and run.end <= now), None):
@@ -76,6 +86,8 @@ def find_end(track, at):
     """Return the time from which nothing more could come of an occurrence."""
     runs = [run for run in track.runs if run.at == at]
     rows = [row.made for row in track.rows if row.at is not None and row.at <= at <= row.until]
+    if track.evidence.list_repeats(track, at):
+        return max([*rows, *(run.end for run in runs)], default=at) + track.job.delay + 1
     if not runs:
         return min(rows, default=math.inf if at in track.possible and at >= track.evidence.first else at)
     last = max(runs, key=lambda run: run.end)

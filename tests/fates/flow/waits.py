@@ -6,6 +6,7 @@ from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, MISSED, show_time
 from tests.fates.flow.plan import get_parents, get_pool
 from tests.fates.flow.truth import SILENCE, TROUBLE, find_end
+from tests.fates.flow.world import Sighting
 from tests.fates.plan import TTL, WINDOW
 
 PROMPT = 1.0
@@ -58,7 +59,7 @@ def _is_free(evidence, track, at, attempt, now):
         return False
     if any(track.may_be_paused(each) for each in (at or now, now)):
         return False
-    for parent, _ in get_parents(job) if at and not attempt else ():
+    for parent, _ in get_parents(job) if evidence.follows_parents(track, at, attempt) else ():
         if find_end(evidence.get_track(parent, life), jobs[parent].find_newest(at)) > now - 0.1:
             return False
     # The leader learns of the end of another node's run from a note, which is written once a second.
@@ -95,15 +96,25 @@ def judge_survival(evidence):
                 yield "started-too-late", f"{run} never waited", excuses.for_old_start(evidence, run)
 
 
+def judge_reruns(evidence):
+    """Each attempt of a confirmed rerun starts, or gets a row."""
+    for each in (each for each in evidence.repeats if (each.job, each.at, each.attempt) in evidence.confirmed):
+        track = evidence.get_track(each.job, each.life)
+        fates = (*track.runs, *track.rows)
+        if each.made <= evidence.last and not any((e.at, e.attempt) == (each.at, each.attempt) for e in fates):
+            excuse = _excuse_loss(evidence, track, None, [Sighting(each.made, each.life, None)])
+            yield "rerun-lost", f"{track.name(each.at)}#{each.attempt}, added at {show_time(each.made)}", excuse
+
+
 def _excuse_loss(evidence, track, at, seen):
     first, last = seen[0], seen[-1]
-    rows = track.get_skips(at)
+    rows = track.get_skips(at) if at else ()
     # Promise 2: after an outage that has cost the job a newer occurrence, `onMissed` decides on the waiting one too.
     newer = [row for row in track.skips if row.reason in MISSED and last.at - 1 < row.until]
     if rows and track.job.on_missed != "run-all" and any(row.made < rows[0].made + AFTER_TROUBLE for row in newer):
         return "overtaken_in_an_outage"
-    if not rows and not last.life.led(last.at - 1, last.at + 2) and not track.is_deployed(at, last.at + WINDOW):
-        return "next_daemon_lacks_the_job"
+    if rows and all(excuses.written_by_fast_clock(evidence, row) for row in rows):
+        return "written_by_fast_clock"
     if not track.claimed:
         if not evidence.has_state and last.life.end < evidence.end:
             return "no_store_for_the_wait"

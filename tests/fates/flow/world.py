@@ -1,11 +1,13 @@
 """A world that also notes waiting attempts and manual starts."""
 
+import re
 from collections import defaultdict
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import cached_property
 from itertools import chain
 
-from cronstable.api import StartRun, WaitingAttempt
+from cronstable.api import RerunOccurrence, StartRun, WaitingAttempt
 from tests.fates.evidence import Evidence, Life
 from tests.fates.faults import Saboteur
 from tests.fates.flow.plan import FlowJob, apply_edit, describe_pools
@@ -33,13 +35,45 @@ class Request:
     answer: object
 
 
+@dataclass(frozen=True)
+class Repeat:
+    """An attempt that ``life`` added at ``made``, because an operator asked for a rerun."""
+
+    job: str
+    at: int
+    attempt: int
+    life: Life
+    made: float
+
+
 @dataclass(repr=False)
 class FlowEvidence(Evidence):
-    """``shown``: all rows that any node has shown, whether or not they were stored."""
+    """``shown``: all rows that any node has shown. ``confirmed``: (job, time, attempt) of each confirmed rerun."""
 
     sightings: list = field(default_factory=list)
     requests: list = field(default_factory=list)
     shown: list = field(default_factory=list)
+    confirmed: set = field(default_factory=set)
+
+    @cached_property
+    def repeats(self):
+        lines = ((life, at, text) for life in self.lives for at, _, text in life.lines if " repeats " in text)
+        found = (
+            (life, at, re.fullmatch(r"job (.+?): .* repeats (\S+) as attempt (\d+)", text)) for life, at, text in lines
+        )
+        return [
+            Repeat(each[1], int(datetime.fromisoformat(each[2]).timestamp()), int(each[3]), life, at)
+            for life, at, each in found
+            if each
+        ]
+
+    def list_repeats(self, track, at):
+        own = (each for each in self.repeats if (each.job, each.at) == (track.job.name, at))
+        return [each for each in own if track.node in (None, each.life.node)]
+
+    def follows_parents(self, track, at, attempt):
+        """Return True for the first attempt of an occurrence, and for that of an operator's rerun."""
+        return bool(at) and (not attempt or any(each.attempt == attempt for each in self.list_repeats(track, at)))
 
     @cached_property
     def flow_tracks(self):
@@ -80,7 +114,7 @@ class FlowWorld(World):
 
     def __init__(self, plan):
         super().__init__(plan)
-        self.sightings, self.requests_to_start = [], []
+        self.sightings, self.requests_to_start, self.confirmed = [], [], set()
 
     def load(self, hostname):
         self.sections["pools"] = describe_pools(self.specs)
@@ -88,7 +122,7 @@ class FlowWorld(World):
 
     def collect(self, healed, last):
         own = {"sightings": list(self.sightings), "requests": self.requests_to_start, "shown": list(self.rows)}
-        return FlowEvidence(**vars(super().collect(healed, last)), **own)
+        return FlowEvidence(**vars(super().collect(healed, last)), **own, confirmed=self.confirmed)
 
 
 class FlowSaboteur(Saboteur):
@@ -99,3 +133,11 @@ class FlowSaboteur(Saboteur):
         node, start = self.world.current[name], self.world.now
         answer = await self._command(node, StartRun(fault.job, force=True) if fault.variant else StartRun(fault.job))
         self.world.requests_to_start.append(Request(fault.job, node.life, start, self.world.now, fault.variant, answer))
+
+    async def rerun(self, fault, name):
+        """Repeat the last occurrence but one of a job, or in the variant its newest."""
+        node = self.world.current[name]
+        if job := node.specs.get(fault.job):
+            at = job.find_newest(int(self.world.now) - (0 if fault.variant else job.period))
+            answer = await self._command(node, RerunOccurrence(job.name, at, force=True))
+            self.world.confirmed |= {(e.job, e.scheduled_at, e.attempt) for e in getattr(answer, "reruns", ())}

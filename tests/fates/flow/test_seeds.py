@@ -1,0 +1,27 @@
+"""Pools and parents under seeded faults, in all three set-ups."""
+
+import os
+
+import pytest
+
+from tests.fates import plan as basic
+from tests.fates.flow.plan import COMMANDS, EDITS, WHEN, draw_plan, get_parents
+from tests.fates.flow.run import check_seed
+
+SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
+"""About twenty-five CPU seconds in all."""
+CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", count)))]
+
+
+@pytest.mark.parametrize(("setup", "number"), CASES)
+def test_limits_order_and_promises_hold(setup, number):
+    check_seed(setup, number)
+
+
+@pytest.mark.parametrize("setup", basic.SETUPS)
+def test_every_kind_of_fault_edit_and_condition_is_drawn(setup):
+    plans = [draw_plan(setup, seed) for seed in range(100)]
+    faults = [fault for plan in plans for fault in plan.faults]
+    assert {fault.kind for fault in faults} == {*basic.KINDS[setup], *COMMANDS}
+    assert {fault.edit for fault in faults if fault.kind in ("reload", "rolling", "redeploy")} == {*basic.EDITS, *EDITS}
+    assert {when for plan in plans for job in plan.jobs for _, when in get_parents(job)} == set(WHEN)
