@@ -91,6 +91,7 @@ class Gaps:
             catch_up=self.catch_up,
             journal=journal,
             observers=base.observers,
+            background=base.background,
             clock=clock,
             log=log,
         )

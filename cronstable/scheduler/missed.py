@@ -32,10 +32,12 @@ from cronstable.scheduler.rules.missed import (
     read_missed_policy,
 )
 from cronstable.state.client import StateClient
+from cronstable.system.background_tasks import BackgroundTasks
 
 WARNING_PERIOD: Final[Seconds] = 60.0
 WARNINGS_PER_PERIOD: Final = 10
 """The most jobs that get a warning of their own in one period. The others are summarised."""
+SUMMARY_DELAY: Final[Seconds] = 1.0
 MAX_QUEUED_WRITES: Final = 512
 """Settling waits while this many writes are queued, which leaves room for the rows of runs."""
 QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
@@ -57,6 +59,7 @@ class MissedRuns(RunObserver):
         catch_up: CatchUp,
         journal: Journal,
         observers: Observers,
+        background: BackgroundTasks,
         clock: Clock,
         log: logging.Logger,
     ) -> None:
@@ -66,6 +69,7 @@ class MissedRuns(RunObserver):
         self._catch_up = catch_up
         self._journal = journal
         self._observers = observers
+        self._background = background
         self._clock = clock
         self._log = log
         self._period_began = -math.inf
@@ -117,7 +121,14 @@ class MissedRuns(RunObserver):
         """Tell of a single occurrence that the sweep or a catch-up has found too late."""
         is_single = record.skip_reason in MISSED_SKIPS and record.skipped_count is None
         if is_single and (job := self._gate.jobs.get(record.key.job)) is not None:
+            was_empty = not self._unnamed
             self._tell(job, record)
+            if was_empty and self._unnamed:
+                self._background.start(self._summarise_soon)
+
+    async def _summarise_soon(self) -> None:
+        await self._clock.sleep(SUMMARY_DELAY)
+        self.summarise()
 
     def _note(self, job: Job, row: RunRecord) -> None:
         self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
