@@ -196,10 +196,17 @@ class CatchUp(RunObserver):
         self._taken[name] = at
         if not is_claimed and (is_blocked or not await self._checkpoints.take(job, at)):
             return False
+        if not is_claimed and self._was_due_since(name, at):
+            return True
         refusal = await self._start(job, at)
         if refusal is not None and not is_claimed and refusal.verdict is not Verdict.SKIP:
             self._checkpoints.put_back(job, at)
         return at not in self.list_owed(job)
+
+    def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
+        """Return True if a fast clock has put a time into the backlog, which has then come and got its fate."""
+        record = self._journal.decisions.get(name, at)
+        return record is not None and not record.provisional and "count" not in record.decision.evidence
 
     async def _start_window(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Start what a new log's window has picked for a job without ``onMissed``: together, as the sweep does."""
