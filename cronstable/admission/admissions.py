@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Protocol, TypeAlias
@@ -65,6 +65,10 @@ class Admissions(RunObserver):
     def covers(self, job: str) -> bool:
         """Return True if a rule applies to the job."""
         return job in self.line.rules.by_job
+
+    def has_room(self, job: str, planned: Sequence[str]) -> bool:
+        """Return True if the rerun of an interrupted run fits. Its claim has held no room against local attempts."""
+        return self.line.has_room_here(job, planned)
 
     def _report_error(self, rule: str, job: Job, error: BaseException) -> None:
         self._log.error(
@@ -249,6 +253,8 @@ class Admissions(RunObserver):
             self.line.occupancy.add_run(key.run_id, _describe_run(key))
             if self.line.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
                 self.line.withdraw(own)
+            if not self.line.occupancy.counts_admitted:
+                self.logged.recall(self.line.rules.list_pools(key.job))
             if key.nominal_time is not None:
                 self.statuses.reopen(key.job, key.nominal_time)
             self.touch(key.job, key.nominal_time)

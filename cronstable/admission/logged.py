@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -68,6 +68,20 @@ class LoggedWaits:
             del self._own[key]
             self._line.withdraw(key)
             self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
+
+    def recall(self, pools: Collection[str]) -> None:
+        """Decide again on the admitted occurrences in ``pools``, whose room a run without a claim has taken."""
+        session = self._claims.session
+        if session is None or session.waits is not self._waits or session.state.pending_append is not None:
+            return
+        for start in tuple(session.waits.released):
+            key = ActiveAttempt(start.job, start.at, start.attempt)
+            if self._line.occupancy.is_admitted(key) and any(
+                p in pools for p in self._line.rules.list_pools(start.job)
+            ):
+                self._own.pop(key, None)
+                self._line.withdraw(key)
+                session.waits.recall(start.job, start.at)
 
     def find_horizon(self, job: str) -> EpochSeconds:
         """Return the time after which occurrences may not have asked for the results of ``job`` yet."""

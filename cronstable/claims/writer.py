@@ -6,7 +6,7 @@ without an event loop, so it waits only through the objects that it is given.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol, assert_never
 
 from msgspec.structs import replace
@@ -70,6 +70,7 @@ class Admitter(Protocol):
 
     def covers(self, job: str) -> bool: ...
     def update(self) -> None: ...
+    def has_room(self, job: str, planned: Sequence[str]) -> bool: ...
 
 
 class LogWriter:
@@ -116,7 +117,12 @@ class LogWriter:
         self._behind_at: Instant | None = None  # when this node stood down because of its clock
         self._held: frozenset[str] = frozenset()
         self._local_facts = LocalFacts(
-            runs.is_active, is_paused, lambda job: job in self._held, admissions.covers, admissions.update
+            runs.is_active,
+            is_paused,
+            lambda job: job in self._held,
+            admissions.covers,
+            admissions.update,
+            admissions.has_room,
         )
 
     # -- a round ------------------------------------------------------------------------------------------------------

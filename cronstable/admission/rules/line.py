@@ -265,7 +265,7 @@ class Line:
         self._count_wait(waiter, now)
         self._remove(waiter)
         if answer is ADMITTED:
-            self.occupancy.admit(waiter.key)
+            self.occupancy.admit(waiter.key, is_local=waiter.is_local)
             self.touch(waiter.key.job, waiter.key.scheduled_at)
         waiter.on_answer(waiter, answer)
 
@@ -345,6 +345,15 @@ class Line:
         if waiter.wait is not None and (pool := waiter.wait.pool) is not None:
             count, seconds = self._waited.get(pool, (0, 0.0))
             self._waited[pool] = (count + 1, seconds + max(0.0, now - waiter.queued_at))
+
+    def has_room_here(self, job: str, planned: Sequence[str]) -> bool:
+        """Return True if this node's attempts and those of the ``planned`` jobs leave room in the job's pools."""
+        taken = [pool for name in planned for pool in self.rules.list_pools(name)]
+        return all(
+            len(self.occupancy.list_pool(pool, is_local=True)) + taken.count(pool)
+            < (self.rules.limits[pool] or math.inf)
+            for pool in self.rules.list_pools(job)
+        )
 
     def get_status(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence."""

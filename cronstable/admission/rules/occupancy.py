@@ -15,7 +15,7 @@ class Occupancy:
     def __init__(self) -> None:
         self._runs: dict[str, dict[str, ActiveAttempt]] = {}  # this node's, by job and run id
         self._logged: dict[str, dict[str, ActiveAttempt]] = {}  # the claim log's, by job and run id
-        self._admitted: dict[str, dict[ActiveAttempt, None]] = {}  # not launched yet, by job
+        self._admitted: dict[str, dict[ActiveAttempt, bool]] = {}  # not launched yet, by job; True if local
         self._pools: dict[str, tuple[str, ...]] = {}  # by job
         self._busy: dict[str, dict[str, None]] = {}  # by pool: its jobs that have an active attempt
         self._serial: frozenset[str] = frozenset()  # jobs whose runs on one node never overlap
@@ -53,9 +53,9 @@ class Occupancy:
         self._runs.get(job, {}).pop(run_id, None)
         self._index(job)
 
-    def admit(self, attempt: ActiveAttempt) -> None:
-        """Count an attempt that is on its way to the launcher."""
-        self._admitted.setdefault(attempt.job, {})[attempt] = None
+    def admit(self, attempt: ActiveAttempt, *, is_local: bool) -> None:
+        """Count an attempt that is on its way to the launcher. A local one needs no claim."""
+        self._admitted.setdefault(attempt.job, {})[attempt] = is_local
         self._index(attempt.job)
 
     def is_admitted(self, attempt: ActiveAttempt) -> bool:
@@ -119,7 +119,9 @@ class Occupancy:
     def _split(self, job: str, *, is_local: bool) -> tuple[list[ActiveAttempt], Iterable[ActiveAttempt]]:
         """Return the job's attempts on this node, and those that only the claim log knows of."""
         runs = self._runs.get(job, {})
-        admitted = self._admitted.get(job, {}) if self.counts_admitted or not is_local else {}
+        admitted = self._admitted.get(job, {})
+        if is_local and not self.counts_admitted:
+            admitted = {attempt: True for attempt, needs_no_claim in admitted.items() if needs_no_claim}
         logged = {} if is_local else self._logged.get(job, {})
         return [*runs.values(), *admitted], [
             each for run, each in logged.items() if not (run in runs or each in admitted)

@@ -63,6 +63,7 @@ class LocalFacts(Struct, frozen=True):
     held: Callable[[str], bool]  # whether the job waits for the takeover of its last run
     has_rules: Callable[[str], bool]  # whether an admission rule applies to the job
     admit: Callable[[], None]  # lets those rules decide on the session's `waits`
+    has_room: Callable[[str, Sequence[str]], bool]  # whether the job's pools have room here, beside those jobs
 
 
 class PendingClaims:
@@ -194,8 +195,15 @@ class PendingClaims:
             is_due = any(start.job == name for start in left.starts)
             return is_due or facts.occupied(name) or facts.held(name) or session.handover.runs_elsewhere(name, now.boot)
 
+        reruns: list[str] = []
+
+        def take_room(name: str) -> bool:
+            if fits := facts.has_room(name, reruns):
+                reruns.append(name)
+            return fits
+
         return session.runs.extend_plan(
-            session.add_progress(wants, now), session.state, session.handover, is_busy, now.boot
+            session.add_progress(wants, now), session.state, session.handover, is_busy, take_room, now.boot
         )
 
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:

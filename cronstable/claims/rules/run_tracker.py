@@ -175,9 +175,15 @@ class RunTracker:
             self._logged.popitem(last=False)
 
     def extend_plan(
-        self, wants: SweepResult, state: ClaimState, handover: Handover, is_busy: Callable[[str], bool], boot: float
+        self,
+        wants: SweepResult,
+        state: ClaimState,
+        handover: Handover,
+        is_busy: Callable[[str], bool],
+        take_room: Callable[[str], bool],
+        boot: float,
     ) -> SweepResult:
-        """Add ends and reruns to the next append. A rerun waits while ``is_busy`` is true for its job."""
+        """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_room``."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
         self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
@@ -201,10 +207,12 @@ class RunTracker:
                 # The state machine itself skips or reruns a claim with no known start.
                 if fate is not Fate.MAY_HAVE_STARTED:
                     spawned.add(run)
+                elif claim.job in wants.rerun and not take_room(claim.job):
+                    unresolved.add(run)
             elif fate is Fate.FINISHED or claim.job not in wants.rerun:
                 ended.append(run)
-            elif not is_busy(claim.job):
-                reruns.setdefault(claim.job, Start(claim.job, claim.at, claim.attempt + 1, late=True))
+            elif claim.job not in reruns and not is_busy(claim.job) and take_room(claim.job):
+                reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
         is_due = bool(self.results) and boot >= self.compute_flush_time(state)
         if is_due:
             self._flushed_at, self._is_urgent = boot, False

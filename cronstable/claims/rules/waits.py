@@ -199,6 +199,11 @@ class Waits:
         wait = self._by_job[job][at]
         self._released[job, at], wait.ready_at = wait.start, wall if wait.is_kept else at
 
+    def recall(self, job: str, at: EpochSeconds) -> None:
+        """Offer an admitted occurrence to the admission rules again."""
+        del self._released[job, at]
+        self._new[job, at] = self._by_job[job][at]
+
     def list_stuck(self, before: float) -> list[Start]:
         """Return the first attempts that have lacked only their claim since a wall time."""
         waits = (self._by_job[job][at] for job, at in self._released)

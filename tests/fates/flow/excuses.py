@@ -47,6 +47,18 @@ def wait_counts_as_downtime(evidence, text):
     return False
 
 
+def waited_in_time(evidence, text):
+    """The leader took the occurrence up within its window. What became of the wait is judged with the waits."""
+    return bool(_find_waits(evidence, text))
+
+
+def withdrawn_before_a_slow_clock_saw_it(evidence, text):
+    """A job that is edited again before its leader's clock has reached a time was never due at that time."""
+    track, at = next((each, at) for each in evidence.tracks for at in each.owed if text.startswith(f"{each.name(at)} "))
+    slow = [each for each in evidence.find_episodes({"clock"}, at, at, track.node) if each.amount < 0]
+    return any(not track.is_deployed(at, min(each.end, at - each.amount) + 1) for each in slow)
+
+
 def decided_again_by_slow_clock(evidence, text):
     """Without a store, a daemon that starts with a slow clock cannot know what its predecessor has decided."""
     rows = _find_rows(evidence, text)
@@ -56,7 +68,9 @@ def decided_again_by_slow_clock(evidence, text):
 
 _BY_KIND = {
     "retry-dropped": (retry_waited_too_long,),
-    "no-fate": (wait_died_with_its_node,),
+    "not-caught-up": (waited_in_time,),
+    "on-missed-ignored": (wait_died_with_its_node,),
+    "no-fate": (wait_died_with_its_node, withdrawn_before_a_slow_clock_saw_it),
     "no-fate-under-wrong-clock": (wait_died_with_its_node,),
     "wrong-reason": (wait_counts_as_downtime,),
     "two-fates": (decided_again_by_slow_clock,),

@@ -27,7 +27,7 @@ WORDS = {
 def _list_parents(evidence, jobs, name, at, life):
     """Yield the track, the awaited time and the ``when`` of each parent of an occurrence."""
     for parent, when in get_parents(jobs.get(name)):
-        yield evidence.get_track(parent, life), jobs[parent].find_newest(at), when
+        yield evidence.get_track(parent, life), jobs[name].find_awaited(jobs[parent], at), when
 
 
 def judge_order(evidence):
@@ -59,6 +59,8 @@ def _excuse_view(evidence, track, at, last, life, now):
             return "the_log_forgot_it"
         if evidence.find_episodes({"clock"}, at - 60, last.start):
             return "decided_under_a_wrong_clock"
+    if last.life is not life and excuses.died_with_the_only_copy(evidence, last):
+        return "died_with_the_only_copy"
     runs = [run for run in track.runs if run.at == at]
     if track.job.policy == "PreferLeader" and any(not run.claimed and run.life is not life for run in runs):
         return "prefer_leader_without_store"
@@ -110,10 +112,9 @@ def _find_lie(evidence, row, said, track, at, when):
         return "parent-unknown", truth, _excuse_ignorance(evidence, track, at, last, row)
     if end in said and end not in ENOUGH[when]:
         return None
-    # A claim that never led to a process is an interrupted run too.
-    if end == "nothing" and said & {"interrupted", "cancelled", "failure"} and _has_row(evidence, track, at, said):
+    if last is None and said & {"interrupted", "cancelled", "failure"} and _has_row(evidence, track, at, said):
         return None
-    could_go_on = end in ("failure", "interrupted") and last.attempt < last.job.retries + last.job.rerun
+    could_go_on = last and end in ("failure", "interrupted") and last.attempt < last.job.retries + last.job.rerun
     if could_go_on and _has_row(evidence, track, at, said):
         return None
     return "skip-untrue", truth, _excuse_view(evidence, track, at, last, row.life, row.made)
@@ -136,6 +137,9 @@ def _excuse_ignorance(evidence, track, at, last, row):
         return why
     if last.life is row.life:
         return None
-    if not evidence.has_state and (not last.claimed or evidence.find_episodes(AMNESIA, last.start - 1, row.made)):
+    # For an operator's rerun, the log may have dropped the result.
+    if not evidence.has_state and (
+        row.attempt or not last.claimed or evidence.find_episodes(AMNESIA, last.start - 1, row.made)
+    ):
         return "no_store_has_the_result"
     return excuses.for_lost_result(evidence, last)

@@ -40,6 +40,10 @@ class FlowJob(basic.JobSpec):
         """Return the newest scheduled time at or before ``at``."""
         return at - (at - self.offset) % self.period
 
+    def find_awaited(self, parent, at):
+        """Return the time of a parent that the occurrence at ``at`` waits for."""
+        return at if self.inherits else parent.find_newest(at)
+
     def to_mapping(self):
         job = super().to_mapping()
         if self.inherits:

@@ -1,6 +1,7 @@
 """A pool keeps its limit, serves the oldest first, and lets no wait outlast its deadline."""
 
 from cronstable.api import Refused
+from cronstable.claims.rules.handover import NOTE_POLL_INTERVAL
 from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, show_time
 from tests.fates.flow.plan import get_pool
@@ -52,7 +53,9 @@ def _excuse(evidence, other, run):
     if is_alone and evidence.find_episodes(excuses.NO_LOG, run.start - TTL, run.start, run.life.node):
         return "prefer_leader_without_store"
     # The leader hears of a follower's forced run within one poll.
-    if _is_forced(evidence, other) and run.start - other.start < (0.05 if other.life is run.life else 1):
+    if _is_forced(evidence, other) and run.start - other.start < (
+        0.05 if other.life is run.life else NOTE_POLL_INTERVAL + 1
+    ):
         return "admitted_before_the_forced_run"
     if other.job.policy == "EveryNode" != run.job.policy and other.life.end <= run.start and not evidence.has_state:
         return "its_daemon_is_dead"
@@ -141,6 +144,8 @@ def _judge_overrun(evidence, track, run, first):
         excuse = "admitted_in_time"
     elif evidence.find_episodes(SILENCE, first.at - 1, first.at + 1, first.life.node):
         excuse = "never_logged"
+    elif first.life is not run.life and not evidence.follows_parents(track, run.at, run.attempt):
+        excuse = "retry_joins_the_queue_anew"
     elif not track.claimed and first.life.killed and first.life is not run.life:
         excuse = "killed_without_a_log"
     elif evidence.find_episodes({*AMNESIA, "clock"}, first.at - 1, run.start):

@@ -70,7 +70,10 @@ def describe_end(evidence, track, at, now):
     """Return how an occurrence had really ended by ``now``: "pending", "nothing" or an outcome. Add its last run."""
     runs = _list_round(evidence, track, at, now)
     if not runs:
-        return "nothing", None
+        # A claim that never led to a process is an interrupted run too.
+        rows = (row for row in evidence.list_shown(track) if row.at == at and row.made <= now + 1)
+        is_claimed = any(row.record.interrupted and (at, row.attempt) not in track.attempts for row in rows)
+        return "interrupted" if is_claimed else "nothing", None
     if success := next((run for run in runs if run.code == 0 and run.end <= now), None):
         return "success", success
     last = max(runs, key=lambda run: run.end)
@@ -85,7 +88,8 @@ def describe_end(evidence, track, at, now):
 def find_end(track, at):
     """Return the time from which nothing more could come of an occurrence."""
     runs = [run for run in track.runs if run.at == at]
-    rows = [row.made for row in track.rows if row.at is not None and row.at <= at <= row.until]
+    # What a fast clock wrote about a time to come gives way.
+    rows = [row.made for row in track.rows if row.at is not None and row.at <= at <= min(row.until, row.made)]
     if track.evidence.list_repeats(track, at):
         return max([*rows, *(run.end for run in runs)], default=at) + track.job.delay + 1
     if not runs:

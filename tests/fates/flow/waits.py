@@ -60,7 +60,7 @@ def _is_free(evidence, track, at, attempt, now):
     if any(track.may_be_paused(each) for each in (at or now, now)):
         return False
     for parent, _ in get_parents(job) if evidence.follows_parents(track, at, attempt) else ():
-        if find_end(evidence.get_track(parent, life), jobs[parent].find_newest(at)) > now - 0.1:
+        if find_end(evidence.get_track(parent, life), job.find_awaited(jobs[parent], at)) > now - 0.1:
             return False
     # The leader learns of the end of another node's run from a note, which is written once a second.
     active = [run for run in evidence.runs if run.start <= end and now - (0 if run.life is life else 3) <= run.end]
@@ -93,7 +93,9 @@ def judge_survival(evidence):
         for at, run in track.started.items():
             is_old = run.start - at > WINDOW + 3 and not run.clock_error and evidence.first <= at <= evidence.last
             if is_old and run.job.on_missed == "skip" and not run.job.queue and (at, 0) not in waits:
-                yield "started-too-late", f"{run} never waited", excuses.for_old_start(evidence, run)
+                freezes = evidence.find_episodes({"freeze"}, at, at + 1, run.life.node)
+                excuse = "frozen_before_the_spawn" if any(run.start < each.end + 1 for each in freezes) else None
+                yield "started-too-late", f"{run} never waited", excuse or excuses.for_old_start(evidence, run)
 
 
 def judge_reruns(evidence):

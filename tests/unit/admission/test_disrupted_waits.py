@@ -74,3 +74,26 @@ async def test_the_own_runs_of_followers_take_no_room_from_the_leader():
         node, _ = await flow.start("a"), await flow.start("b")
         await flow.wait_until(20)
         assert (flow.timeline[2:], list_skips(node, "a")) == ([("a", 10)], [])
+
+
+@virtual
+async def test_the_rerun_of_an_interrupted_run_waits_for_the_own_runs_of_the_next_leader():
+    local = job("local", "1 0 * * * * *", pool="db", clusterPolicy="EveryNode")
+    flow = Flow(job("a", pool="db", onUnfinishedClaim="rerun"), local, election="claims", pools=ONE)
+    flow.lasts = 30
+    async with flow.running():
+        first, _ = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(2)
+        first.kill()
+        await flow.wait_until(40)
+        assert flow.timeline == [("a", 0), ("local", 1), ("a", 32)]  # at the next sweep
+
+
+@virtual
+async def test_expired_waits_past_the_tenth_warning_are_summed_up():
+    jobs = (job(f"job-{n}", pool="db") for n in range(14))
+    flow = Flow(*jobs, pools={"db": {"limit": 1, "maxWaitSeconds": 5}})
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(8)
+        assert (len(node.logged("missed the occurrence")), len(node.logged("3 more occurrences of 3 jobs"))) == (10, 1)
