@@ -20,7 +20,7 @@ def test_limits_order_and_promises_hold(setup, number):
 
 @pytest.mark.parametrize("setup", basic.SETUPS)
 def test_every_kind_of_fault_edit_and_condition_is_drawn(setup):
-    plans = [draw_plan(setup, seed) for seed in range(100)]
+    plans = [draw_plan(setup, seed) for seed in range(400)]
     faults = [fault for plan in plans for fault in plan.faults]
     assert {fault.kind for fault in faults} == {*basic.KINDS[setup], *COMMANDS}
     assert {fault.edit for fault in faults if fault.kind in ("reload", "rolling", "redeploy")} == {*basic.EDITS, *EDITS}
