@@ -113,6 +113,9 @@ PLANS = {
         (JobSpec("long", 60, offset=25, lasts=4.5),),
         (Fault("drain", 25, 55, variant=True), Fault("log-outage", 28.5, 45, variant=True)),
     ),
+    "the log is lost after early starts": Plan(
+        "log", 55, "ab", (JobSpec("tick", 2),), (Fault("clock", 20, 3, amount=25), Fault("new-store", 26, 1))
+    ),
 }
 
 

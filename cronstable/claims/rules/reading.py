@@ -6,6 +6,7 @@ import math
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from cronstable.claims.rules import clocks, memos
@@ -14,6 +15,7 @@ from cronstable.claims.rules.types import (
     Alarm,
     ClaimState,
     Command,
+    EarlyRange,
     Ledger,
     Phase,
     Record,
@@ -167,6 +169,9 @@ def cover_lost_records(
     if floor > max(decided, ledger.decided):
         before = memos.read_unknown(ledger)
         changes[memos.UNKNOWN] = [max(decided, ledger.decided) if before is None else before[0], floor]
+    if term.raise_floor and floor < remembered.reach <= latest + clocks.MAX_CLOCK_LEAD:
+        # A fast clock has decided these times in the lost records.
+        changes[memos.EARLY] = to_builtins([*ledger.early, EarlyRange(floor, remembered.reach)])
     if not ledger.last:
         changes[memos.IDLE] = clocks.add_idle_range((), clocks.IdleRange(0, floor))
     return floor, RunChanges(memos=changes), tuple(alarms)
