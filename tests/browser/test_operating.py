@@ -130,6 +130,7 @@ def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, 
 
     rerun = ("rerun", "orders", "--force", "--url", node.url)
     assert run(rerun) == 0
+    expect(drawer.locator(".summary")).to_contain_text("pool db is full: hog (")
     drawer.get_by_role("button", name="Cancel").click()
     expect(dialog).to_contain_text("waiting attempts are skipped")
     confirm(page, "Cancel the run")
