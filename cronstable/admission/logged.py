@@ -74,6 +74,8 @@ class LoggedWaits:
         session = self._claims.session
         if session is None or session.waits is not self._waits or session.state.pending_append is not None:
             return
+        # An occurrence whose claim has just been won must not wait again.
+        session.waits.follow(session.state.ledger)
         for start in tuple(session.waits.released):
             key = ActiveAttempt(start.job, start.at, start.attempt)
             if self._line.occupancy.is_admitted(key) and any(

@@ -55,12 +55,12 @@ class SavedWaits:
         self._evidence = evidence
         self._journal = journal
         self._clock = clock
-        self._is_resumed = False
+        self._is_resuming = False
 
     @property
     def is_restored(self) -> bool:
         """True once the last daemon's waiting attempts are back in the line."""
-        return self._is_resumed or (self._rosters.is_read and not self._rosters.waits)
+        return self._rosters.is_read and not (self._rosters.waits or self._is_resuming)
 
     def stop(self) -> None:
         """Leave the waiting attempts to the next daemon, or record that they are missed."""
@@ -91,13 +91,14 @@ class SavedWaits:
             rows[name] = () if job is None else [row for row in found or () if self._evidence.concerns(job, row.node)]
 
         await for_each(dict.fromkeys(wait.job for wait in saved), read)
+        self._is_resuming = True
         # The store must forget them before one starts. Otherwise a crash could start it again.
         while not await self._rosters.forget_waits():
             await self._clock.sleep(RETRY_DELAY)
         for wait in saved:
             if not any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows[wait.job]):
                 self._resume(wait)
-        self._is_resumed = True
+        self._is_resuming = False
 
     def _resume(self, wait: SavedWait) -> None:
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
