@@ -59,6 +59,18 @@ def withdrawn_before_a_slow_clock_saw_it(evidence, text):
     return any(not track.is_deployed(at, min(each.end, at - each.amount) + 1) for each in slow)
 
 
+def trimmed_without_a_record(evidence, text):
+    """A leader that can write nothing still trims. For its successor, the first seconds of that time are unknown."""
+    rows = (row for row in _find_rows(evidence, text) if row.reason == "fate-unknown")
+    return any(abs(each.start - row.at) <= 6 for row in rows for each in evidence.episodes if each.kind == "full")
+
+
+def missed_time_was_repeated(evidence, text):
+    """An operator's rerun of a missed occurrence is a further attempt, and no second fate."""
+    gaps = [row for row in _find_rows(evidence, text) if row.count > 1]
+    return any(each.job == row.job and row.at <= each.at <= row.until for row in gaps for each in evidence.repeats)
+
+
 def decided_again_by_slow_clock(evidence, text):
     """Without a store, a daemon that starts with a slow clock cannot know what its predecessor has decided."""
     rows = _find_rows(evidence, text)
@@ -72,8 +84,8 @@ _BY_KIND = {
     "on-missed-ignored": (wait_died_with_its_node,),
     "no-fate": (wait_died_with_its_node, withdrawn_before_a_slow_clock_saw_it),
     "no-fate-under-wrong-clock": (wait_died_with_its_node,),
-    "wrong-reason": (wait_counts_as_downtime,),
-    "two-fates": (decided_again_by_slow_clock,),
+    "wrong-reason": (wait_counts_as_downtime, trimmed_without_a_record),
+    "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
 }
 
 

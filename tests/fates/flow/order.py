@@ -62,6 +62,8 @@ def _excuse_view(evidence, track, at, last, life, now):
     if last.life is not life and excuses.died_with_the_only_copy(evidence, last):
         return "died_with_the_only_copy"
     runs = [run for run in track.runs if run.at == at]
+    if len(track.attempts.get((at, 0), ())) > 1 and evidence.find_episodes(AMNESIA, last.start, now):
+        return "the_log_forgot_it"
     if track.job.policy == "PreferLeader" and any(not run.claimed and run.life is not life for run in runs):
         return "prefer_leader_without_store"
     # The row of a run that counts as interrupted is judged by promise 4.
@@ -93,7 +95,9 @@ def _judge_skip(evidence, track, row):
     parents = {each for jobs in configs for each in _list_parents(evidence, jobs, row.job, row.at, row.life)}
     named = sorted((each for each in parents if each[0].job.name in words), key=lambda each: each[1:])
     if not named:
-        yield "skip-names-no-parent", f"{row}: {detail!r}"
+        # The log has no room for a rule's words, so they are lost if the leader dies before it stores the row.
+        is_copied = not detail and row.record.finished_at < row.made - 1
+        yield "skip-names-no-parent", f"{row}: {detail!r}", "row_made_from_the_log" if is_copied else None
     said = {end for word, end in WORDS.items() if word in words}
     lies = [_find_lie(evidence, row, said, *each) for each in named]
     if named and all(lies):

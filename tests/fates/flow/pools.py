@@ -92,7 +92,9 @@ def _list_queued(evidence):
 def judge_queues(evidence):
     """An attempt does not pass an older one that was in the queue before it, also across a failover."""
     for track, (at, attempt), queued in _list_queued(evidence):
-        first, last = queued[0], queued[-1]
+        # A leader that is cut off goes on showing its waits.
+        started = min((run.start for run in track.attempts.get((at, attempt), ())), default=evidence.end)
+        first, last = queued[0], next((each for each in reversed(queued) if each.at < started), queued[0])
         for run in evidence.runs:
             if not (
                 run.at and at and not run.attempt and first.at < min(run.at, run.start) - 1 and run.start < last.at - 1
@@ -121,7 +123,9 @@ def judge_deadlines(evidence):
     """A wait expires after ``maxWaitSeconds`` in a full pool: no sooner, and no later."""
     for track in evidence.flow_tracks:
         for row in evidence.list_shown(track):
-            if row.reason != "wait-expired" or evidence.find_episodes({"clock"}, row.at or 0, row.made):
+            if row.reason != "wait-expired" or evidence.find_episodes(
+                {"clock"}, min(row.at or 0, row.made - 60), row.made
+            ):
                 continue
             jobs = (jobs for life in track.lives for jobs in life.get_configs(row.at or 0, row.made))
             waits = [pool.max_wait for each in jobs if (pool := get_pool(each.get(row.job))) and pool.max_wait]

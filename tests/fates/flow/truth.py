@@ -33,7 +33,7 @@ def list_members(evidence, pool, job, life, at, jobs):
 
 def find_verdict(evidence, run):
     """Return the time at which a node first called a run interrupted."""
-    rows = (row for row in evidence.shown if row.record.key.run_id == run.id and row.record.interrupted)
+    rows = (row for row in evidence.shown if row.record.key.run_id == run.id and row.record.outcome is Outcome.UNKNOWN)
     return min((row.made for row in rows), default=math.inf)
 
 
@@ -100,6 +100,6 @@ def find_end(track, at):
     if last.code and last.attempt < last.job.retries:
         # The sequence was cut short: it was given up, or a newer run took its place.
         ends = [each.at for each in track.given_up.get(at, ())] + [made for made in rows if made > last.end + 1]
-        ends += [run.start for run in track.runs if run.start > last.start and run.at != at][:1]
+        ends += [run.start for run in track.runs if run.start > last.start and run.at not in (None, at)][:1]
         return max(last.end, min(ends, default=math.inf))
     return last.end
