@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cronstable.claims.local import LocalClaims
 from cronstable.claims.rules import gaps as claim_gaps
 from cronstable.claims.rules.gaps import GapKind
+from cronstable.claims.rules.known_jobs import to_wall
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.sweep import CatchUpMode, is_exclusive
 from cronstable.claims.rules.withdrawn import Leftover
@@ -29,7 +30,7 @@ from cronstable.scheduler.evidence import Evidence, Scene, for_each
 from cronstable.scheduler.last_leader import LastLeader
 from cronstable.scheduler.missed import MissedRuns
 from cronstable.scheduler.roster import Presence, Rosters
-from cronstable.scheduler.rules.due import DueQueue
+from cronstable.scheduler.rules.due import REPLAY_LIMIT, DueQueue
 from cronstable.scheduler.rules.gaps import Gap, Past, clip, has_occurrence, span, subtract
 from cronstable.scheduler.rules.missed import Checkpoint, Window
 from cronstable.state.client import StateClient
@@ -309,6 +310,8 @@ class LogGaps(RunObserver):
             certain = clip(parts, loaded_at if presence.after is None else min(presence.after, loaded_at))
             if known and job.name in known.added:
                 # The job is new, unless the state store shows that an earlier daemon had it.
+                if loaded_at < self._find_load(job) - REPLAY_LIMIT:
+                    return True  # A slow clock has dated the load, and so the roster too.
                 return self._settle(job, certain, self._get_window(job), must_give_up)
         if not self._settle(job, certain, None, must_give_up):
             return False
@@ -336,7 +339,7 @@ class LogGaps(RunObserver):
         """Settle times of which the log knows nothing. ``stored`` has the checkpoint's time and the proof."""
         (through, proof), after = stored, gap.after or presence.after
         if after is None:
-            after = min([self._due.get_loaded_at(job.name), *(each.after for each in past.known)])
+            after = min([self._due.get_loaded_at(job.name), self._find_load(job), *(each.after for each in past.known)])
         whole = Gap(after, gap.until)
         is_proven = proof is not None
         decided = subtract([whole], ranges)
@@ -344,14 +347,23 @@ class LogGaps(RunObserver):
         certain = [] if proof is None else clip(tail, proof)
         if not self._settle(job, certain, self._get_window(job), must_give_up):
             return False
-        if gap.after or self._state.shared:
-            self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+        if not (gap.after or self._state.shared):
+            # Other nodes have the rows of the older times.
+            holes = clip(holes, max(self._find_load(job), int(gap.until - FIRST_SECONDS)))
+        self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
         if unknown := subtract(tail, certain):
             is_old = has_occurrence(job.schedule, Gap(unknown[0].after, int(gap.until - FIRST_SECONDS)))
             others = subtract(past.on_time, self._due.list_handled(job.name))
             has_run = any(each.until <= gap.until for each in others)
             self._missed.give_up(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
         return True
+
+    def _find_load(self, job: Job) -> EpochSeconds:
+        """Return when the claim session loaded the job, by the present clock. A wrong one then does not matter."""
+        session = self._claims.session
+        if session is None or job.name not in session.jobs:
+            return self._due.get_loaded_at(job.name)
+        return to_wall(session.state.sets[0].loaded[job.name], session.correct(self._clock.now()))
 
     def _get_window(self, job: Job) -> Window:
         """Return what the sweep would start late, if the log knew that it is unclaimed."""

@@ -1,8 +1,8 @@
-"""Plans that once broke a promise. Seeds beyond those of CI drew them, and they are cut down to what matters."""
+"""Plans that once broke a promise. Seeds beyond those of CI drew them, and most are cut down to what matters."""
 
 import pytest
 
-from tests.fates.plan import YEAR, Fault, JobSpec, Plan
+from tests.fates.plan import YEAR, Fault, JobSpec, Plan, draw_plan
 from tests.fates.run import run_plan
 
 OUTLAST = {"fails": "always", "retries": 3, "delay": 4.0}
@@ -116,6 +116,10 @@ PLANS = {
     "the log is lost after early starts": Plan(
         "log", 55, "ab", (JobSpec("tick", 2),), (Fault("clock", 20, 3, amount=25), Fault("new-store", 26, 1))
     ),
+    "a trim without a record takes the list of jobs": draw_plan("log", 1356),
+    "a full log has no room for the starts of its claims": draw_plan("log", 1393),
+    "a new log begins under a fast clock": draw_plan("log", 1403),
+    "a slow clock loads a job that the log lacks": draw_plan("log", 1423),
 }
 
 

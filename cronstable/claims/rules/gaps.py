@@ -131,7 +131,7 @@ class Gaps:
         if gap.kind is GapKind.UNLISTED:
             after = after if job in known.unsure else max(after, known.added.get(job, until))
             until = min(until, since)
-        elif gap.after:
+        elif gap.after and not (gap.kind is GapKind.UNKNOWN and job in known.unsure):
             after = max(after, since)
         return self.list_undecided(gap, job, (after, until), ledger, ran) if after < until else []
 

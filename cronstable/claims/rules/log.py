@@ -419,7 +419,10 @@ def _find_oldest_waiting(
 ) -> EpochSeconds | None:
     """Return the oldest scheduled time that is still undecided or unstarted. The floor must stay below it."""
     waiting = [start.at for start in (*starts, *wants.starts) if holds_floor(state.ledger, start)]
-    waiting += [at for job, at in state.ledger.unstarted.values() if state.ledger.get_last_attempt(job, at) == 0]
+    # A full log may have no room to log these starts until the floor has passed them.
+    started = state.spawned[:CLAIMS_PER_APPEND] if state.full else ()
+    unstarted = (claim for run_id, claim in state.ledger.unstarted.items() if run_id not in started)
+    waiting += [at for job, at in unstarted if state.ledger.get_last_attempt(job, at) == 0]
     waiting += [claim.start.at for claim in state.pending]
     if wants.waiting is not None:
         waiting.append(wants.waiting)

@@ -94,7 +94,8 @@ def judge_rollbacks(evidence):
         for track in evidence.tracks:
             for at in track.owed:
                 if now + 1 < at < now + WINDOW and _is_lost(track, at) and track.find_leader_in_window(at):
-                    yield "lost-after-rollback", f"{track.name(at)} was due after the rollback at {show_time(now)}"
+                    text = f"{track.name(at)} was due after the rollback at {show_time(now)}"
+                    yield "lost-after-rollback", text, None if track.get_skips(at) else excuses.for_no_fate(track, at)
 
 
 def _is_lost(track, at):
