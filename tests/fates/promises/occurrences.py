@@ -105,6 +105,11 @@ def _is_reason_true(evidence, track, row):
             is_new = track.claimed and row.at <= evidence.first + 2 * TTL
             # A leader that can write nothing trims without a record, so its successor finds a hole.
             is_new |= track.claimed and happened("no-room")
+            # A daemon that stops as it notices a jump of its clock leaves a hole that no store explains.
+            jumps = () if track.claimed else evidence.find_episodes({"clock"}, row.at - 1, row.at + 1, track.node)
+            is_new |= any(
+                0 <= life.stopping - each.end <= excuses.NOTICE_TIME for each in jumps for life in track.lives
+            )
             return is_new or happened(*AMNESIA) or (not track.claimed and happened("kill", *STATE_FAULTS))
         case "disabled":
             return not track.is_deployed(row.at - 1, row.made + 1)
