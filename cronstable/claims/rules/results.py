@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from cronstable.claims.rules.handover_notes import RunResult
 from cronstable.claims.rules.memos import RESULT, measure, read_memo
-from cronstable.claims.rules.types import Ledger, OccurrenceState
+from cronstable.claims.rules.types import Ledger, OccurrenceState, OpenClaim
 from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
@@ -57,6 +57,10 @@ class Results:
     def get(self, job: str, at: EpochSeconds) -> Result | None:
         """Return the result of an occurrence, if it is known."""
         return self._by_job.get(job, {}).get(at)
+
+    def has_succeeded(self, claim: OpenClaim) -> bool:
+        """Return True if the run of a claim is known to have succeeded, although its end is not logged."""
+        return self.get(claim.job, claim.at) == Result(Outcome.SUCCESS, claim.attempt)
 
     def add(self, job: str, at: EpochSeconds, result: Result) -> bool:
         """Merge a result. Return True if it is news."""

@@ -209,7 +209,7 @@ class RunTracker:
                     spawned.add(run)
                 elif claim.job in wants.rerun and not take_room(claim.job):
                     unresolved.add(run)
-            elif fate is Fate.FINISHED or claim.job not in wants.rerun:
+            elif fate is Fate.FINISHED or claim.job not in wants.rerun or self.outcomes.has_succeeded(claim):
                 ended.append(run)
             elif claim.job not in reruns and not is_busy(claim.job) and take_room(claim.job):
                 reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)

@@ -2,10 +2,11 @@
 
 import copy
 
+import anyio
 import pytest
 
 from cronstable.api import Drain, Undrain
-from tests.daemons import virtual
+from tests.daemons import Node, virtual
 from tests.unit.admission.test_waiting import Flow, child, job, list_skips
 
 ONE = {"db": {"limit": 1}}
@@ -97,3 +98,20 @@ async def test_expired_waits_past_the_tenth_warning_are_summed_up():
         node = await flow.start()
         await flow.wait_until(8)
         assert (len(node.logged("missed the occurrence")), len(node.logged("3 more occurrences of 3 jobs"))) == (10, 1)
+
+
+@virtual
+async def test_a_parent_whose_success_is_in_the_log_is_not_rerun_although_its_row_was_lost():
+    class SlowToStore(Node):
+        async def reach_state(self, operation, *arguments):
+            await anyio.sleep(0.2)
+
+    jobs = (job(name, pool="db", onUnfinishedClaim="rerun") for name in "ab")
+    flow = Flow(*jobs, child("c", "a", "b"), election="claims", state="shared", pools=ONE)
+    flow.node_class = SlowToStore
+    async with flow.running():
+        first, _ = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(10.05)
+        first.kill()
+        await flow.wait_until(60)
+        assert [(start.job, start.attempt) for start in flow.starts] == [("a", 0), ("b", 0), ("b", 1), ("c", 0)]
