@@ -243,6 +243,8 @@ class Rosters:
         now, due = self._clock.now().wall, self._due
         set_back = _find_set_back(self._own or self._common, due.since, now)
         latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
+        # A stop can outlast the times that were started early.
+        early_after = int(now) + 1 if through is None else min(through, int(now) + 1)
         since: dict[bytes, EpochSeconds] = {}
         early: dict[bytes, tuple[Gap, ...]] = {}
         for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
@@ -250,7 +252,7 @@ class Rosters:
             inherited = None if stored is None else stored.since.get(key)
             is_new = inherited is None or inherited > latest
             since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0
-            if len(early) < MAX_EARLY_JOBS and (ahead := clip(due.list_handled(job.name), int(now) + 1)):
+            if len(early) < MAX_EARLY_JOBS and (ahead := clip(due.list_handled(job.name), early_after)):
                 early[key] = tuple(ahead[-MAX_EARLY_RANGES:])
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()

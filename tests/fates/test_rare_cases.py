@@ -120,6 +120,7 @@ PLANS = {
     "a full log has no room for the starts of its claims": draw_plan("log", 1393),
     "a new log begins under a fast clock": draw_plan("log", 1403),
     "a slow clock loads a job that the log lacks": draw_plan("log", 1423),
+    "a stop outlasts early starts": draw_plan("single", 1470),
 }
 
 
