@@ -121,6 +121,7 @@ PLANS = {
     "a new log begins under a fast clock": draw_plan("log", 1403),
     "a slow clock loads a job that the log lacks": draw_plan("log", 1423),
     "a stop outlasts early starts": draw_plan("single", 1470),
+    "a rollback brings trimmed records back": draw_plan("both", 1505),
 }
 
 

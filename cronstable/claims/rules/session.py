@@ -26,6 +26,7 @@ from cronstable.claims.rules.sweep import (
 from cronstable.claims.rules.types import (
     IDS_PER_APPEND,
     Append,
+    Alarm,
     AppendAnswered,
     ClaimState,
     Command,
@@ -126,6 +127,9 @@ class Session:
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. The window then applies to what waits, as in any other outage.
             self._forget_sweep()
+        if any(isinstance(command, Alarm) and command.kind == "rollback" for command in commands):
+            # The store may have brought trimmed records back.
+            self._trimmed_below = 0
         self._resolve_withdrawn(now)
         return commands
 
