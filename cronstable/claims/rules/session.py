@@ -25,8 +25,8 @@ from cronstable.claims.rules.sweep import (
 )
 from cronstable.claims.rules.types import (
     IDS_PER_APPEND,
-    Append,
     Alarm,
+    Append,
     AppendAnswered,
     ClaimState,
     Command,
