@@ -198,6 +198,7 @@ class Admissions(RunObserver):
         waiter = Waiter(
             key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall, attempt.deadline
         )
+        waiter.is_backlog = attempt.cause is Cause.MISSED
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
         self.line.enter(waiter)

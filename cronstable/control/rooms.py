@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from cronstable.admission.admissions import Admissions
 from cronstable.claims.local import LocalClaims
@@ -72,9 +71,11 @@ class Rooms:
             except OSError as error:
                 text = f"not started: only the leader knows whether the job's pool has room, and {error}; {_FORCE}"
                 return Refused(text, temporary=True, admission="wait")
-        if room == Room() or attempt.is_forced:
-            return replace(attempt, is_forced=True)
-        room = room or self._ask(attempt, is_elsewhere=False)
+        if attempt.is_forced:
+            return attempt
+        if room is None or room.refusal is None:
+            # The leader does not see this node's runs of EveryNode jobs.
+            room = self._ask(attempt, is_elsewhere=False)
         if room.refusal is None:
             return attempt
         remedy = f"try again later, or {_FORCE}" if room.may_pass else _FORCE

@@ -51,6 +51,7 @@ class Waiter(Struct, eq=False):
 
     ``is_local``: it sees only this node's runs. ``deadline``: the wall time at which a rule's timeout ends its wait.
     ``not_before``: the rules are not asked before this wall time.
+    ``is_backlog``: its age counts from ``since``, so that a long catch-up does not starve the runs that are due now.
     """
 
     key: ActiveAttempt
@@ -60,6 +61,7 @@ class Waiter(Struct, eq=False):
     since: float
     deadline: float | None = None
     not_before: float = -math.inf
+    is_backlog: bool = False
     wait: Admission | None = None
     rank: tuple[float, int, int] = (0.0, 0, 0)
     reads: set[_Topic] = field(default_factory=set)
@@ -134,7 +136,7 @@ class Line:
     def enter(self, waiter: Waiter) -> None:
         """Add an attempt that the line does not have. The next ``decide`` asks the rules."""
         key, self._serial = waiter.key, self._serial + 1
-        at = waiter.since if key.scheduled_at is None else key.scheduled_at
+        at = waiter.since if key.scheduled_at is None or waiter.is_backlog else key.scheduled_at
         waiter.rank = (at, self._order.get(key.job, 0), self._serial)
         self._waiters[key] = waiter
         self._count(key, +1)

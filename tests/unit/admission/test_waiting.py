@@ -332,3 +332,17 @@ async def test_a_claim_that_is_returned_after_a_long_wait_still_starts():
         await first.stop()
         await flow.wait_until(230)
         assert [(start.job, start.node) for start in flow.starts] == [("a", "a"), ("b", "b")]
+
+
+@virtual
+async def test_a_long_catch_up_takes_turns_with_the_runs_that_are_due():
+    jobs = [
+        job("old", "* * * * *", pool="db", onMissed="run-all"),
+        job("older", "* * * * *", pool="db", onMissed="run-all"),
+    ]
+    flow = Flow(*jobs, job("new", "21 * * * *", pool="db"), state="local", pools={"db": {"limit": 1}})
+    async with flow.running():
+        await (await flow.start(wait=10)).stop()
+        await flow.wait_until(1230)
+        await flow.start(wait=120)
+        assert [when for name, when in flow.timeline if name == "new"] == [pytest.approx(1290, abs=20)]
