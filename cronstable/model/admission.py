@@ -79,7 +79,7 @@ class Admission:
 
     @classmethod
     def skip(cls, reason: str, *, missed: bool = False) -> Admission:
-        """Skip the attempt. Only a ``missed`` one is a warning, and a failure under ``alert.onMissed``."""
+        """Skip the attempt. With ``missed``, the host logs a warning, and alerts if the job has ``alert.onMissed``."""
         return cls(Verdict.SKIP, reason, missed=missed)
 
 

@@ -45,7 +45,7 @@ def read_pools(context: RuleContext) -> dict[str, Pool]:
 
 
 def report_unused(context: RuleContext, used: Collection[str]) -> None:
-    """Note the pools that limit nothing, because a forgotten ``pool`` is no error."""
+    """Report each pool that no job uses. Nothing else would reveal a forgotten ``pool`` key."""
     for name in context.sections.get(POOLS_KEY, {}) if POOL_KEY in context.keys else ():
         if name not in used:
             hint = f"write `pool: {quote(name)[1:-1]}` in jobs or under `defaults`"
