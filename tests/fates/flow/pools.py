@@ -6,7 +6,7 @@ from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, show_time
 from tests.fates.flow.plan import get_pool
 from tests.fates.flow.truth import SILENCE, TROUBLE, is_lost, list_configs, list_members
-from tests.fates.plan import TTL
+from tests.fates.plan import TTL, WINDOW
 
 
 def judge_limits(evidence):
@@ -111,6 +111,9 @@ def _may_pass(evidence, run, track, first, last):
     """Return True if the older attempt was not in the same queue as the run, or could not start."""
     if run.job.policy != track.job.policy or (not run.claimed and track.claimed):
         return True
+    if track.job.on_missed != "skip" and first.wait.since > first.wait.scheduled_at + WINDOW:
+        # A catch-up of `onMissed` is as old as its arrival in the queue, and each leader brings it there anew.
+        return first.life is not run.life or first.wait.since > run.at
     is_edited = any(len(life.configs) > 1 and life.configs[-1][0] > first.at for life in (first.life, last.life))
     # A retry that waits is kept in the state store, and only joins the queue again when it is read from there.
     is_unread = first.life is not last.life and (first.wait.attempt or not track.claimed)
@@ -141,7 +144,7 @@ def judge_deadlines(evidence):
 def _judge_overrun(evidence, track, run, first):
     jobs = [jobs for life in track.lives for jobs in life.get_configs(first.at - 1, run.start)]
     waits = [(pool := get_pool(each.get(run.job.name))) and pool.max_wait for each in jobs]
-    if not all(waits) or run.start <= first.at + max(waits) + 1 or run.job.queue:
+    if not (waits and all(waits)) or run.start <= first.at + max(waits) + 1 or run.job.queue:
         return
     excuse = None
     if evidence.find_episodes(SILENCE, first.at - 1, run.start, run.life.node):
