@@ -12,6 +12,7 @@ from cronstable.admission.rules.line import Line, Waiter, explain_overflow
 from cronstable.admission.rules.statuses import Statuses
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
 from cronstable.claims.local import NOT_NOW, LocalClaims
+from cronstable.claims.rules.memos import WAIT, is_waiting
 from cronstable.claims.rules.results import Result
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.types import Skip, Start
@@ -40,6 +41,8 @@ class LoggedWaits:
         self._waits: Waits | None = None  # of the term that is followed
         self._own: dict[ActiveAttempt, None] = {}  # the attempts in the line that stand for `_waits`
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
+        self._leaving: dict[str, ActiveAttempt] = {}  # no longer in `held`, but maybe in a note that is not read yet
+        self._trimmed_below = 0  # at the last look for waits that the log has lost
         self._tidy_at = 0  # the size of `_bound` at which those that have left the line are dropped
 
     @property
@@ -100,6 +103,13 @@ class LoggedWaits:
                 self._line.withdraw(key)
                 self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.DISABLED))
 
+    def keep_counting(self, runs: Mapping[str, ActiveAttempt]) -> None:
+        """Count runs that have left ``held`` until the notes are read again. A stopping node lists them only there."""
+        if runs and (session := self._claims.open_session) is not None:
+            self._leaving.update(runs)
+            session.handover.read_again(self._claims.boot)
+            self._claims.wake()
+
     # -- from the log -------------------------------------------------------------------------------------------------
 
     def follow(self) -> None:
@@ -123,9 +133,25 @@ class LoggedWaits:
                 self._line.withdraw(key)
         for wait in session.waits.take_new():
             self._enter(session, wait)
+        self._miss_trimmed(session)
         if session.state.full:
             self._miss_stuck(session)
         self._line.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
+
+    def _miss_trimmed(self, session: Session) -> None:
+        """Give up the waits whose memo a full log has trimmed without a copy. No successor would know of them."""
+        ledger, low = session.state.ledger, max(session.state.ledger.low, session.forced_low)
+        if low == self._trimmed_below:
+            return
+        self._trimmed_below = low
+        for key in tuple(self._own):
+            memo, job, at = ledger.memos.get(WAIT + key.job), session.jobs.get(key.job), key.scheduled_at or 0
+            if job is not None and memo is not None and memo.number < low and is_waiting(ledger, key.job, at):
+                self._line.withdraw(key)
+                skip = excuse_pause(self._daemon, job, explain_overflow("the claim log is full"))
+                # The skip may never be logged, so it gets its row now.
+                self._daemon.record(job, at, skip, key.attempt)
+                self._skip(Start(key.job, at), skip)
 
     def _miss_stuck(self, session: Session) -> None:
         """Apply the rule for lateness to the admitted occurrences that a full log has held up for a whole window."""
@@ -158,7 +184,8 @@ class LoggedWaits:
         listed = notes.find_remote_runs(self._claims.boot)
         shared = session.runs.announced
         active = {run: ActiveAttempt(job) for job, runs in listed.items() if job in shared for run in runs}
-        active |= self.held
+        self._leaving = self._leaving if notes.is_outdated else {}
+        active |= {**self._leaving, **self.held}
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in claims.items()}
         return {run: each for run, each in active.items() if not (run in notes.results or session.runs.has_ended(run))}
 

@@ -283,6 +283,8 @@ class LogWriter:
                 self._behind_at = self._clock.now()
                 await self._stand_down(STAND_DOWN_SECONDS)
             case Trim(first):
+                session.forced_low = first
+                self._admissions.update()
                 await log.trim(first)
             case _:
                 assert_never(command)

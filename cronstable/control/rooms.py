@@ -108,4 +108,9 @@ class Rooms:
         found = list(self._calls.list_published(AskRoom))
         self._granted &= {each.run_id for each, _ in found}
         held = (each for each, is_new in found if not is_new or each.run_id in self._granted)
-        self._admissions.hold({each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held})
+        runs, logged = (
+            {each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held},
+            self._admissions.logged,
+        )
+        logged.keep_counting({run: each for run, each in logged.held.items() if run not in runs})
+        self._admissions.hold(runs)

@@ -29,6 +29,7 @@ class Handover:
         self._notes: NotesByToken = {}
         self._term_began_at = 0.0
         self._read_at: float | None = None
+        self._changed_at: float | None = None
         self._cancel_requested_at: dict[str, float] = {}
         self._cancel: tuple[str, ...] = ()
         self._refreshed_at: float | None = None
@@ -87,9 +88,18 @@ class Handover:
         """
         return self._read_at is not None and self._read_at >= self._term_began_at + self.ttl
 
+    def read_again(self, boot: float) -> None:
+        """Have the notes read once more, because one is known to have changed by ``boot``."""
+        self._changed_at = boot
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the read that ``read_again`` has asked for is still to come."""
+        return self._changed_at is not None
+
     def is_read_due(self, boot: float) -> bool:
         """Return True if the notes should be read now."""
-        if self._read_at is None:
+        if self._read_at is None or self.is_outdated:
             return True
         # Read once more as soon as former holders have had one ttl to report.
         report_deadline = self._term_began_at + self.ttl
@@ -105,6 +115,8 @@ class Handover:
         """
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
         self._read_at = asked
+        if self._changed_at is not None and self._changed_at <= asked:
+            self._changed_at = None
         self.results = {run: end for observed in self._notes.values() for run, end in observed.note.results.items()}
         duties = [duty for observed in self._notes.values() for duty in observed.note.duties.items()]
         self.duties = dict(sorted(duties, key=lambda duty: duty[1] is None))

@@ -105,6 +105,7 @@ class Session:
         self.durable: frozenset[str] = frozenset()
         self._has_deadlines = False
         self._trimmed_below = 0
+        self.forced_low = 0  # a full log was trimmed below this number in this term, without a record that allows it
         self._was_full = False
         self._failures = 0
         self._over_since: float | None = None
@@ -141,7 +142,7 @@ class Session:
 
     def _forget_term(self) -> None:
         self._forget_sweep()
-        self.gaps, self.waits = Gaps(), Waits()
+        self.gaps, self.waits, self.forced_low = Gaps(), Waits(), 0
 
     def _resolve_withdrawn(self, now: Instant) -> None:
         if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
