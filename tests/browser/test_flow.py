@@ -38,4 +38,5 @@ def test_a_wait_leads_from_the_table_along_the_chain_to_its_pool(daemons, open_p
     expect(page.locator("img")).to_have_count(0)
     page.goto(f"{node.url}#/jobs/job/mail/history")
     expect(page.locator("#panel tbody tr").first).to_contain_text("p0 is disabled (not-admitted)")
+    page.close()  # An open page would log the loss of its event stream.
     node.process.kill()
