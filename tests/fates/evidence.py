@@ -171,6 +171,13 @@ class Evidence:
         found = (each for each in self.episodes if each.kind in kinds and each.start <= end and start <= each.end)
         return [each for each in found if node is None or node in each.nodes]
 
+    def find_new_logs(self, start, end):
+        """Return when each log began that was missing or new in a period. It begins once a node can write to it."""
+        losses = (each.end for each in self.episodes if each.kind == "new-store" and each.end <= end)
+        written = [each.at for each in self.appends if not each.refused]
+        begins = (max(loss, next((at - TTL for at in written if at > loss), loss)) for loss in losses)
+        return [begin for begin in begins if start <= begin]
+
     def is_well(self, life, start, end, *, apart_from=()):
         """Return True if a daemon ran throughout a period, and no fault touched it, its clock or its stores."""
         kinds = {*LOG_FAULTS, *STATE_FAULTS, *AMNESIA, "freeze", "clock"}.difference(apart_from)

@@ -188,8 +188,8 @@ def node_down_without_state(track, at):
 
 def lost_log_without_state(track, at):
     """Without a state store, a new log and new daemons cannot know that the job existed before them."""
-    losses = track.evidence.find_episodes({"new-store"}, at - 2 * TTL, track.evidence.end)
-    leaders = ([life for life in track.lives if life.led(each.end + TTL, each.end + 2 * TTL)] for each in losses)
+    begins = track.evidence.find_new_logs(at - 2 * TTL, track.evidence.end)
+    leaders = ([life for life in track.lives if life.led(begin + TTL, begin + 2 * TTL)] for begin in begins)
     is_lost = any(all(life.start >= at for life in lives) for lives in leaders)
     return not track.evidence.has_state and track.claimed and is_lost
 
@@ -254,7 +254,10 @@ def decided_early_without_the_job(track, at):
 
 
 def edit_dated_by_wrong_clock(track, at):
-    """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast until the daemon's end."""
+    """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast until the daemon's end.
+
+    A later daemon cannot know by how much it was fast. The job counts from when that daemon sees the right time.
+    """
     evidence, name = track.evidence, track.job.name
     loads = [(life, loaded, is_due(jobs, name, at)) for life in track.lives for loaded, jobs in life.configs]
     for (_, _, before), (life, loaded, after) in () if track.claimed else pairwise(loads):
@@ -262,7 +265,7 @@ def edit_dated_by_wrong_clock(track, at):
         if loaded + sum(each.amount for each in clocks) <= at <= loaded:
             return True
         fast = (each for each in clocks if each.amount > 0 and life.end - NOTICE_TIME <= each.end)
-        starts = (next((later.start for later in track.lives if later.start > each.end), 0) for each in fast)
+        starts = (max(each.end, min(later.start for later in track.lives if later.end > each.end)) for each in fast)
         if any(loaded <= at <= start + 1 for start in starts):
             return True
     return False

@@ -61,7 +61,8 @@ def _judge_occurrences(track):
 def _judge_gaps(evidence, track):
     """Check that each gap row counts exactly the occurrences in it that have no other fate."""
     gaps = [row for row in track.skips if row.until != row.at]
-    own = {row.at: row for row in track.rows if row.at and row.until == row.at} | track.started
+    rows = (row for row in track.rows if not row.reason or row.attempt or row in track.skips)
+    own = {row.at: row for row in rows if row.at and row.until == row.at} | track.started
     for gap in gaps:
         if gap.at < evidence.first or gap.until > evidence.end:
             continue
@@ -103,6 +104,7 @@ def _is_reason_true(evidence, track, row):
             return track.job.gated
         case "fate-unknown":
             is_new = track.claimed and row.at <= evidence.first + 2 * TTL
+            is_new |= track.claimed and bool(evidence.find_new_logs(row.at - WINDOW, row.made))
             # A leader that can write nothing trims without a record, so its successor finds a hole.
             is_new |= track.claimed and happened("no-room")
             # A daemon that stops as it notices a jump of its clock leaves a hole that no store explains.
