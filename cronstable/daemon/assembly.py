@@ -181,7 +181,7 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         repeating.scan.run,
         monitoring.lateness.run,
         monitoring.alerts.run,
-        gaps.waits.run,
+        gaps.downtime.resume_waits,
         gaps.downtime.run,
         gaps.logged.run,
         gaps.catch_up.run,

@@ -56,7 +56,15 @@ class Gaps:
         current, state, cluster, claims = base.current, base.state, base.cluster, base.claims
         journal, pauses, clock, log = base.journal, storage.pauses, base.clock, base.log
         due = self.due = DueQueue()
-        rosters = self.rosters = Rosters(current=current, state=state, cluster=cluster, gate=gate, due=due, clock=clock)
+        rosters = self.rosters = Rosters(
+            current=current,
+            state=state,
+            cluster=cluster,
+            gate=gate,
+            admissions=dispatching.admissions,
+            due=due,
+            clock=clock,
+        )
         checkpoints = self.checkpoints = Checkpoints(
             current=current, state=state, cluster=cluster, gate=gate, journal=journal, clock=clock
         )

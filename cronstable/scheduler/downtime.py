@@ -120,6 +120,11 @@ class Downtime:
         is_settled = all(job is None or is_elected(self._cluster, job) for job in left)
         await self._rosters.write(self._due.through if is_settled else None)
 
+    async def resume_waits(self) -> None:
+        """Resume the last daemon's waiting attempts, and then settle the downtime at once."""
+        await self._waits.run()
+        self.wake()
+
     async def run(self) -> None:
         """Settle gaps until cancelled."""
         self._down = set(self._gate.jobs) if self._rosters.is_first_store else set()

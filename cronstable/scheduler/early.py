@@ -52,6 +52,9 @@ class EarlyStarts(RunObserver):
     def on_decided(self, record: DecisionRecord) -> None:
         if record.scheduled_at is not None and record.decision.verdict is Verdict.RUN:
             self._due.mark(record.job, Gap.of(record.scheduled_at))
+            if record.scheduled_at > record.decided_at:
+                # It has waited since before the clock was set back.
+                self._rosters.wake()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         found = self._gate.jobs.get(job)

@@ -11,6 +11,7 @@ import anyio.lowlevel
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.admission.admissions import Admissions
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.launch.gate import Gate
@@ -18,7 +19,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
 from cronstable.scheduler.checkpoints import is_elected
 from cronstable.scheduler.rules.due import DueQueue
-from cronstable.scheduler.rules.gaps import Gap, clip
+from cronstable.scheduler.rules.gaps import Gap, clip, subtract
 from cronstable.scheduler.rules.roster import (
     MAX_EARLY_JOBS,
     MAX_EARLY_RANGES,
@@ -71,12 +72,21 @@ class Rosters:
     """
 
     def __init__(
-        self, *, current: Current, state: StateClient, cluster: ClusterManager, gate: Gate, due: DueQueue, clock: Clock
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        gate: Gate,
+        admissions: Admissions,
+        due: DueQueue,
+        clock: Clock,
     ) -> None:
         self._current = current
         self._state = state
         self._cluster = cluster
         self._gate = gate
+        self._admissions = admissions
         self._due = due
         self._clock = clock
         self._had_store = current.config.state is not None
@@ -239,6 +249,13 @@ class Rosters:
         self._written = content if all(writes) else None
         return all(writes)
 
+    def _list_handled(self, job: Job, after: EpochSeconds) -> Sequence[Gap]:
+        """Return the handled times later than ``after``. A crash loses a waiting attempt, so that does not count."""
+        if not (handled := clip(self._due.list_handled(job.name), after)):
+            return ()
+        waiting = (each.key for each in self._admissions.list_waiting(job.name))
+        return subtract(handled, (Gap.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt))
+
     async def _build(self, through: EpochSeconds | None) -> Roster:
         now, due = self._clock.now().wall, self._due
         set_back = _find_set_back(self._own or self._common, due.since, now)
@@ -252,7 +269,7 @@ class Rosters:
             inherited = None if stored is None else stored.since.get(key)
             is_new = inherited is None or inherited > latest
             since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0
-            if len(early) < MAX_EARLY_JOBS and (ahead := clip(due.list_handled(job.name), early_after)):
+            if len(early) < MAX_EARLY_JOBS and (ahead := self._list_handled(job, early_after)):
                 early[key] = tuple(ahead[-MAX_EARLY_RANGES:])
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()

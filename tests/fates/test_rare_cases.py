@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.fates.flow import run as flow
 from tests.fates.plan import YEAR, Fault, JobSpec, Plan, draw_plan
 from tests.fates.run import run_plan
 
@@ -128,3 +129,14 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_the_promises_hold(name):
     assert [str(each) for each in run_plan(PLANS[name])[1] if not each.excuse] == []
+
+
+FLOW_SEEDS = {
+    "a daemon is killed while an early occurrence waits": ("single", 1002),
+    "a daemon resumes saved waits and stops at once": ("single", 1054),
+}
+
+
+@pytest.mark.parametrize("name", FLOW_SEEDS)
+def test_the_promises_hold_for_waiting_occurrences(name):
+    flow.check_seed(*FLOW_SEEDS[name])
