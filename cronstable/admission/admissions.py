@@ -15,7 +15,6 @@ from cronstable.admission.rules.line import REVIEW_INTERVAL, Line, Waiter
 from cronstable.admission.rules.statuses import Statuses, is_repair, read_result
 from cronstable.admission.surroundings import Surroundings, excuse_pause, get_detail
 from cronstable.claims.local import NOT_NOW, LocalClaims
-from cronstable.claims.rules.sweep import is_claimable
 from cronstable.claims.wakeup import Wakeup
 from cronstable.launch.launcher import HeldClaim
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse, WaitingAttempt
@@ -23,7 +22,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.runs import MAX_LABEL, LiveRun, RunKey, RunRecord, Trigger
+from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.runs.observer import RunObserver
 
 Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
@@ -33,16 +32,16 @@ Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 class Admissions(RunObserver):
     """The door to the waiting line. Jobs without a rule pass it at once.
 
-    ``woken`` is set when the line has work, and ``curious`` when a status has to be looked up.
+    ``woken`` is set when the line has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
 
     def __init__(
-        self, *, daemon: Surroundings, claims: LocalClaims, woken: Wakeup, curious: Wakeup, log: logging.Logger
+        self, *, daemon: Surroundings, claims: LocalClaims, woken: Wakeup, lookup_wakeup: Wakeup, log: logging.Logger
     ) -> None:
         self._daemon = daemon
         self._claims = claims
         self._woken = woken
-        self.curious = curious
+        self.lookup_wakeup = lookup_wakeup
         self._log = log
         self.statuses = Statuses(claims.runs.outcomes)
         self.line = Line(self.statuses.find, self._report_error)
@@ -53,7 +52,7 @@ class Admissions(RunObserver):
     def load(self) -> None:
         """Follow the rules of the current configuration."""
         rules, jobs = self._daemon.rules, self._daemon.jobs
-        claimed = {name for name in rules.parents if name in jobs and is_claimable(jobs[name])}
+        claimed = {name for name in rules.parents if name in jobs and not _is_per_node(jobs[name])}
         self.statuses.results.load(rules.parents, claimed)
         self._claims.runs.ruled = frozenset(rules.by_job)
         is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
@@ -83,7 +82,7 @@ class Admissions(RunObserver):
         self.logged.follow()
         self.line.decide(self._claims.wall)
         if len(self.statuses.wanted) > wanted:
-            self.curious.set()
+            self.lookup_wakeup.set()
 
     async def run(self) -> None:
         """Decide until cancelled."""
@@ -105,7 +104,7 @@ class Admissions(RunObserver):
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def admit(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
-        """Call ``proceed`` once the rules admit the attempt. Return ``decision``, or a refusal that is known by now."""
+        """Call ``proceed`` once the rules admit the attempt. Return ``decision``, or the refusal of a manual start."""
         if not self.covers(attempt.job.name) or attempt.is_forced:
             return proceed(attempt, decision)
         if attempt.cause is Cause.MANUAL:
@@ -270,6 +269,8 @@ class Admissions(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         job, at = record.key.job, record.key.nominal_time
+        if record.outcome is Outcome.SKIPPED and self.covers(job):
+            self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
         if at is None or job not in self.line.rules.parents:
             return
         statuses, result = self.statuses, read_result(record, at)
@@ -279,7 +280,7 @@ class Admissions(RunObserver):
                 statuses.witnessed.add((job, at))
             statuses.results.prune(job, self.logged.find_horizon(job), self.line.is_read)
         self.touch(job, at)
-        self.curious.set()
+        self.lookup_wakeup.set()
 
     # -- for people ---------------------------------------------------------------------------------------------------
 

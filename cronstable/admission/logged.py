@@ -21,7 +21,7 @@ from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, OnMissed
+from cronstable.model.job import ClusterPolicy, Job, OnMissed
 from cronstable.model.runs import Outcome, Trigger
 
 RECENT: Final[Seconds] = 60.0
@@ -64,6 +64,11 @@ class LoggedWaits:
             self._bound = {key: each for key, each in self._bound.items() if self._line.has(key)}
             self._tidy_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
+
+    def send_back(self, key: ActiveAttempt) -> None:
+        """Take a missed occurrence out of the line, because a newer one has replaced it in the backlog."""
+        if (waiter := self._bound.get(key)) is not None and waiter.is_backlog:
+            self._line.dismiss(waiter, NOT_NOW)
 
     def give_up(self, key: ActiveAttempt) -> None:
         """Take an occurrence from the log's waits, because it is to start without a claim."""
@@ -201,7 +206,7 @@ class LoggedWaits:
         elif self._line.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
             # It started while the store was away, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
-        elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, session.state.ledger.decided, oldest):
+        elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, _find_break(session, job), oldest):
             self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
         else:
             request = AdmissionRequest(
@@ -247,3 +252,14 @@ class LoggedWaits:
         if self._waits is not None and self._waits.has(start.job, start.at):
             self._waits.skip(Skip(start.job, start.at, decision.reason, get_detail(decision)))
             self._claims.wake()
+
+
+def _find_break(session: Session, job: Job) -> EpochSeconds:
+    """Return the time after which no leader has taken up the job's occurrences."""
+    ledger = session.state.ledger
+    since = ledger.decided
+    while (at := job.schedule.next_after(since)) is not None and (
+        is_waiting(ledger, job.name, at) or ledger.get_decision(job.name, at) is not None
+    ):
+        since = at
+    return since

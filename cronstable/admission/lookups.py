@@ -1,4 +1,4 @@
-"""Finds out how the occurrences have ended that admission rules ask for, once nothing more can become of them."""
+"""Finds out how the occurrences have ended that admission rules ask for, once they cannot start again."""
 
 from __future__ import annotations
 
@@ -34,6 +34,10 @@ READERS: Final = 8
 
 class Past(Protocol):
     """What the scheduler knows of an occurrence."""
+
+    @property
+    def is_store_away(self) -> bool:
+        """True while the state store is not even tried, so that a read costs nothing."""
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if the occurrence has no fate yet, or is owed a catch-up."""
@@ -80,7 +84,7 @@ class Lookups:
         self._journal = journal
         self._past = past
         self._repeats = repeats
-        self._woken = admissions.curious
+        self._woken = admissions.lookup_wakeup
         self._clock = clock
         self._log = log
         self._reading: set[Occurrence] = set()
@@ -115,7 +119,7 @@ class Lookups:
         return selected
 
     def _is_open(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if this node's memory shows that more may become of the occurrence."""
+        """Return True if this node knows that the occurrence may still start or be retried."""
         if (
             self._claims.needs_claim(job)
             and not self._claims.has_lost_store
@@ -135,7 +139,8 @@ class Lookups:
             self._log.exception("job %s: looking up its result failed", job.name)
         finally:
             self._reading.discard(key)
-        pause = min(MAX_PAUSE, 2 * self._next_read[key][1]) if key in self._next_read else FIRST_PAUSE
+        backs_off = key in self._next_read and not self._past.is_store_away
+        pause = min(MAX_PAUSE, 2 * self._next_read[key][1]) if backs_off else FIRST_PAUSE
         self._next_read[key] = (self._clock.now().boot + pause, pause)
 
     async def _read(self, job: Job, at: EpochSeconds) -> None:

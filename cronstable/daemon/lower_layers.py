@@ -235,7 +235,7 @@ class Dispatching:
             current=base.current, gate=gate, pauses=storage.pauses, active=base.active, journal=base.journal
         )
         admissions = self.admissions = Admissions(
-            daemon=daemon, claims=claims, woken=EventWakeup(), curious=EventWakeup(), log=base.log
+            daemon=daemon, claims=claims, woken=EventWakeup(), lookup_wakeup=EventWakeup(), log=base.log
         )
         abandoned = AbandonedClaims(
             resolver=recovery.interruptions,

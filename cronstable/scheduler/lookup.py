@@ -40,6 +40,10 @@ class OccurrenceLookup:
         self._evidence = evidence
         self._journal = journal
 
+    @property
+    def is_store_away(self) -> bool:
+        return self._state.configured and not self._state.is_open
+
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
         if job.name not in self._due:
             return False

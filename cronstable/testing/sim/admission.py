@@ -67,7 +67,7 @@ class SimAdmissions:
         self._jobs = daemon.jobs
         self._woken = FiberWakeup(process.node)
         log = logging.getLogger("cronstable.simulate")
-        self.door = Admissions(daemon=daemon, claims=claims, woken=self._woken, curious=self._woken, log=log)
+        self.door = Admissions(daemon=daemon, claims=claims, woken=self._woken, lookup_wakeup=self._woken, log=log)
 
     def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:
         """Decide until cancelled. ``is_open`` tells if this process will start or retry an occurrence."""

@@ -6,7 +6,8 @@ import anyio
 import pytest
 
 from cronstable.api import Drain, Undrain
-from tests.daemons import Node, virtual
+from cronstable.testing.clock import until
+from tests.daemons import DUE, Node, virtual
 from tests.unit.admission.test_waiting import Flow, child, job, list_skips
 
 ONE = {"db": {"limit": 1}}
@@ -115,3 +116,53 @@ async def test_a_parent_whose_success_is_in_the_log_is_not_rerun_although_its_ro
         first.kill()
         await flow.wait_until(60)
         assert [(start.job, start.attempt) for start in flow.starts] == [("a", 0), ("b", 0), ("b", 1), ("c", 0)]
+
+
+@virtual
+async def test_the_log_keeps_the_last_success_of_a_parent_that_is_disabled_afterwards():
+    late = job("b", "1 * * * *", after=["a"])
+    flow = Flow(job("a"), late, election="claims")
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(20)
+        await node.stop()
+        flow.jobs = [job("a", enabled=False), late]
+        await flow.start()
+        await flow.wait_until(70)
+        assert flow.timeline == [("a", 0), ("b", 60)]
+
+
+@virtual
+async def test_a_child_starts_as_soon_as_the_state_store_is_back_with_the_result_of_its_parent():
+    flow = Flow(job("a"), job("b", "1 * * * *", after=["a"]), state="local")
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(20)
+        await node.stop()
+        node = await flow.start()
+        node.state_down = True
+        await flow.wait_until(100)
+        node.state_down = False
+        await until(lambda: node.logged("answers again"), within=30)
+        assert len(flow.starts) == 1
+        await anyio.sleep(2)
+        assert [start.job for start in flow.starts] == ["a", "b"]
+
+
+@virtual
+async def test_a_wait_is_not_overtaken_by_a_newer_one_that_was_logged_while_an_earlier_gap_stayed_open():
+    jobs = job("a", "0,40 * * * * * *"), child("b", "a"), job("tick", "*/2 * * * * * *")
+    window = {"catchUp": {"window": 10}}
+    flow = Flow(*jobs, lengths={"a": 100, "tick": 0}, election="claims", state="shared", cluster=window)
+    async with flow.running():
+        first, second = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(2)
+        first.election_down = second.election_down = first.state_down = True
+        await flow.wait_until(35)
+        first.election_down = False
+        await flow.wait_until(45)
+        second.election_down = False
+        await flow.wait_until(55)
+        first.request_stop()
+        await flow.wait_until(110)
+        assert ("b", DUE) in [(start.job, start.at) for start in flow.starts]
