@@ -1,11 +1,19 @@
 """What pools and parents add to the excuses for a broken promise."""
 
+import re
+
+from tests.fates.evidence import is_due
 from tests.fates.excuses import _ended_without_state
 from tests.fates.flow.plan import get_pool
 
 
 def _find_rows(evidence, text):
     return [row for row in evidence.rows if str(row) in text]
+
+
+def _find_occurrence(evidence, text):
+    """Return the track and the time with which a finding begins."""
+    return next((each, at) for each in evidence.tracks for at in each.owed if text.startswith(f"{each.name(at)} "))
 
 
 def _find_waits(evidence, text):
@@ -47,6 +55,38 @@ def wait_counts_as_downtime(evidence, text):
     return False
 
 
+def row_died_with_its_node(evidence, text):
+    """A daemon gave up a wait when it stopped, and could not store the row. The next one had another schedule."""
+    track, at = _find_occurrence(evidence, text)
+    rows = (row for row in evidence.list_shown(track) if row.at == at and row.reason == "wait-abandoned")
+    is_lost = any(_ended_without_state(evidence, row.life, row.made) for row in rows)
+    return is_lost and not track.is_deployed(at, evidence.end)
+
+
+def repeated_before_its_row(evidence, text):
+    """The log keeps one decision per occurrence. A rerun replaced a skip whose leader had died before its row."""
+    track, at = _find_occurrence(evidence, text)
+    last = (each for each in evidence.appends if each.life.killed and each.life.end - each.at < 1)
+    has_rerun = any(each.at == at and each.attempt for each in (*track.runs, *track.rows))
+    return has_rerun and bool(evidence.list_repeats(track, at)) and any(at <= each.at for each in last)
+
+
+def backlog_outlasts_the_test(evidence, text):
+    """A clock that was slow has left a backlog of a hundred runs per job, and a pool is still working it off."""
+    node = next(
+        (each.node for each in evidence.tracks if re.match(rf"{each.job.name}@\S+ on {each.node}\b", text)), None
+    )
+    late = [run for run in evidence.runs if run.catch_up and run.at < evidence.first and node in (None, run.life.node)]
+    return any(run.start > evidence.end - 30 for run in late)
+
+
+def waited_before_the_edit(evidence, text):
+    """A leader that had the old schedule took the occurrence up, so its successor inherits the wait."""
+    run = next(run for run in evidence.runs if text.startswith(str(run)))
+    seen = evidence.get_waits(evidence.get_track(run.job.name, run.life)).get((run.at, 0), ())
+    return any(is_due(jobs, run.job.name, run.at) for each in seen for jobs in each.life.get_configs(run.at, each.at))
+
+
 def waited_in_time(evidence, text):
     """The leader took the occurrence up within its window. What became of the wait is judged with the waits."""
     return bool(_find_waits(evidence, text))
@@ -54,7 +94,7 @@ def waited_in_time(evidence, text):
 
 def withdrawn_before_a_slow_clock_saw_it(evidence, text):
     """A job that is edited again before its leader's clock has reached a time was never due at that time."""
-    track, at = next((each, at) for each in evidence.tracks for at in each.owed if text.startswith(f"{each.name(at)} "))
+    track, at = _find_occurrence(evidence, text)
     slow = [each for each in evidence.find_episodes({"clock"}, at, at, track.node) if each.amount < 0]
     return any(not track.is_deployed(at, min(each.end, at - each.amount) + 1) for each in slow)
 
@@ -78,12 +118,18 @@ def decided_again_by_slow_clock(evidence, text):
     return is_local and any(row.at < row.life.start for row in rows)
 
 
+_NO_FATE = (wait_died_with_its_node, repeated_before_its_row, backlog_outlasts_the_test)
 _BY_KIND = {
     "retry-dropped": (retry_waited_too_long,),
-    "not-caught-up": (waited_in_time,),
-    "on-missed-ignored": (wait_died_with_its_node,),
-    "no-fate": (wait_died_with_its_node, withdrawn_before_a_slow_clock_saw_it),
-    "no-fate-under-wrong-clock": (wait_died_with_its_node,),
+    "not-caught-up": (waited_in_time, repeated_before_its_row),
+    "on-missed-ignored": _NO_FATE,
+    "no-fate": (*_NO_FATE, withdrawn_before_a_slow_clock_saw_it, row_died_with_its_node),
+    "no-fate-under-wrong-clock": _NO_FATE,
+    "no-fate-while-down": _NO_FATE,
+    "still-waiting": (backlog_outlasts_the_test,),
+    "idle-wait": (backlog_outlasts_the_test,),
+    "wait-lost": (backlog_outlasts_the_test,),
+    "new-job-caught-up": (waited_before_the_edit,),
     "wrong-reason": (wait_counts_as_downtime, trimmed_without_a_record),
     "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
 }

@@ -62,7 +62,8 @@ def _excuse_view(evidence, track, at, last, life, now):
     if last.life is not life and excuses.died_with_the_only_copy(evidence, last):
         return "died_with_the_only_copy"
     runs = [run for run in track.runs if run.at == at]
-    if len(track.attempts.get((at, 0), ())) > 1 and evidence.find_episodes(AMNESIA, last.start, now):
+    is_decided_again = len(track.attempts.get((at, 0), ())) > 1 or (track.get_skips(at) and not evidence.has_state)
+    if is_decided_again and evidence.find_episodes(AMNESIA, last.start, now):
         return "the_log_forgot_it"
     if track.job.policy == "PreferLeader" and any(not run.claimed and run.life is not life for run in runs):
         return "prefer_leader_without_store"

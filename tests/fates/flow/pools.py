@@ -57,6 +57,11 @@ def _excuse(evidence, other, run):
         0.05 if other.life is run.life else NOTE_POLL_INTERVAL + 1
     ):
         return "admitted_before_the_forced_run"
+    # A claim that is on its way cannot be called back.
+    if _is_forced(evidence, other) and run.claimed and run.at <= other.start:
+        spells = evidence.find_episodes(SILENCE, run.at, run.start, run.life.node)
+        if any(each.start <= other.start and run.start < each.end + 2 for each in spells):
+            return "admitted_before_the_forced_run"
     if other.job.policy == "EveryNode" != run.job.policy and other.life.end <= run.start and not evidence.has_state:
         return "its_daemon_is_dead"
     return is_lost(evidence, other, run.life, run.start)
@@ -113,7 +118,7 @@ def _may_pass(evidence, run, track, first, last):
         return True
     if track.job.on_missed != "skip" and first.wait.since > first.wait.scheduled_at + WINDOW:
         # A catch-up of `onMissed` is as old as its arrival in the queue, and each leader brings it there anew.
-        return first.life is not run.life or first.wait.since > run.at
+        return first.life is not run.life or first.wait.since >= run.at
     is_edited = any(len(life.configs) > 1 and life.configs[-1][0] > first.at for life in (first.life, last.life))
     # A retry that waits is kept in the state store, and only joins the queue again when it is read from there.
     is_unread = first.life is not last.life and (first.wait.attempt or not track.claimed)

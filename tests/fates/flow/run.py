@@ -7,7 +7,7 @@ from tests.fates.flow.excuses import excuse_promise
 from tests.fates.flow.order import judge_order, judge_skips
 from tests.fates.flow.plan import draw_plan
 from tests.fates.flow.pools import judge_deadlines, judge_limits, judge_queues, judge_refusals
-from tests.fates.flow.waits import judge_idle_waits, judge_reruns, judge_survival
+from tests.fates.flow.waits import judge_ended_waits, judge_idle_waits, judge_reruns, judge_survival
 from tests.fates.flow.world import FlowSaboteur, FlowWorld
 from tests.fates.judge import PROMISES, Finding, judge
 from tests.fates.promises.lateness import judge_missed_runs
@@ -26,6 +26,7 @@ JUDGES = (
     judge_order,
     judge_skips,
     judge_idle_waits,
+    judge_ended_waits,
     judge_survival,
     judge_reruns,
 )
@@ -33,12 +34,12 @@ JUDGES = (
 
 def judge_flow(evidence):
     """Return the findings of all judges. Those of pools and parents are numbered after the promises."""
-    findings = [replace(each, excuse=each.excuse or excuse_promise(evidence, each)) for each in judge(evidence)]
-    return findings + [
+    findings = judge(evidence) + [
         Finding(number, kind, evidence.setup, evidence.seed, text, *excuse)
         for number, each in enumerate(JUDGES, len(PROMISES))
         for kind, text, *excuse in each(evidence)
     ]
+    return [replace(each, excuse=each.excuse or excuse_promise(evidence, each)) for each in findings]
 
 
 def run_plan(plan):

@@ -59,6 +59,8 @@ def is_lost(evidence, run, life, at):
 def _list_round(evidence, track, at, now):
     """Return the runs of an occurrence that count at a time. An operator's rerun begins a new round."""
     runs = [run for run in track.runs if run.at == at]
+    # A second start of an attempt is a matter for promise 0. Nobody could foresee it.
+    runs = [run for run in runs if run.start <= now or run is track.attempts[at, run.attempt][0]]
     known = {each.attempt for each in (*runs, *evidence.list_shown(track)) if each.at == at}
     repeats = [each for each in evidence.list_repeats(track, at) if each.attempt in known]
     first = max((each.attempt for each in repeats if each.made <= now), default=0)

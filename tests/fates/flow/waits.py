@@ -3,7 +3,7 @@
 import math
 
 from tests.fates import excuses
-from tests.fates.evidence import AMNESIA, MISSED, show_time
+from tests.fates.evidence import AMNESIA, LOG_FAULTS, MISSED, STATE_FAULTS, show_time
 from tests.fates.flow.plan import get_parents, get_pool
 from tests.fates.flow.truth import SILENCE, TROUBLE, find_end
 from tests.fates.flow.world import Sighting
@@ -15,6 +15,7 @@ AFTER_HANDOVER = TTL + 3
 """The seconds that a new leader may wait for word from the former one."""
 AFTER_TROUBLE = excuses.REOPEN_TIME + 4
 """The seconds after a fault in which a daemon may still find out what has ended."""
+_FULL = frozenset({"full", "no-room"})
 _LOST = frozenset({*MISSED, "stopping", "fate-unknown", "job-not-remembered", "coalesced", "fenced", "wait-abandoned"})
 
 
@@ -25,11 +26,14 @@ def judge_idle_waits(evidence):
         for at, attempt in dict.fromkeys([*((at, 0) for at in track.owed), *waits]):
             seen = waits.get((at, attempt), ())
             since = seen[0].at if attempt or at is None else at
-            until = max(_find_fate(track, at) if not attempt and at else 0, seen[-1].at if seen else 0)
+            decided = _find_fate(track, at) if not attempt and at else 0
+            until = max(decided, seen[-1].at if seen else 0)
             if at and at <= evidence.last and seen and seen[-1].at > evidence.end - 1.5:
                 yield "still-waiting", f"{track.name(at)}#{attempt}: {seen[-1].wait.reason}"
-            for now in range(math.ceil(since), int(min(until, evidence.end) - PROMPT)):
-                is_pending = any(abs(each.at - now) < 1 for each in seen) or now < since + WINDOW / 2
+            for now in range(math.ceil(max(since, evidence.first - 1)), int(min(until, evidence.end) - PROMPT)):
+                # After a rollback, an occurrence that had its fate can wait again.
+                is_pending = now < since + WINDOW / 2 and not 0 < decided < now + PROMPT
+                is_pending |= any(abs(each.at - now) < 1 for each in seen)
                 if is_pending and _is_free(evidence, track, at, attempt, now):
                     why = next((each.wait.reason for each in seen if each.at >= now), "it was not shown as waiting")
                     yield "idle-wait", f"{track.name(at)}#{attempt} could have started at {show_time(now)}: {why}"
@@ -37,6 +41,16 @@ def judge_idle_waits(evidence):
     for run in evidence.runs:
         if run.at and run.at <= evidence.last and run.end > evidence.end - 10 and run.start > run.at + 5:
             yield "still-waiting", f"{run} is too late to be judged"
+
+
+def judge_ended_waits(evidence):
+    """A daemon that has recorded the skip of an attempt does not go on showing it as waiting."""
+    for track in evidence.flow_tracks:
+        for (at, attempt), seen in evidence.get_waits(track).items():
+            rows = (row for row in evidence.list_shown(track) if row.reason and (row.at, row.attempt) == (at, attempt))
+            for row in (row for row in rows if not evidence.find_episodes({*AMNESIA, "clock"}, 0, seen[-1].at)):
+                if at and any(each.life is row.life and each.at > row.made + 2 for each in seen):
+                    yield "waits-after-its-skip", f"{row}"
 
 
 def _find_fate(track, at):
@@ -92,10 +106,22 @@ def judge_survival(evidence):
                 yield "wait-lost", text, _excuse_loss(evidence, track, at, seen)
         for at, run in track.started.items():
             is_old = run.start - at > WINDOW + 3 and not run.clock_error and evidence.first <= at <= evidence.last
-            if is_old and run.job.on_missed == "skip" and not run.job.queue and (at, 0) not in waits:
+            if (
+                is_old
+                and run.job.on_missed == "skip"
+                and not run.job.queue
+                and not _may_have_waited(evidence, run, waits)
+            ):
                 freezes = evidence.find_episodes({"freeze"}, at, at + 1, run.life.node)
                 excuse = "frozen_before_the_spawn" if any(run.start < each.end + 1 for each in freezes) else None
                 yield "started-too-late", f"{run} never waited", excuse or excuses.for_old_start(evidence, run)
+
+
+def _may_have_waited(evidence, run, waits):
+    """Return True if a run was seen waiting, or a leader ended between its write in the window and the next sample."""
+    writes = (each for each in evidence.appends if not each.refused and run.at <= each.at <= run.at + WINDOW)
+    is_unseen = any(not any(leads and at > each.at for at, leads, _ in each.life.samples) for each in writes)
+    return (run.at, 0) in waits or (run.claimed and is_unseen and bool(get_pool(run.job) or get_parents(run.job)))
 
 
 def judge_reruns(evidence):
@@ -108,6 +134,12 @@ def judge_reruns(evidence):
             yield "rerun-lost", f"{track.name(each.at)}#{each.attempt}, added at {show_time(each.made)}", excuse
 
 
+def _was_outage(track, start, end):
+    """Return True if a newer occurrence has passed its whole window between two times, with no daemon to start it."""
+    times = (at for at in track.possible if start - 1 < at <= end - WINDOW)
+    return any(not track.find_able(at, at + WINDOW, apart_from=STATE_FAULTS - LOG_FAULTS) for at in times)
+
+
 def _excuse_loss(evidence, track, at, seen):
     first, last = seen[0], seen[-1]
     rows = track.get_skips(at) if at else ()
@@ -115,6 +147,13 @@ def _excuse_loss(evidence, track, at, seen):
     newer = [row for row in track.skips if row.reason in MISSED and last.at - 1 < row.until]
     if rows and track.job.on_missed != "run-all" and any(row.made < rows[0].made + AFTER_TROUBLE for row in newer):
         return "overtaken_in_an_outage"
+    is_missed = bool(rows) and rows[0].reason in MISSED
+    if is_missed and track.job.on_missed != "run-all" and _was_outage(track, last.at, rows[0].made):
+        return "overtaken_in_an_outage"
+    if is_missed and any(
+        each.start + WINDOW <= rows[0].made for each in evidence.find_episodes(_FULL, last.at, last.at)
+    ):
+        return "no_room_for_its_claim"
     if rows and all(excuses.written_by_fast_clock(evidence, row) for row in rows):
         return "written_by_fast_clock"
     if not track.claimed:
