@@ -523,6 +523,20 @@ def attempt_was_interrupted(track, run, report):
     return report.record.interrupted
 
 
+def killed_while_retry_awaited_claim(track, run, report):
+    """The state store had the retry as launched, and the log took no claim until its leader was killed.
+
+    A log that is trimmed or has a hole cannot prove that, so the retry is not started. It gets a row and a report.
+    """
+    evidence, due = track.evidence, run.end + run.job.delay
+    has_row = any(
+        (row.at, row.attempt, row.record.outcome) == (run.at, run.attempt + 1, "cancelled") for row in track.rows
+    )
+    killed = (life for life in track.lives if life.killed and due <= life.end <= report.at)
+    is_held_up = any(_is_covered(due, life.end, _list_spells(evidence, life, NO_LOG)) for life in killed)
+    return track.claimed and evidence.has_state and has_row and is_held_up
+
+
 def retry_died_with_its_node(track, run):
     """A daemon was killed while a retry waited, and before any store had heard of the run."""
     return (
@@ -551,6 +565,7 @@ for_short_sequence = _any_of(
     handover_without_state,
     stopped_without_state,
     attempt_was_interrupted,
+    killed_while_retry_awaited_claim,
 )
 
 # -- a start during a confirmed pause
