@@ -16,8 +16,8 @@ from cronstable.claims.rules.memos import WAIT, is_waiting
 from cronstable.claims.rules.results import Result
 from cronstable.claims.rules.session import Session
 from cronstable.claims.rules.types import Skip, Start
-from cronstable.claims.rules.waits import WAIT_BYTES, Wait, Waits
-from cronstable.model.admission import ActiveAttempt, AdmissionRequest
+from cronstable.claims.rules.waits import Wait, Waits
+from cronstable.model.admission import WAIT_BYTES, ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict

@@ -19,6 +19,8 @@ MAX_WAITING: Final = 2000
 """The most attempts that may wait on one node. Further ones are missed."""
 MAX_WAITING_PER_JOB: Final = 300
 """The most of them for one job. They share a memo, which must fit into one claim record."""
+WAIT_BYTES: Final = 64 * 1024
+"""The room for waiting occurrences in the claim log."""
 MAX_REASON_LENGTH: Final = 300
 """The most characters of a rule's reason that the host keeps."""
 

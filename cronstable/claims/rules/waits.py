@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.claims.rules.memos import WAIT, LoggedWait, is_waiting, list_waits, measure
 from cronstable.claims.rules.types import Ledger, Memo, Skip, Start
+from cronstable.model.admission import WAIT_BYTES
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
-
-WAIT_BYTES: Final = 64 * 1024
-"""The room for waiting occurrences in the log."""
 
 Occurrence: TypeAlias = tuple[str, EpochSeconds]
 

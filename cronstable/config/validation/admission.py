@@ -14,6 +14,7 @@ from cronstable.config.document import Document
 from cronstable.config.job_options import digest
 from cronstable.config.jobs import JobSet
 from cronstable.config.model import LoadAborted
+from cronstable.config.validation.crowds import check_crowds
 from cronstable.config.validation.validate import NO_SCHEDULE
 from cronstable.cron.expression import Schedule
 from cronstable.model.admission import AppliedRule, JobRules, RuleScope
@@ -62,7 +63,10 @@ class RuleBuilder(Struct):
             for name in self.job_set.unscheduled:
                 if name in self.job_set.by_name and name not in self.refused:
                     self.job_set.report_at(name, NO_SCHEDULE, "cronstable")
-        return JobRules(applied)
+        rules, has_claims = JobRules(applied), Capability.OCCURRENCE_CLAIMS in (self.election or ())
+        for name, problem in check_crowds(rules, self.job_set.by_name, has_claims=has_claims):
+            self.job_set.report_at(name, problem, "cronstable")
+        return rules
 
     def change_options(self, job: Job, **changes: Any) -> JobOptions:
         """Return the job's options with the changes. Jobs that shared their options still do."""
