@@ -89,10 +89,13 @@ def early_start_on_lost_log(evidence, first, second):
 
 
 def start_was_never_stored(evidence, first, second):
-    """Without a claim, only the state store remembers a start. The daemon ended before it could write there."""
+    """Without a claim, only the state store remembers a start. The daemon ended before it could write there.
+
+    A start on time does not wait for the store, and nor does a retry by default. A catch-up does, so it has no excuse.
+    """
     is_local = not evidence.is_claimed(first.job) and first.life is not second.life
     is_repeat = (
-        second.catch_up
+        (second.catch_up and not first.catch_up)
         or second.attempt > 0
         or bool(evidence.find_episodes({"clock"}, first.start, second.start, first.life.node))
     )
