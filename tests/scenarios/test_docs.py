@@ -80,9 +80,12 @@ def test_the_configuration_page_has_every_key_of_the_schema_and_no_other(render:
     assert shown == wanted, "run: make docs"
 
 
-def test_the_plugin_guide_shows_the_current_example_code(render: Callable[[str], str]) -> None:
+def test_the_plugin_guide_shows_or_links_the_current_example_code(render: Callable[[str], str]) -> None:
     text = read_plugin_guide()
-    assert text.count("<!-- file: ") == len(list((REPO / "example").glob("plugin-*/src/*/*.py"))) + 1
+    modules = [path.relative_to(REPO) for path in (REPO / "example").glob("plugin-*/src/*/*.py")]
+    assert modules
+    assert [path for path in modules if f"<!-- file: {path} -->" not in text and f"/{path})" not in text] == []
+    assert "<!-- file: example/plugin-lease/tests/test_lease.py -->" in text
     assert text == render(text), "run: make docs"
 
 
