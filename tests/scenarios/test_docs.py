@@ -165,7 +165,7 @@ def test_every_schedule_nickname_is_documented() -> None:
 
 
 def test_every_run_variable_is_documented() -> None:
-    text = read_page("jobs/environment.md")
+    text = read_page("jobs/runs.md")
     variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
