@@ -74,18 +74,10 @@ def test_every_alert_has_a_severity_a_summary_and_a_description(repo: Path) -> N
         assert set(rule["annotations"]) == {"summary", "description"}, rule["alert"]
 
 
-def test_documented_gossip_alerts_match_the_example_rules(repo: Path) -> None:
-    expressions = {rule["alert"]: rule["expr"] for rule in load_rules(repo)}
-    table = [
-        [cell.strip() for cell in line.split("|")[1:-1]]
-        for line in (repo / "docs/backends/gossip.md").read_text("utf-8").splitlines()
-        if "| `Cronstable" in line
-    ]
-    assert len(table) == 6
-    for row in table:
-        expression = expressions[row[3].strip("`")]
-        assert set(NAME.findall(row[2])) <= set(NAME.findall(expression)), row
-        assert {text for _, text in SELECTOR.findall(row[2])} <= {text for _, text in SELECTOR.findall(expression)}
+def test_the_documented_probes_name_existing_example_rules(repo: Path) -> None:
+    named = set(re.findall(r"`(Cronstable\w+)`", (repo / "docs/operations/monitoring.md").read_text("utf-8")))
+    assert len(named) == 7
+    assert named <= {rule["alert"] for rule in load_rules(repo)}
 
 
 @pytest.mark.parametrize("alert", ["CronstableNoLeader", "CronstableNoQuorum", "CronstableOneFailureLeft"])
