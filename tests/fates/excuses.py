@@ -165,7 +165,15 @@ def skipped_after_unstored_start(track, row, other):
     return is_local and _ended_without_state(track.evidence, other.life, other.start)
 
 
+def uptime_was_never_stored(track, row):
+    """Likewise, if the store was back for a moment between two of the predecessor's tries to reopen it."""
+    lives = [life for life in track.lives if life.start < row.at < life.end and life is not row.life]
+    is_local = row.reason == "downtime" and track.evidence.has_state and not track.claimed
+    return is_local and any(_ended_without_state(track.evidence, life, row.at) for life in lives)
+
+
 for_wrong_row = _any_of(written_by_fast_clock)
+for_wrong_reason = _any_of(uptime_was_never_stored)
 for_second_fate = _any_of(
     one_was_written_by_fast_clock,
     started_after_step_back,

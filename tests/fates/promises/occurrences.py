@@ -33,7 +33,8 @@ def judge_fates(evidence):
         yield from _judge_rows_of_runs(evidence, track)
         for row in track.skips:
             if evidence.first <= row.at <= evidence.last and not _is_reason_true(evidence, track, row):
-                yield "wrong-reason", f"{row}", excuses.for_wrong_row(evidence, row)
+                excuse = excuses.for_wrong_row(evidence, row) or excuses.for_wrong_reason(track, row)
+                yield "wrong-reason", f"{row}", excuse
         if track.job.policy == "PreferLeader" and track.claimed and not track.job.forbid:
             yield from _judge_new_logs(evidence, track)
 
