@@ -4,6 +4,7 @@ import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import pairwise
 
 from cronstable.api import Outcome, RunRecord
 from tests.daemons import DUE
@@ -304,6 +305,16 @@ class Track:
         if self.claimed and self.is_deployed(at - 1, at + WINDOW):
             return self.find_able(at, at + WINDOW - 1, apart_from=STATE_FAULTS - LOG_FAULTS)
         return None
+
+    def list_fast_loads(self, at):
+        """Return each daemon that took the job on while its clock showed ``at`` or later, with that clock's fault."""
+        name, found = self.job.name, []
+        for life in self.lives:
+            for (_, before), (loaded, jobs) in pairwise([(None, {}), *life.configs]):
+                if loaded <= at and is_due(jobs, name, at) and not is_due(before, name, at):
+                    clocks = self.evidence.find_episodes({"clock"}, loaded, loaded, life.node)
+                    found += [(life, each) for each in clocks if at <= loaded + each.amount]
+        return found
 
     def _list_pauses(self):
         return [each for each in self.evidence.episodes if each.kind == "pause" and each.job == self.job.name]

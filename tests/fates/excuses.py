@@ -102,6 +102,13 @@ def start_was_never_stored(evidence, first, second):
     return is_local and is_repeat and _ended_without_state(evidence, first.life, first.start)
 
 
+def both_stores_lack_the_start(evidence, first, second):
+    """The log was lost, and the leader before it could store the start. Both stores look as if it had died earlier."""
+    is_lost = first.claimed and bool(evidence.find_episodes({"new-store"}, first.start, second.start))
+    is_repeat = first.life is not second.life and (second.catch_up or second.attempt > 0) and evidence.has_state
+    return is_lost and is_repeat and _ended_without_state(evidence, first.life, first.start)
+
+
 def early_start_was_unreadable(evidence, first, second):
     """Only the state store knows that a fast clock has started an occurrence. The next daemon could not read it."""
     is_early = not evidence.is_claimed(first.job) and first.life is not second.life and first.start < first.at
@@ -113,6 +120,7 @@ for_second_start = _any_of(
     rollback_forgot_the_claim,
     early_start_on_lost_log,
     start_was_never_stored,
+    both_stores_lack_the_start,
     early_start_was_unreadable,
 )
 
@@ -221,20 +229,9 @@ def crowded_out_by_fast_clock(track, at):
     return any(not track.claimed or evidence.find_episodes({"store-clock"}, row.made - 1, row.made) for row in rows)
 
 
-def _list_fast_loads(track, at):
-    """Return each daemon that took the job on while its clock showed ``at`` or later, with the fault of that clock."""
-    name, found = track.job.name, []
-    for life in track.lives:
-        for (_, before), (loaded, jobs) in pairwise([(None, {}), *life.configs]):
-            if loaded <= at and is_due(jobs, name, at) and not is_due(before, name, at):
-                clocks = track.evidence.find_episodes({"clock"}, loaded, loaded, life.node)
-                found += [(life, each) for each in clocks if at <= loaded + each.amount]
-    return found
-
-
 def loaded_by_fast_clock_without_state(track, at):
     """Without a state store, nothing tells a corrected clock from one that has gone back to before the job existed."""
-    loads = _list_fast_loads(track, at)
+    loads = track.list_fast_loads(at)
     # After a step back of up to 10 s, jobs wait for the clock. An earlier daemon may have started those times.
     is_unnoticed = any(at <= min(life.end, clock.end + 1) or clock.amount <= 10 for life, clock in loads)
     is_unnoticed |= bool(loads) and bool(track.evidence.find_episodes({"clock"}, at - 1, at, track.node))
@@ -250,7 +247,7 @@ def added_by_believed_clock(track, at):
         and not any(
             is_due(jobs, name, at) for life in lives for jobs in life.get_configs(clock.start - 1, clock.start - 0.01)
         )
-        for _, clock in _list_fast_loads(track, at)
+        for _, clock in track.list_fast_loads(at)
     )
 
 
