@@ -331,12 +331,14 @@ def withdrawn_before_any_claim(track, at):
 
 
 def withdrawn_before_state_returned(track, at):
-    """Only the state store tells what a downtime has missed. The job was gone before any daemon could ask.
+    """Only a store tells what a downtime has missed. The job was gone before any daemon could ask.
 
-    A daemon whose clock is still before the occurrence has no reason to ask.
+    A daemon whose clock is still before the occurrence has no reason to ask. With claims, only an instant stop counts.
     """
 
     def list_spells(life):
+        if track.claimed:
+            return []
         clocks = track.evidence.find_episodes({"clock"}, life.start, life.start, life.node)
         slow = [(each.start, each.end + NOTICE_TIME) for each in clocks if each.end + each.amount < at]
         return slow + _list_spells_without_state(track.evidence, life)
@@ -345,7 +347,7 @@ def withdrawn_before_state_returned(track, at):
     gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), None)
     lives = [life for life in track.lives if gone is not None and at < life.start < gone]
     is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
-    return not (track.claimed or is_up or not lives) and all(
+    return not (is_up or not lives) and all(
         _is_covered(life.start, min(gone, life.stopping, life.end), list_spells(life)) for life in lives
     )
 
