@@ -374,6 +374,13 @@ def claimed_in_time(evidence, run):
     return run.claimed and bool(held_up) and wrote
 
 
+def frozen_before_the_spawn(evidence, run):
+    """The daemon took the occurrence in time, and froze before it could spawn. No last check can rule that out."""
+    spells = _list_spells(evidence, run.life, {"freeze"})
+    awake = (at for at, _ in spells if not any(begin < at < end for begin, end in spells))
+    return not run.claimed and any(run.at <= at <= run.at + 10 and _is_covered(at, run.start, spells) for at in awake)
+
+
 _NEVER_KNOWN = (
     node_down_without_state,
     lost_log_without_state,
@@ -388,7 +395,7 @@ for_no_fate = _any_of(
 )
 for_no_catch_up = _any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = _any_of(edit_dated_by_wrong_clock, absence_was_never_stored)
-for_old_start = _any_of(claimed_in_time)
+for_old_start = _any_of(claimed_in_time, frozen_before_the_spawn)
 
 # -- a lost row or report
 
