@@ -144,7 +144,7 @@ $(DEMO)/.has-%: $(DEMO)/.ready plugins/cronstable-%/pyproject.toml
 	@$(DEMO_INSTALL) -e ./plugins/cronstable-$*
 	@touch $@
 
-demo: $(DEMO)/.has-fs ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait 5; kill; wait 10; quit"
+demo: $(DEMO)/.has-fs ## run three daemons and kill the leader; script it with DEMO_SCRIPT="wait run; kill; wait 10; quit"
 	@$(DEMO)/bin/python example/demo/demo.py
 
 demo-runners: $(DEMO)/.has-fs $(DEMO)/.has-k8s $(DEMO)/.has-celery ## run commands, HTTP calls, Kubernetes Jobs (on a stand-in) and Celery tasks; kill the leader

@@ -1,8 +1,8 @@
 """Starts a local cronstable cluster, so that you can kill the leader and watch another node take over.
 
 Run it with ``make demo``, or with a backend as in ``make demo-postgres`` (see ``make help``). On a terminal, control
-it with single keys. Otherwise set a script, such as ``DEMO_SCRIPT="wait 5; kill; wait 10; quit"``. ``DEMO_PORT`` is the
-first node's port (8080 by default, 0 for any free ports).
+it with single keys. Otherwise set a script, such as ``DEMO_SCRIPT="wait run; kill; wait 10; quit"``.
+``DEMO_PORT`` is the first node's port (8080 by default, 0 for any free ports).
 """
 
 from __future__ import annotations

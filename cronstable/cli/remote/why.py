@@ -329,13 +329,13 @@ def _format_group(
 ) -> Iterator[str]:
     """Yield the lines that describe all nodes' decisions about one scheduled time."""
     due = group[0]["scheduled_at"]
-    yield f"{job}, {'requested manually or at boot' if due is None else f'due {_format_time(due)}'}"
     started = {row["run_id"] for row in group}
     left = [
         run
         for run in reversed(history)
         if run["run_id"] is not None and (run["run_id"] in started or (due is not None and run["scheduled_at"] == due))
     ]
+    yield f"{job}, {_describe_cause(due, left)}"
     for row in group:
         if is_detail(row, group):
             yield f"  {row['node']} did not start it: {because(str(row['reason']))} ({row['reason']})"
@@ -359,6 +359,13 @@ def _format_group(
                 f"it reports {len(rows)}, back to {_format_time(rows[-1]['decided_at'])}" if rows else "it reports none"
             )
             yield f"  no decision of {node['node']} ({since})"
+
+
+def _describe_cause(due: Json, runs: Sequence[Row]) -> str:
+    if due is not None:
+        return f"due {_format_time(due)}"
+    wanted = runs[0]["scheduled_at"] if runs else None
+    return "requested manually or at boot" if wanted is None else f"requested manually for {_format_time(wanted)}"
 
 
 def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled: bool) -> Iterator[str]:

@@ -13,6 +13,7 @@ import {
 } from "./dom.js";
 import {
   formatBytes,
+  formatCount,
   formatDetail,
   formatDuration,
   formatExit,
@@ -86,7 +87,7 @@ function renderBars(runs) {
     bar.style.height = `${Math.max(6, ((run.duration ?? 0) / longest) * 100)}%`;
     return bar;
   });
-  const label = `${runs.length} runs, longest ${formatDuration(longest)}`;
+  const label = `${formatCount(runs.length, "run")}, longest ${formatDuration(longest)}`;
   return h("div", { class: "bars", role: "img", "aria-label": label }, bars.reverse());
 }
 

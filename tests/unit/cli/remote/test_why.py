@@ -216,6 +216,12 @@ def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     ]
 
 
+def test_a_manual_run_for_a_scheduled_time_names_that_time(served: FakeNode) -> None:
+    served.decisions = [decision(None, "run", "manual", "r1")]
+    served.runs = [ended("r1", "success", at="2026-01-01T02:30:00+00:00")]
+    assert why("backup", "--url", served.url).stdout.startswith("backup, requested manually for 2026-01-01T02:30:00")
+
+
 def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> None:
     served.job["timezone"] = "Asia/Tokyo"
     served.decisions = [
