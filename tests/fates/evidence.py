@@ -7,6 +7,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from cronstable.api import Outcome, RunRecord
+from cronstable.retry.rules.ownership import LOCK_TTL
 from tests.daemons import DUE
 from tests.fates.plan import TTL, WINDOW
 
@@ -315,6 +316,20 @@ class Track:
                     clocks = self.evidence.find_episodes({"clock"}, loaded, loaded, life.node)
                     found += [(life, each) for each in clocks if at <= loaded + each.amount]
         return found
+
+    def list_newer(self, run):
+        """Return the runs of newer occurrences, unless the retry of ``run`` had its chance before the first."""
+        newer = [
+            each for each in self.runs if each.at != run.at and (each.start > run.start or (each.at or 0) > run.at)
+        ]
+        due, start = run.end + run.job.delay, newer[0].start if newer else 0
+        was_paused = any(self.may_be_paused(at) for at in range(int(due), int(start)))
+        # A successor waits one ttl for word from the former leader.
+        wait = TTL + 3
+        if self.evidence.setup == "both" and self.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
+            # The job's lock in the state store may not have been released. Its next user waits until it has expired.
+            wait += int(LOCK_TTL) * any(each.life is not run.life for each in newer[:1])
+        return [] if self.find_able(due, start, seconds=wait) and not was_paused else newer
 
     def _list_pauses(self):
         return [each for each in self.evidence.episodes if each.kind == "pause" and each.job == self.job.name]

@@ -2,7 +2,6 @@
 
 from itertools import pairwise
 
-from cronstable.retry.rules.ownership import LOCK_TTL
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS, Run, is_due
 from tests.fates.plan import TTL, WINDOW
 
@@ -352,6 +351,13 @@ def withdrawn_before_state_returned(track, at):
     )
 
 
+def restarted_under_slow_clock(track, at):
+    """A step back looks like a correction, so a job counts from the new time. The next daemon knows only that time."""
+    clocks = track.evidence.find_episodes({"clock"}, at, track.evidence.end, track.node)
+    slow = (each for each in clocks if each.start + each.amount <= at <= each.start)
+    return not track.claimed and any(each.start < life.end < each.end for each in slow for life in track.lives)
+
+
 def absence_was_never_stored(track, at):
     """The daemons that lacked the job could write to no store. To the next one, it looks like any other downtime."""
     evidence, name = track.evidence, track.job.name
@@ -394,7 +400,7 @@ for_no_fate = _any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
 )
 for_no_catch_up = _any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
-for_time_off = _any_of(edit_dated_by_wrong_clock, absence_was_never_stored)
+for_time_off = _any_of(edit_dated_by_wrong_clock, restarted_under_slow_clock, absence_was_never_stored)
 for_old_start = _any_of(claimed_in_time, frozen_before_the_spawn)
 
 # -- a lost row or report
@@ -490,22 +496,9 @@ for_repeated_report = _any_of(result_follows_interruption, repeat_after_fault)
 # -- a retry sequence that ends in silence, or too early
 
 
-def _list_newer(track, run):
-    """Return the runs of newer occurrences, unless the retry of ``run`` had its chance before the first of them."""
-    newer = [each for each in track.runs if each.at != run.at and (each.start > run.start or (each.at or 0) > run.at)]
-    due, start = run.end + run.job.delay, newer[0].start if newer else 0
-    was_paused = any(track.may_be_paused(at) for at in range(int(due), int(start)))
-    # A successor waits one ttl for word from the former leader.
-    wait = TTL + 3
-    if track.evidence.setup == "both" and track.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
-        # The job's lock in the state store may not have been released. Its next user waits until it has expired.
-        wait += int(LOCK_TTL) * any(each.life is not run.life for each in newer[:1])
-    return [] if track.find_able(due, start, seconds=wait) and not was_paused else newer
-
-
 def next_occurrence_took_over(track, run):
     """Promise 5: the next occurrence may cut a sequence short, if a success or a permanent failure follows soon."""
-    newer = _list_newer(track, run)
+    newer = track.list_newer(run)
     if run.attempt >= run.job.retries or not newer:
         return False
     return any(each.code == 0 or each.at in track.given_up for each in newer[: 2 * run.job.retries + 2])
@@ -513,7 +506,7 @@ def next_occurrence_took_over(track, run):
 
 def newer_occurrence_came_first(track, run, report):
     """A job has one sequence at a time, and only the newest late start is retried. It ends when that one is due."""
-    return any(min(each.start, each.at or each.start) <= report.at for each in _list_newer(track, run))
+    return any(min(each.start, each.at or each.start) <= report.at for each in track.list_newer(run))
 
 
 def job_was_edited(track, run, report):
