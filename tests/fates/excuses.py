@@ -336,19 +336,19 @@ def withdrawn_before_state_returned(track, at):
     """
 
     def list_spells(life):
-        if track.claimed:
-            return []
-        clocks = track.evidence.find_episodes({"clock"}, life.start, life.start, life.node)
+        clocks = track.evidence.find_episodes({"clock"}, max(life.start, at), max(life.start, at), life.node)
         slow = [(each.start, each.end + NOTICE_TIME) for each in clocks if each.end + each.amount < at]
-        return slow + _list_spells_without_state(track.evidence, life)
+        return slow if life.start < at else slow + _list_spells_without_state(track.evidence, life)
+
+    def could_ask(life):
+        start, end = max(life.start, at), min(gone, life.stopping, life.end)
+        spells = [] if track.claimed else list_spells(life)
+        return (life.start < at < end and not spells) or not _is_covered(start, end, spells)
 
     loads = ((loaded, jobs) for life in track.lives for loaded, jobs in life.configs)
-    gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), None)
-    lives = [life for life in track.lives if gone is not None and at < life.start < gone]
-    is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
-    return not (is_up or not lives) and all(
-        _is_covered(life.start, min(gone, life.stopping, life.end), list_spells(life)) for life in lives
-    )
+    gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), -1)
+    lives = [life for life in track.lives if life.start < gone and at < min(life.end, life.stopping)]
+    return bool(lives) and not any(map(could_ask, lives))
 
 
 def restarted_under_slow_clock(track, at):
