@@ -357,7 +357,7 @@ class SavedRetries:
             if report is not None:
                 report()
             self._finish_duty(entry)
-        if self.enabled and (entry.sent or is_logged) and not entry.taken:
+        if self.enabled and (entry.sent or is_logged):
             self._background.start(partial(self._write_end, entry, record))
 
     async def _close_doubtful(self, entry: _SavedRetry, record: Settled, report: Report) -> None:

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import StartRun
+from cronstable.api import CancelRun, StartRun
 from cronstable.model.runs import Outcome, Trigger
 from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, virtual
@@ -79,6 +79,20 @@ async def test_a_stop_reports_a_retry_that_the_store_never_got():
         await node.stop()
         await world.start_until(200)
     assert (len(world.starts), world.given_up) == (1, [0])
+
+
+@virtual
+async def test_a_retry_that_ends_while_it_waits_for_its_claim_does_not_look_lost():
+    async with World(job(), **FENCED).running() as world:
+        (node,) = await world.start_until(59.9)
+        node.election_down = True
+        await world.wait_until(60.5)
+        await node.do(CancelRun("job"))
+        node.election_down = False
+        await world.wait_until(70)
+        await node.stop()
+        (node,) = await world.start_until(200)
+    assert (len(world.starts), world.given_up, count_cancelled(node)) == (1, [], 0)
 
 
 # -- a handover
