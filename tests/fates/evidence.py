@@ -180,6 +180,11 @@ class Evidence:
         begins = (max(loss, next((at - TTL for at in written if at > loss), loss)) for loss in losses)
         return [begin for begin in begins if start <= begin]
 
+    def has_forgotten(self, at):
+        """Return True if the election store has lost what was written at a time."""
+        lost = (each for each in self.episodes if each.kind in AMNESIA and each.end >= at)
+        return any(each.kind == "new-store" or each.end - each.amount <= at + 2 for each in lost)
+
     def is_well(self, life, start, end, *, apart_from=()):
         """Return True if a daemon ran throughout a period, and no fault touched it, its clock or its stores."""
         kinds = {*LOG_FAULTS, *STATE_FAULTS, *AMNESIA, "freeze", "clock"}.difference(apart_from)

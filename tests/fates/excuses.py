@@ -47,13 +47,7 @@ def _ended_without_log(evidence, life, since):
     """Return True if a daemon has ended, and nothing that it knew from ``since`` on is in the claim log."""
     spells = [(start, end + 2) for start, end in _list_spells(evidence, life, LOG_FAULTS)]
     spells += _list_spells(evidence, life, {"freeze"})
-    return life.end < evidence.end and (_is_covered(since, life.end, spells) or _is_forgotten(evidence, since))
-
-
-def _is_forgotten(evidence, at):
-    """Return True if the election store has lost what was written at a time."""
-    lost = (each for each in evidence.episodes if each.kind in AMNESIA and each.end >= at)
-    return any(each.kind == "new-store" or each.end - each.amount <= at + 2 for each in lost)
+    return life.end < evidence.end and (_is_covered(since, life.end, spells) or evidence.has_forgotten(since))
 
 
 def _get_time(fate):
@@ -261,7 +255,7 @@ def decided_early_without_the_job(track, at):
 
 
 def edit_dated_by_wrong_clock(track, at):
-    """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast until the daemon's end.
+    """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast then and at the daemon's end.
 
     A later daemon cannot know by how much it was fast. The job counts from when that daemon sees the right time.
     """
@@ -271,8 +265,9 @@ def edit_dated_by_wrong_clock(track, at):
         clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node) if before != after else []
         if loaded + sum(each.amount for each in clocks) <= at <= loaded:
             return True
-        fast = (each for each in clocks if each.amount > 0 and life.end - NOTICE_TIME <= each.end)
-        starts = (max(each.end, min(later.start for later in track.lives if later.end > each.end)) for each in fast)
+        last = evidence.find_episodes({"clock"}, life.end - NOTICE_TIME, life.end, life.node)
+        fast = (each for each in last if each.amount > 0 and any(clock.amount > 0 for clock in clocks))
+        starts = (max(each.end, min(x.start for x in track.lives if x.end > each.end + NOTICE_TIME)) for each in fast)
         if any(loaded <= at <= start + 1 for start in starts):
             return True
     return False
@@ -358,6 +353,11 @@ def restarted_under_slow_clock(track, at):
     return not track.claimed and any(each.start < life.end < each.end for each in slow for life in track.lives)
 
 
+def full_log_forgot_the_jobs(track, at):
+    """Promise 2: a log without its list of jobs cannot tell a new job from an old one, and the row says so."""
+    return not track.was_attempted(at) and any(row.reason == "job-not-remembered" for row in track.get_skips(at))
+
+
 def absence_was_never_stored(track, at):
     """The daemons that lacked the job could write to no store. To the next one, it looks like any other downtime."""
     evidence, name = track.evidence, track.job.name
@@ -400,7 +400,9 @@ for_no_fate = _any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
 )
 for_no_catch_up = _any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
-for_time_off = _any_of(edit_dated_by_wrong_clock, restarted_under_slow_clock, absence_was_never_stored)
+for_time_off = _any_of(
+    edit_dated_by_wrong_clock, restarted_under_slow_clock, full_log_forgot_the_jobs, absence_was_never_stored
+)
 for_old_start = _any_of(claimed_in_time, frozen_before_the_spawn)
 
 # -- a lost row or report
@@ -408,7 +410,7 @@ for_old_start = _any_of(claimed_in_time, frozen_before_the_spawn)
 
 def died_with_the_only_copy(evidence, run):
     """A daemon ended before a state store had heard of a run that had no claim, or whose claim the log lost."""
-    is_unlogged = not run.claimed or _is_forgotten(evidence, run.start)
+    is_unlogged = not run.claimed or evidence.has_forgotten(run.start)
     return is_unlogged and _ended_without_state(evidence, run.life, run.start)
 
 
