@@ -263,7 +263,7 @@ def edit_dated_by_wrong_clock(track, at):
     loads = [(life, loaded, is_due(jobs, name, at)) for life in track.lives for loaded, jobs in life.configs]
     for (_, _, before), (life, loaded, after) in () if track.claimed else pairwise(loads):
         clocks = evidence.find_episodes({"clock"}, loaded, loaded, life.node) if before != after else []
-        if loaded + sum(each.amount for each in clocks) <= at <= loaded:
+        if loaded + sum(min(0, each.amount) for each in clocks) <= at <= loaded:
             return True
         last = evidence.find_episodes({"clock"}, life.end - NOTICE_TIME, life.end, life.node)
         fast = (each for each in last if each.amount > 0 and any(clock.amount > 0 for clock in clocks))
