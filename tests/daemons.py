@@ -438,7 +438,7 @@ class Node:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._collect_events)
                 await anyio.lowlevel.checkpoint()
-                await self.daemon.run()
+                self.exit_code = await self.daemon.run()
                 tasks.cancel_scope.cancel()
         self.has_exited = True
 

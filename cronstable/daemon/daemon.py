@@ -110,6 +110,10 @@ class Daemon:
                 await self._claims_driver.publish()
             await self._flush()
             services.cancel_scope.cancel()
+        if not self._current.stopping:
+            # A task that ends in a stray cancellation cancels its group without an error.
+            self._log.error("stopped, because a plugin or a library has cancelled one of the daemon's tasks")
+            return 1
         self._log.info("stopped")
         return 0
 

@@ -7,6 +7,8 @@ from urllib.parse import quote
 import anyio
 import pytest
 from anyio.abc import SocketAttribute
+from cronstable_redis.connector import close
+from redis.asyncio import Redis
 from redis.crc import key_slot
 
 from cronstable.api import StoreUnavailable
@@ -31,6 +33,19 @@ async def read_soon(store):
                 await store.check()
                 return await store.get(["key"])
             await anyio.lowlevel.checkpoint()
+
+
+async def test_closing_a_client_of_a_frozen_server_does_not_cancel_its_caller(make_group):
+    with make_group() as group:
+        server = group.add({})
+        client = Redis(host="localhost", port=server.tls_port, ssl=True, ssl_ca_certs=str(group.ca), protocol=2)
+        pool = client.connection_pool
+        idle, broken = pool.get_available_connection(), pool.get_available_connection()
+        await idle.connect()
+        await pool.release(idle)
+        server.process.send_signal(signal.SIGSTOP)
+        await close(client)
+        assert (idle.is_connected, broken.is_connected) == (False, False)
 
 
 async def test_tls_options(make_group, connect):

@@ -102,3 +102,22 @@ def test_the_lease_is_released_at_once_and_the_handover_note_is_kept_until_the_l
     assert fleet.writes == [("put_entry", 0.0), ("release", 0.0), *(("put_entry", at) for at in notes)]
     assert fleet.exited_after == max(RELEASE_TAKES, run_ends_after)
     assert fleet.signals == []
+
+
+def test_a_stray_cancellation_in_a_store_is_an_error_and_no_orderly_stop():
+    class Cancelling(Node):
+        async def reach_election(self, point, operation):
+            await super().reach_election(point, operation)
+            if self.clock.now().wall > DUE + 10 and operation == "renew":
+                raise anyio.get_cancelled_exc_class()
+
+    fleet = Fleet(JOB, election="claims", lasts=1)
+    fleet.node_class = Cancelling
+
+    async def main():
+        async with fleet.running():
+            node = await fleet.start()
+            await until(lambda: node.has_exited, within=600)
+            return node.exit_code, len(node.logged("has cancelled one of the daemon's tasks"))
+
+    assert run_virtual(main) == (1, 1)

@@ -12,7 +12,7 @@ from redis.asyncio.cluster import RedisCluster
 from redis.exceptions import AskError, ClusterError, RedisClusterException, RedisError, ResponseError
 
 from cronstable.api import Host, Seconds
-from cronstable_redis.connector import Connector, close
+from cronstable_redis.connector import Connector, close, keep_cancellation
 from cronstable_redis.settings import SentinelSettings, Settings
 from cronstable_redis.url import Address
 
@@ -98,8 +98,8 @@ class Client:
         try:
             with anyio.fail_after(wait + self._timeout):
                 if isinstance(route.redis, RedisCluster):
-                    return await self._send_to_cluster(route.redis, command)
-                return await route.redis.execute_command(*command)
+                    return await keep_cancellation(self._send_to_cluster(route.redis, command))
+                return await keep_cancellation(route.redis.execute_command(*command))
         except BaseException:
             if route is self._route:
                 self._route = None
@@ -137,7 +137,7 @@ class Client:
         route = None
         try:
             with anyio.move_on_after(2 * self._timeout), suppress(RedisError, RedisClusterException):
-                await cluster.initialize()
+                await keep_cancellation(cluster.initialize())
                 self._members = [(node.host, node.port) for node in cluster.get_nodes()]
                 route = _Route(cluster, None)
         finally:
@@ -152,7 +152,7 @@ class Client:
             self._sentinel = await self._connector.make_sentinel(settings.login)
         try:
             with anyio.fail_after(self._timeout * (1 if self._primary else len(self._settings.addresses))):
-                address = await self._sentinel.discover_master(settings.name)
+                address = await keep_cancellation(self._sentinel.discover_master(settings.name))
         except BaseException as error:
             self._sentinel.sentinels.append(self._sentinel.sentinels.pop(0))  # The first one may be silent.
             if not isinstance(error, RedisError | TimeoutError):

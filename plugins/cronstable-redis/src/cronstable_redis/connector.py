@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
 import anyio
+import anyio.lowlevel
 from redis.asyncio import Connection, ConnectionPool, Redis
 from redis.asyncio.cluster import ClusterNode, RedisCluster
 from redis.asyncio.retry import Retry
@@ -19,6 +20,8 @@ from cronstable.api import Host, InvalidSettings, Seconds
 from cronstable_redis.settings import Login, Settings
 from cronstable_redis.tls import Tls
 from cronstable_redis.url import Address
+
+T = TypeVar("T")
 
 CLOSE_TIMEOUT: Seconds = 0.2
 """Seconds to wait for an orderly close. A silent server never confirms it."""
@@ -81,7 +84,19 @@ async def close(*clients: Any) -> None:
     """Close the clients, even if the caller is cancelled."""
     for client in clients:
         with anyio.move_on_after(CLOSE_TIMEOUT, shield=True), suppress(RedisError, OSError):
-            await client.aclose()
+            await keep_cancellation(client.aclose())
+
+
+async def keep_cancellation(call: Awaitable[T]) -> T:
+    """Await a call of redis-py, and raise a cancellation in the form that its cancel scope catches.
+
+    ``asyncio.gather`` drops the message by which a scope knows its own cancellation. That would end the whole task.
+    """
+    try:
+        return await call
+    except anyio.get_cancelled_exc_class():
+        await anyio.lowlevel.checkpoint_if_cancelled()
+        raise
 
 
 class _Server(Redis):
