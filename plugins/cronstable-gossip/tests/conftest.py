@@ -166,9 +166,9 @@ class MemoryTransport:
             raise ConnectionRefusedError("refused")
         return self._network.open[link[1]]
 
-    async def poll(self, index: int, etag: str | None, timeout: float) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: float, *, is_follower: bool = False) -> Reply:
         responder = await self._reach(index, timeout)
-        reply = responder.handle_poll(Caller(etag, self._instance_id))
+        reply = responder.handle_poll(Caller(etag, self._instance_id, is_follower))
         self._network.asked.append((self._host.name, self._peers[index], reply.status))
         if self._responder is not None:
             self._network.connections[self._host.name, self._peers[index]] = partial(

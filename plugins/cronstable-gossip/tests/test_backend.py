@@ -238,3 +238,15 @@ def test_a_transport_that_cannot_open_is_a_failed_start(cluster: Play) -> None:
         assert not c.members["c"].election.view().quorate
 
     cluster(scenario)
+
+
+def test_a_lower_name_leads_although_it_cannot_poll_the_former_leader_any_more(cluster: Play) -> None:
+    async def scenario(c: Any) -> None:
+        await c.stop("a")
+        await until(lambda: c.leaders() == ["b"], within=30)
+        await c.start("a", "abc")
+        await until(lambda: get_status(c, "a", 0) is PeerStatus.AGREED, within=3, every=0.001)
+        c.network.silent.add(("a", "b"))
+        await until(lambda: c.leaders() == ["a"], within=60, what="a to lead")
+
+    assert cluster(scenario).double == []

@@ -120,6 +120,17 @@ def test_the_wait_for_a_silent_leader_starts_at_its_last_poll(node: Node) -> Non
     assert get_claim(node) is Claim.LEADING, "103 + interval + connectTimeout"
 
 
+@pytest.mark.parametrize(("is_follower", "claim"), [(False, Claim.STANDING), (True, Claim.LEADING)])
+def test_an_unreachable_leader_that_keeps_polling_is_waited_for_until_it_follows(node, is_follower, claim):
+    receive_report(node, 0, 100.1, claim=Claim.LEADING)
+    receive_report(node, 1, 100.2)
+    fail_poll(node, 0, 104.1)
+    for at in range(105, 160, 5):
+        node.record_caller("i-a", at, is_follower=is_follower)
+        receive_report(node, 1, at + 0.1, members=None)
+    assert get_claim(node) is claim
+
+
 def test_a_leader_with_a_closed_port_is_not_waited_for(node: Node) -> None:
     receive_report(node, 0, 100.1, claim=Claim.LEADING)
     receive_report(node, 1, 100.2)

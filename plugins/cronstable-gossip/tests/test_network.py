@@ -144,7 +144,9 @@ async def test_a_poll_returns_the_report_and_then_304(pki: Pki) -> None:
         reply = await client_node.poll(0, None, TIMEOUT)
         assert reply == Reply(200, '"t"', BODY, '{"cpu_count":2}')
         assert await client_node.poll(0, '"t"', TIMEOUT) == Reply(304, '"t"', None, '{"cpu_count":2}')
-        assert responder.callers == [Caller(None, "instance1"), Caller('"t"', "instance1")]
+        await client_node.poll(0, None, TIMEOUT, is_follower=True)
+        callers = [Caller(None, "instance1"), Caller('"t"', "instance1"), Caller(None, "instance1", is_follower=True)]
+        assert responder.callers == callers
 
 
 async def test_a_push_arrives_and_a_malformed_one_is_refused(pki: Pki) -> None:

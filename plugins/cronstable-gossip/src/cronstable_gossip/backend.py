@@ -274,8 +274,9 @@ class GossipElection:
         """Poll one peer and apply the result."""
         sent = self._now()
         timeout = self._timing.timeout * (REFRESH_SHARE if self._node.is_stale(sent) else 1.0)
+        is_follower = self._node.candidacy.claim is Claim.NONE
         try:
-            reply = await self._transport.poll(index, self._tags[index], timeout)
+            reply = await self._transport.poll(index, self._tags[index], timeout, is_follower=is_follower)
             outcome: PollSuccess | PollFailure = PollSuccess(
                 self._read(index, reply), sent, self._host.clock.now().wall
             )
@@ -373,20 +374,20 @@ class GossipElection:
         if self._node.beat(now):
             self._handle_stall()
         if caller.instance_id is not None:
-            self._handle_caller(caller.instance_id, now)
+            self._handle_caller(caller.instance_id, now, is_follower=caller.is_follower)
         body = self._encode_report(now, caller.etag)
         stats = payload.build_stats(self._stats) if self._shares_stats and self._stats else None
         if caller.etag == body.etag:
             return Reply(304, body.etag, None, stats)
         return Reply(200, body.etag, body.content, stats)
 
-    def _handle_caller(self, instance_id: str, now: float) -> None:
+    def _handle_caller(self, instance_id: str, now: float, *, is_follower: bool) -> None:
         """Poll early when an unknown instance calls, because a peer has probably started.
 
         Its first call also triggers polls of reachable peers, since one may have restarted unnoticed. Later calls do
         not, since a node that is missing from ``peers`` keeps calling.
         """
-        first = self._node.record_caller(instance_id, now)
+        first = self._node.record_caller(instance_id, now, is_follower=is_follower)
         if self._node.is_known(instance_id):
             return
         for index, peer in enumerate(self._node.peers):

@@ -88,9 +88,9 @@ class Timing(Struct, frozen=True):
 
 
 class _CallerTimes(Struct, frozen=True):
-    """The boot times of an instance's latest poll of this node, and of the latest response that agreed with it."""
+    """The boot times of an instance's latest poll as a possible leader, and of the latest response that agreed."""
 
-    last: float
+    last: float | None
     attested: float | None
 
 
@@ -197,7 +197,7 @@ class Node:
             if peer.stats is not None and now - peer.stats.at > STATS_INTERVALS * self._timing.interval:
                 self.record_stats(index, None)
 
-    def record_caller(self, instance_id: str, now: float) -> bool:
+    def record_caller(self, instance_id: str, now: float, *, is_follower: bool = False) -> bool:
         """Record an incoming poll. Return True if it is the first from that instance."""
         before = self._callers.pop(instance_id, None)
         listed = any(
@@ -205,7 +205,8 @@ class Node:
             for peer in self.peers
         )
         attested = now if listed else before.attested if before is not None else None
-        self._callers[instance_id] = _CallerTimes(now, attested)
+        last = now if listed or not is_follower else before.last if before is not None else None
+        self._callers[instance_id] = _CallerTimes(last, attested)
         while len(self._callers) > MAX_CALLERS:
             self._callers.popitem(last=False)
         return before is None

@@ -27,6 +27,7 @@ CERTIFICATE_LABEL: Final = "gossip"
 TLS_RECORD_BYTES: Final = 16_384
 MIN_GZIP_BYTES: Final = 1024
 INSTANCE_HEADER: Final = "X-Cronstable-Instance"
+FOLLOWER_HEADER: Final = "X-Cronstable-Follower"
 STATS_HEADER: Final = "X-Cronstable-Node-Stats"
 CERTIFICATE_LANE: Final = "gossip"
 DECISIONS_LANE: Final = "gossip-decisions"
@@ -150,9 +151,11 @@ class TlsNetwork:
 
     # -- client -------------------------------------------------------------------------------------------------------
 
-    async def poll(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: Seconds, *, is_follower: bool = False) -> Reply:
         """Send ``GET /peer`` to peer ``index``."""
         headers = {} if etag is None else {"If-None-Match": etag}
+        if is_follower:
+            headers[FOLLOWER_HEADER] = "1"
         response = await self._request(self._client, "GET", index, "/peer", headers, timeout=timeout)
         body = None if response.status == 304 else _extract_body(response)
         return Reply(
@@ -212,7 +215,8 @@ class TlsNetwork:
     def _serve_report(self, request: web.BaseRequest, responder: Responder) -> web.Response:
         instance = request.headers.get(INSTANCE_HEADER, "")
         etag = parse_etag(request.headers.get("If-None-Match"))
-        reply = responder.handle_poll(Caller(etag, instance if len(instance) <= 64 and instance.isalnum() else None))
+        instance_id = instance if len(instance) <= 64 and instance.isalnum() else None
+        reply = responder.handle_poll(Caller(etag, instance_id, FOLLOWER_HEADER in request.headers))
         response = web.Response(status=reply.status) if reply.body is None else _build_response(request, reply.body)
         response.headers["ETag"] = reply.etag or ""
         if reply.stats is not None:

@@ -28,10 +28,14 @@ class Reply(Struct, frozen=True):
 
 
 class Caller(Struct, frozen=True):
-    """The sender of a ``GET /peer``: the ETag it has cached and its instance id, if it sent them."""
+    """The sender of a ``GET /peer``: the ETag it has cached and its instance id, if it sent them.
+
+    ``is_follower``: it says that it is neither the leader nor a candidate.
+    """
 
     etag: str | None
     instance_id: str | None
+    is_follower: bool = False
 
 
 class Responder(Protocol):
@@ -69,7 +73,7 @@ class Transport(Protocol):
         """Stop serving requests immediately."""
         ...
 
-    async def poll(self, index: int, etag: str | None, timeout: Seconds) -> Reply:
+    async def poll(self, index: int, etag: str | None, timeout: Seconds, *, is_follower: bool = False) -> Reply:
         """Send ``GET /peer``. Raise ``Untrusted`` for a TLS failure, ``ConnectionRefusedError`` for a closed port."""
         ...
 
