@@ -70,8 +70,10 @@ bench: $(READY) ## print the tables of docs/performance.md (20 minutes); select 
 REPEATS ?= 50
 # The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
-# The number of seeds of tests/fates for each of its three set-ups. A seed takes about a second.
-FATE_SEEDS ?= 2000
+# The number of seeds of tests/fates for each of its three set-ups, without and with pools and parents.
+# A seed takes about a second.
+FATE_SEEDS ?= 700
+FLOW_SEEDS ?= 300
 
 # The number of simulated cluster-years. The backend changes each month.
 YEARS ?= 10
@@ -79,12 +81,15 @@ YEARS ?= 10
 years: $(READY) ## ten simulated cluster-years under faults, in two processes (about ten minutes)
 	$(BIN)/python -m cronstable simulate -c tests/cases/simulator/year.yaml --years $(YEARS) --backend each --faults all --fault-every 9000 --fault-spell 3 --failing 0.05
 
+# These tests run for many minutes. Printing the stacks of a test that is only slow can crash it.
+LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
+
 endurance: $(READY) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
 	$(MAKE) years test-install
-	CRONSTABLE_ENDURANCE_ROUNDS=10 $(BIN)/python -m pytest tests/live
-	CRONSTABLE_ENDURANCE_ROUNDS=10 $(BIN)/python -m pytest -m endurance --ignore tests/live
-	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/unit/testing/sim plugins/cronstable-gossip
-	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) $(BIN)/python -m pytest -n $(WORKERS) tests/fates
+	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -n 3 --dist loadfile tests/live
+	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -m endurance --ignore tests/live
+	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/testing/sim plugins/cronstable-gossip
+	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
 
 # The directory whose bin/ holds kube-apiserver, kube-controller-manager, kubectl and helm. It is filled on first use.

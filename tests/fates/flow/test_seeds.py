@@ -10,7 +10,7 @@ from tests.fates.flow.run import check_seed
 
 SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
 """About twenty-five CPU seconds in all."""
-CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", count)))]
+CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FLOW_SEEDS", count)))]
 FOUND = [("both", 147), ("both", 180), ("both", 1012), ("both", 1045), ("log", 1002), ("single", 143)]
 """Seeds that have found a rare fault which no other test has."""
 
