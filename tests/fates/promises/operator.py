@@ -28,9 +28,16 @@ def judge_drains(evidence):
 
 
 def judge_cancellations(evidence):
-    """The runs that a cancellation reports have ended within three seconds of its answer."""
+    """The runs that a cancellation reports have ended within three seconds of its answer.
+
+    A run that was queued behind another never had a process, so its row shows its end.
+    """
+    spawned = {run.id for run in evidence.runs}
+    cancelled = {row.record.key.run_id: row for row in evidence.rows if row.record.outcome == "cancelled"}
+    ends = [(row.job, row.made) for run_id, row in cancelled.items() if run_id and run_id not in spawned]
+    ends += [(run.job.name, run.end) for run in evidence.runs]
     for cancel in (each for each in evidence.episodes if each.kind == "cancel"):
-        ended = sum(run.job.name == cancel.job and cancel.start <= run.end <= cancel.end + 3 for run in evidence.runs)
+        ended = sum(job == cancel.job and cancel.start <= end <= cancel.end + 3 for job, end in ends)
         if ended < cancel.amount:
             yield (
                 "cancel-ignored",
