@@ -20,6 +20,12 @@ EXPIRES_BY_THE_DATABASES_CLOCK = {
     "?, ?, '[]')\", values)": "?4, strftime('%s') + ?4, '[]')\", values[:4])",
     "SELECT holder,": "SELECT iif(expires < 0 + strftime('%s'), NULL, holder),",
 }
+GIVE_THE_TIME = """
+import functools, time, cronstable.config
+
+cronstable.config.load = functools.partial(cronstable.config.load, now=time.time())
+"""
+"""The tests of 2.1 load files with this private function, which now needs the time. Their plugins do not call it."""
 
 
 def run_suite(directory, edits, *options):
@@ -59,11 +65,14 @@ def run_tests_of_2_1(export_release, monkeypatch, tmp_path):
     """A function that runs tests of release 2.1.0, with its plugins and the current host."""
     tree = shutil.copytree(export_release("2.1.0"), tmp_path / "tree", ignore=shutil.ignore_patterns("source.tar"))
     shutil.rmtree(tree / "cronstable")
+    (tree / "give_the_time.py").write_text(GIVE_THE_TIME, encoding="utf-8")
     sources = [*tree.glob("plugins/*/src"), tree / "example/plugin-lease/src"]
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
     # The nested run must not select its own long tests.
     monkeypatch.delenv("CRONSTABLE_ENDURANCE_ROUNDS", raising=False)
-    return lambda *tests, temp=tmp_path, **keys: run_pytest(tree, f"--basetemp={temp}/t", *tests, **keys)
+    return lambda *tests, temp=tmp_path, **keys: run_pytest(
+        tree, f"--basetemp={temp}/t", "-pgive_the_time", *tests, **keys
+    )
 
 
 def test_the_example_backend_and_runner_of_2_1_pass_their_tests(run_tests_of_2_1, memory_path):
@@ -87,5 +96,8 @@ def test_the_examples_of_2_1_install_and_run_in_a_daemon(run_tests_of_2_1):
 def test_a_shipped_plugin_of_2_1_passes_its_tests(run_tests_of_2_1, plugin):
     # This test of the Celery plugin also forbids the host to import jsonschema, which is no promise to plugins.
     selection = ["-k", "not validates_without_importing_celery"]
+    # This one forbids any warning. Its job has retries that the next occurrence would cut short, which now gets one.
+    warned = "plugins/cronstable-k8s/tests/jobs/test_import.py::test_schedules_keep_their_times[? 3 ? * 1-5"
+    selection += ["--deselect", warned]
     done = run_tests_of_2_1(f"plugins/cronstable-{plugin}/tests", *selection, deadline=900)
     assert done.returncode == 0, done.stdout
