@@ -82,3 +82,10 @@ def test_a_leader_that_wakes_into_a_new_term_starts_nothing_with_the_old_fence(m
     result = simulate(Bug("none", kinds=bug.kinds, nodes=bug.nodes, ttls=bug.ttls).configure(make_setup(5)))
     assert any("node-2" in line and "leads" in line and line.split()[0].startswith("165.0") for line in result.log)
     assert result.violations == ()
+
+
+def test_a_time_that_a_fast_clock_has_skipped_runs_when_it_comes(make_setup: Make) -> None:
+    step = (Fault(1.0, FaultType.STEPPED, 0, 12.0, value=100.0),)
+    result = simulate(make_setup("fast", backend="none", nodes=1, seconds=200.0, plan=step, failing=0.0))
+    assert result.counts.skips["late-resync"] > 0
+    assert not result.violations
