@@ -144,7 +144,7 @@ class LoggedWaits:
         self._line.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
 
     def _miss_trimmed(self, session: Session) -> None:
-        """Give up the waits whose memo a full log has trimmed without a copy. No successor would know of them."""
+        """Record as missed the waits that a full log has lost by trimming. The next leader would not find them."""
         ledger, low = session.state.ledger, max(session.state.ledger.low, session.forced_low)
         if low == self._trimmed_below:
             return

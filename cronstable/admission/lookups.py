@@ -1,4 +1,4 @@
-"""Finds out how the occurrences have ended that admission rules ask for, once they cannot start again."""
+"""Looks up the final status of each occurrence that an admission rule asks for."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Past(Protocol):
 
     @property
     def is_store_away(self) -> bool:
-        """True while the state store is not even tried, so that a read costs nothing."""
+        """True while the state store is disconnected. A read then fails at once, without a request."""
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if the occurrence has no fate yet, or is owed a catch-up."""

@@ -94,7 +94,7 @@ class Handover:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the read that ``read_again`` has asked for is still to come."""
+        """True from a call of ``read_again`` until the notes have been read."""
         return self._changed_at is not None
 
     def is_read_due(self, boot: float) -> bool:
