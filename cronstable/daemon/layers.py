@@ -23,6 +23,7 @@ from cronstable.monitoring.lateness import LatenessWatch
 from cronstable.monitoring.outcomes import Outcomes
 from cronstable.monitoring.reports import Reports
 from cronstable.retry.duties import RetryDuties
+from cronstable.retry.earlier_starts import EarlierStarts
 from cronstable.retry.ends import RetryEnds
 from cronstable.retry.lookup import RetryLookup
 from cronstable.retry.persistence import SavedRetries
@@ -203,7 +204,10 @@ class Repeating:
         retry_log = RetryLog(current=current, state=base.state, cluster=cluster, clock=clock, ids=base.ids, log=log)
         duties, dispatcher = RetryDuties(base.claims), dispatching.dispatcher
         ends = RetryEnds(journal=base.journal, observers=base.observers, clock=clock, log=log)
-        saved = self.saved = SavedRetries(retry_log=retry_log, duties=duties, background=base.background, clock=clock)
+        earlier = EarlierStarts(claims=base.claims, history=storage.history, clock=clock)
+        saved = self.saved = SavedRetries(
+            retry_log=retry_log, duties=duties, earlier=earlier, background=base.background, clock=clock
+        )
         self.retries = Retries(
             current=current,
             gate=gate,
@@ -223,6 +227,7 @@ class Repeating:
             retry_log=retry_log,
             saved=saved,
             duties=duties,
+            earlier=earlier,
             retries=self.retries,
             ends=ends,
             gate=gate,

@@ -17,6 +17,7 @@ from cronstable.runs.observer import Observers, RunObserver
 RUNS_KEPT: Final = 10_000
 STOPPING: Final = "the daemon is stopping"
 NOT_STARTED: Final = "its daemon was lost just before the start"
+MAY_HAVE_STARTED: Final = "no store can rule out an earlier start"
 END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
     {
         SettleReason.LAUNCHED: "it has already started",

@@ -18,6 +18,7 @@ from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 from cronstable.retry.duties import RetryDuties, make_duty_key
+from cronstable.retry.earlier_starts import EarlierStarts, Trace
 from cronstable.retry.record_log import RetryLog, list_revoked_tokens
 from cronstable.retry.rules.ownership import (
     LaunchVerdict,
@@ -47,6 +48,11 @@ LOCK_TRIES: Final = 35
 LOG_CHECKS: Final[Sequence[Seconds]] = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The pauses between the checks of whether the claim log has a new duty."""
 ENDS_KEPT: Final = 10_000
+_VERDICTS: Final = {
+    Trace.STARTED: LaunchVerdict.GONE,
+    Trace.UNREADABLE: LaunchVerdict.LATER,
+    Trace.LOST: LaunchVerdict.UNKNOWN,
+}
 
 Report: TypeAlias = Callable[[], None]
 """Reports the failure that an attempt follows as permanent."""
@@ -77,7 +83,16 @@ class SavedRetries:
     Without a store it allows every attempt. Only ``settle`` and ``finish`` block.
     """
 
-    def __init__(self, *, retry_log: RetryLog, duties: RetryDuties, background: BackgroundTasks, clock: Clock) -> None:
+    def __init__(
+        self,
+        *,
+        retry_log: RetryLog,
+        duties: RetryDuties,
+        earlier: EarlierStarts,
+        background: BackgroundTasks,
+        clock: Clock,
+    ) -> None:
+        self._earlier = earlier
         self._retry_log = retry_log
         self._state = retry_log.state
         self._duties = duties
@@ -230,6 +245,16 @@ class SavedRetries:
 
     async def _take(self, entry: _SavedRetry, on_answer: Callable[[LaunchVerdict], None]) -> None:
         name, place = entry.job.name, entry.pending.place
+        if entry.adopted or entry.doubtful:
+            trace = await self._earlier.find(entry.job, place)
+            if self._entries.get(name) is not entry:
+                return
+            if trace is not Trace.NONE:
+                entry.taking = False
+                if trace is Trace.STARTED:
+                    self.close(name, SettleReason.LAUNCHED, None, is_owner=True)
+                on_answer(_VERDICTS[trace])
+                return
         launched = self._retry_log.make_closing_record(SettleReason.LAUNCHED, place)
         written: list[WriteResult] = []
         async with self._retry_log.get_lock(name):

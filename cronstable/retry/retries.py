@@ -21,7 +21,7 @@ from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
-from cronstable.retry.ends import END_MESSAGES, STOPPING, RetryEnds
+from cronstable.retry.ends import END_MESSAGES, MAY_HAVE_STARTED, STOPPING, RetryEnds
 from cronstable.retry.persistence import Report, SavedRetries
 from cronstable.retry.reservations import Reservations
 from cronstable.retry.rules.decisions import CLOCK_TOLERANCE, has_newer_occurrence, is_failure
@@ -382,6 +382,8 @@ class Retries(RunObserver):
             case LaunchVerdict.GONE:
                 self._log.info("job %s: another node continues its retries", name)
                 self._step(name, Settled())
+            case LaunchVerdict.UNKNOWN:
+                self._abandon(name, MAY_HAVE_STARTED)
             case _:
                 assert_never(verdict)
 

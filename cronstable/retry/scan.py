@@ -20,6 +20,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.system import Rng
 from cronstable.retry.duties import PREFIX as DUTY_PREFIX
 from cronstable.retry.duties import RetryDuties, decode_duty, make_duty_key
+from cronstable.retry.earlier_starts import EarlierStarts
 from cronstable.retry.ends import END_MESSAGES, NOT_STARTED, RetryEnds
 from cronstable.retry.persistence import SavedRetries
 from cronstable.retry.record_log import RetryLog, get_retry_stream
@@ -78,6 +79,7 @@ class RetryScan(RunObserver):
         retry_log: RetryLog,
         saved: SavedRetries,
         duties: RetryDuties,
+        earlier: EarlierStarts,
         retries: Retries,
         ends: RetryEnds,
         gate: Gate,
@@ -91,6 +93,7 @@ class RetryScan(RunObserver):
         self._retry_log = retry_log
         self._saved = saved
         self._duties = duties
+        self._earlier = earlier
         self._retries = retries
         self._ends = ends
         self._gate = gate
@@ -105,6 +108,8 @@ class RetryScan(RunObserver):
         self._unconfirmed: dict[str, Pending] = {}  # takeovers that the store may or may not have
         self._quiet: dict[str, RetryRecord] = {}  # the last record of each stream that had no open attempt
         self._traceless: dict[str, tuple[str, float]] = {}  # the token of a launch without a trace, and since when
+        self._left_alone: set[str] = set()  # jobs with an open attempt that a newer run would end
+        self._check_at: dict[str, float] = {}
         self._wake = anyio.Event()
         self._must_list = True
 
@@ -114,6 +119,7 @@ class RetryScan(RunObserver):
         self._wake.set()
 
     def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
+        self._earlier.note_room()
         owed = unpack(key, duty) if key.startswith(REPORT) else None
         if owed is not None and any(event == "onPermanentFailure" for event, _ in owed[1]):
             # The daemon that gave a sequence up may have died before it stored that.
@@ -124,6 +130,11 @@ class RetryScan(RunObserver):
             self._duties.finish(key)
         else:
             self._inherited.setdefault(found[0], {})[key] = found[1]
+            self._wake.set()
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        if job.name in self._left_alone:
+            self._check_at[job.name] = 0.0
             self._wake.set()
 
     def on_untold(self, job: Job, record: RunRecord) -> None:
@@ -150,7 +161,7 @@ class RetryScan(RunObserver):
 
     async def _loop(self) -> None:
         state, is_restored = self._retry_log.state, False
-        list_at, check_at = 0.0, dict[str, float]()
+        list_at, check_at = 0.0, self._check_at
         while True:
             if state.configured and not is_restored:
                 is_restored = await self._list_own()
@@ -165,7 +176,7 @@ class RetryScan(RunObserver):
             due = {name for name, at in check_at.items() if at <= now} | self._undecided
             if is_restored or not state.configured or state.shared:
                 due |= self._inherited.keys()
-            await _run_concurrently(sorted(due), partial(self._check, check_at))
+            await _run_concurrently(sorted(due), self._check)
             wake_at = math.inf if not state.configured else list_at if is_restored else now + RETRY_DELAY
             with anyio.move_on_after(max(0.05, min([wake_at, *check_at.values()]) - anyio.current_time())):
                 await self._wake.wait()
@@ -187,9 +198,10 @@ class RetryScan(RunObserver):
         self._quiet = {name: self._quiet[name] for name in found if name in self._quiet}
         return found
 
-    async def _check(self, check_at: dict[str, float], name: str) -> None:
-        """Deal with the job's open attempts, and note in ``check_at`` when that is needed again."""
-        check_at.pop(name, None)
+    async def _check(self, name: str) -> None:
+        """Deal with the job's open attempts, and note when that is needed again."""
+        self._check_at.pop(name, None)
+        self._left_alone.discard(name)
         job = self._gate.jobs.get(name)
         async with self._retry_log.get_lock(name):
             pause = await self._restore(name) if name in self._undecided else None
@@ -200,7 +212,7 @@ class RetryScan(RunObserver):
             elif pause is None:
                 pause = self._abandon_inherited(name)
         if pause is not None and pause < SCAN_INTERVAL * (1 + JITTER):
-            check_at[name] = anyio.current_time() + pause
+            self._check_at.setdefault(name, anyio.current_time() + pause)
 
     # -- this node's attempts, after the start ------------------------------------------------------------------------
 
@@ -316,11 +328,12 @@ class RetryScan(RunObserver):
     ) -> Seconds | None:
         """Deal with one open attempt. ``is_stored`` is False if the state store does not answer."""
         place, now = seen.place, self._retry_log.read_time()
+        unstored = self._earlier.list_unstored(name)
         runs = await self._history.read_latest(name) if is_stored else None
         if runs is None and (is_stored or place.scheduled_at is None):
             # Without the store, only a claim can keep an attempt from starting twice.
             return RETRY_DELAY
-        runs, job = runs or (), self._gate.jobs.get(name)
+        runs, job = (*(runs or ()), *unstored), self._gate.jobs.get(name)
         is_offered = any(
             each.place.identity == place.identity and each.from_host == get_writer(seen) for each in offers
         )
@@ -333,6 +346,7 @@ class RetryScan(RunObserver):
             action = Settle(SettleReason.LAUNCHED)
         match action:
             case Leave(until):
+                self._left_alone.add(name)
                 return until - now
             case Settle(reason):
                 return None if await self._settle(name, place, reason, runs, check=is_stored) else RETRY_DELAY

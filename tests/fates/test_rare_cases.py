@@ -134,6 +134,8 @@ def test_the_promises_hold(name):
 FLOW_SEEDS = {
     "a daemon is killed while an early occurrence waits": ("single", 1002),
     "a daemon resumes saved waits and stops at once": ("single", 1054),
+    "a retry starts during an outage that outlasts its claim": ("both", 3055),
+    "a newer run of a parent ends the retry that a stopped leader left": ("both", 3002),
 }
 
 

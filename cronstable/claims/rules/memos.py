@@ -105,6 +105,12 @@ def keep_harmless(memos: Mapping[str, Memo]) -> Mapping[str, Memo]:
     return {key: memo for key, memo in memos.items() if not key.startswith((BACKLOG, WAIT, DUTY, IDLE))}
 
 
+def is_short_of_room(ledger: Ledger) -> bool:
+    """Return True if a further duty might not fit into the log."""
+    used = sum(memo.size for key, memo in ledger.memos.items() if key.startswith(DUTY))
+    return used > DUTY_BYTES - MEMO_BYTES_PER_NOTE
+
+
 def measure(key: str, value: Json) -> int:
     """Return about how many bytes a memo adds to a record."""
     text = json.dumps([key, value], separators=(",", ":"))

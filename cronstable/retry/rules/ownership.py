@@ -97,6 +97,8 @@ class LaunchVerdict(Enum):
     LATER = "later"
     GONE = "gone"
     """Another process owns, has launched or has ended the attempt. Drop it without a report or a record."""
+    UNKNOWN = "unknown"
+    """No store can rule out an earlier start. Give the attempt up, and report that."""
 
 
 def take_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:

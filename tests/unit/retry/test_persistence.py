@@ -307,4 +307,4 @@ async def test_an_already_claimed_attempt_advances_to_the_next():
         world.stores["all"] = backup
         await world.wait_until(70)
         await world.start_until(135)
-    assert world.attempts == [("a", 0, 0), ("a", 60, 1), ("a", 130, 2)]
+    assert world.attempts == [("a", 0, 0), ("a", 60, 1), ("a", pytest.approx(130, abs=0.02), 2)]

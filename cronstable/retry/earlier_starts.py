@@ -1,0 +1,92 @@
+"""Finds out whether an attempt that still waits in the state store has started all the same.
+
+An attempt can start while the store is away, and the claim log forgets the claim after two catch-up windows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import Final
+
+from cronstable.claims.local import LocalClaims
+from cronstable.claims.rules.memos import DUTY, is_short_of_room
+from cronstable.claims.rules.types import Ledger
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.runs import RunRecord
+from cronstable.retry.rules.records import PlannedAttempt
+from cronstable.state.history import RunHistory
+from cronstable.state.rules.duties import ROW, unpack
+
+READ_CHECKS: Final[Sequence[Seconds]] = (0.01, 0.04, 0.15, 0.3, 0.5, 0.0)
+"""The pauses between the checks of whether this leader has read the log."""
+
+
+class Trace(Enum):
+    """What the claim log and the state store show of an attempt."""
+
+    NONE = auto()
+    """It has not started, or the log still has its claim and refuses a second one."""
+    STARTED = auto()
+    UNREADABLE = auto()
+    """The store that could tell does not answer."""
+    LOST = auto()
+    """A daemon may have taken the row of the run with it, because the log had no room for the row."""
+
+
+class EarlierStarts:
+    """Follows a run from its open claim to the duty of its row, and from there to the state store."""
+
+    def __init__(self, *, claims: LocalClaims, history: RunHistory, clock: Clock) -> None:
+        self._clock = clock
+        self._claims = claims
+        self._history = history
+        self._lost_until = 0
+
+    def note_room(self) -> None:
+        """Remember if the log has run out of room for duties. It no longer shows that once they are done."""
+        session = self._claims.open_session
+        if session is not None and is_short_of_room(session.state.ledger):
+            self._lost_until = max(self._lost_until, session.state.ledger.floor)
+
+    def list_unstored(self, name: str) -> list[RunRecord]:
+        """Return the rows of a job that the log keeps until the state store has them."""
+        if (session := self._claims.open_session) is None:
+            return []
+        duties = ((key.removeprefix(DUTY), memo.value) for key, memo in session.state.ledger.memos.items())
+        values = ((key, value) for key, value in duties if key.startswith(ROW) and isinstance(value, dict))
+        rows = (unpack(key, value) for key, value in values)
+        return [row for row, _ in filter(None, rows) if row.key.job == name]
+
+    async def find(self, job: Job, place: PlannedAttempt) -> Trace:
+        """Look for a start of an attempt that another process may have had."""
+        name, at = job.name, place.scheduled_at
+        if at is None or not self._claims.needs_claim(job):
+            return Trace.NONE
+        if (ledger := await self._wait_for_ledger()) is None:
+            return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
+        if ledger.get_last_attempt(name, at) >= place.attempt:
+            return Trace.NONE
+        if any(
+            (claim.job, claim.at) == (name, at) and claim.attempt >= place.attempt for claim in ledger.open.values()
+        ):
+            return Trace.STARTED
+        self.note_room()
+        # The log is read first, because a row leaves it only after the state store has taken it.
+        unstored, stored = self.list_unstored(name), await self._history.read_latest(name)
+        if any(row.key.run_id and place.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
+            return Trace.STARTED
+        if place.not_before > ledger.floor:
+            return Trace.NONE
+        if stored is None:
+            return Trace.UNREADABLE
+        return Trace.LOST if place.not_before <= self._lost_until else Trace.NONE
+
+    async def _wait_for_ledger(self) -> Ledger | None:
+        """Return what the log says, after giving a new leader a moment to read it."""
+        for pause in READ_CHECKS:
+            if (session := self._claims.open_session) is not None:
+                return session.state.ledger
+            await self._clock.sleep(pause)
+        return None
