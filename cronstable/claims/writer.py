@@ -343,6 +343,7 @@ class LogWriter:
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()
+        delay = STORE_RETRY_DELAY
         while session.term is not None and session.is_open:
             now = self._clock.now()
             commands = session.feed(Ready(self._ids.token(8), session.plan_stop(now), flush=True), now)
@@ -354,7 +355,8 @@ class LogWriter:
                 if isinstance(command, Logged):
                     self._record_skips(command.skips)
             if isinstance(appended, Unknown | Full):
-                await self._clock.sleep(STORE_RETRY_DELAY)
+                await self._clock.sleep(delay)
+                delay += STORE_RETRY_DELAY / 2
         if session.must_hand_over and not is_published:
             await self.notes.publish()
 

@@ -74,7 +74,7 @@ class Checker:
         self._working_since: tuple[str, float] | None = None
         self._led_until: float | None = None
         self._final_decisions: set[tuple[int, str, EpochSeconds]] = set()
-        self._released_in_term: dict[int, int] = {}  # by process number; orderly releases only
+        self._released: dict[int, tuple[int, int | None]] = {}  # the term and fence of each process's orderly release
         self._two_leaders_until = 0.0
         self._abstain_until = 0.0
         self._thawed_at: dict[str, float] = {}
@@ -175,7 +175,7 @@ class Checker:
         if not process.over and lease.released and lease.record is not None and lease.record.holder == holder:
             self.record_leader_gone()
             if is_orderly:
-                self._released_in_term[process.number] = self.counts.terms
+                self._released[process.number] = self.counts.terms, lease.last_fence
 
     def check_record(self, node: Node, number: int, data: bytes) -> None:
         """Check the term of a record that was written to the log (S3, S4), and record its claims and skips."""
@@ -222,9 +222,10 @@ class Checker:
         # A claim may be given up only if its process died, was paused while another node led, or got no answer to the
         # append before its term ended.
         same_term = claim.fence == self._world.lease.last_fence
+        term, fence = self._released.get(claim.process_number, (None, None))
         if claim.head.token == head.token and (claim.answered or same_term):
             self._report("L2", f"{node.name} gave up its own claim of {job} {self._format_time(at)}")
-        elif self._released_in_term.get(claim.process_number) == self.counts.terms - 1:
+        elif term == self.counts.terms - 1 and (claim.answered or claim.fence == fence):
             self._report("L2", f"the claim of {job} {self._format_time(at)} was lost in an orderly stop")
 
     def record_log_deleted(self) -> None:

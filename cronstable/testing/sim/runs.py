@@ -14,7 +14,7 @@ from cronstable.election.rules import gate
 from cronstable.launch.gate import CHECKS, make_final
 from cronstable.launch.launcher import HeldClaim
 from cronstable.model.attempt import Attempt, Cause
-from cronstable.model.clock import EpochSeconds, Instant
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
@@ -33,6 +33,8 @@ from cronstable.testing.sim.lease import SimLease
 from cronstable.testing.sim.node import Process
 from cronstable.testing.sim.world import World
 
+SMALLEST_STEP = 0.01
+"""A smaller difference between the two clocks comes from rounding."""
 RETRY_IDLE_SLEEP = 3600.0
 """Seconds that the retry loop sleeps while no retry is pending."""
 
@@ -93,6 +95,15 @@ class SimScheduler:
     @property
     def next_due(self) -> EpochSeconds | None:
         return self._due_queue.next_at
+
+    @property
+    def has_missed_step(self) -> bool:
+        """True if the wall clock was stepped after the scheduler last read it. Its sleep is then out of date."""
+        return abs(self._measure_step(self._process.now())) > SMALLEST_STEP
+
+    def _measure_step(self, now: Instant) -> Seconds:
+        before = self._last_reading
+        return 0.0 if before is None else (now.wall - before.wall) - (now.boot - before.boot)
 
     def predict_wakeup(self, at: float, until: float) -> float:
         """Return the first wake-up at or after ``until`` of an idle scheduler whose current sleep ends at ``at``."""
@@ -178,9 +189,9 @@ class SimScheduler:
         self.record(missed.job, missed.last, decision, provisional=self._claims.needs_claim(missed.job))
 
     def _handle_clock_step(self, now: Instant) -> None:
-        before, self._last_reading = self._last_reading, now
-        if before is not None and (now.wall - before.wall) - (now.boot - before.boot) < -BACKWARD_LIMIT:
+        if self._measure_step(now) < -BACKWARD_LIMIT:
             self._due_queue.reseed(now.wall)
+        self._last_reading = now
 
     # -- the launcher -------------------------------------------------------------------------------------------------
 

@@ -87,6 +87,8 @@ def skip_idle_time(network: Network, daemons: Collection[SimDaemon]) -> float:
     world, at = network.world, network.world.engine.at
     if not all(daemon.runs.is_idle and not daemon.process.stopping for daemon in daemons) or _has_faults(network):
         return at
+    if any(daemon.runs.has_missed_step for daemon in daemons):
+        return at
     leaders = [daemon for daemon in daemons if daemon.lease.state.grant is not None]
     if len(leaders) != 1 or not _is_idle_leader(world, leaders[0]):
         return at
