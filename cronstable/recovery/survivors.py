@@ -43,6 +43,7 @@ class _PolledGroup:
         self._process = process
         self._clock = clock
         self._is_ending = False
+        self.was_signalled = False
 
     async def wait(self) -> int | None:
         while is_alive(self._table, self._process):
@@ -51,7 +52,7 @@ class _PolledGroup:
 
     def signal_group(self, signum: int) -> None:
         if self.is_group_alive():
-            self._is_ending = True
+            self._is_ending = self.was_signalled = True
             self._table.signal_group(self.pid, signum)
 
     def is_group_alive(self) -> bool:
@@ -138,12 +139,13 @@ class Survivors:
         self, request: RunRequest, process: tuple[int, str], started_at: float, node: str | None
     ) -> RunRecord:
         clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
-        runner = _SurvivorRunner(request.job, _PolledGroup(self._table, process, clock), clock, self._log)
+        group = _PolledGroup(self._table, process, clock)
+        runner = _SurvivorRunner(request.job, group, clock, self._log)
         supervisor = RunSupervisor(runner, request, clock=clock, sink=self._sink, log=self._log)
         with self._following[run_id] as scope:
             await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)
         del self._following[run_id]
         if scope.cancelled_caught:
             raise RunLeft
-        outcome = Outcome.CANCELLED if runner.was_signalled else Outcome.UNKNOWN
+        outcome = Outcome.CANCELLED if group.was_signalled else Outcome.UNKNOWN
         return RunRecord(request.key, outcome, None, started_at, clock.now().wall, None, LOST, node=node)

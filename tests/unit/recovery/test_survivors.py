@@ -298,6 +298,19 @@ def test_replace_ends_a_survivor_and_takes_its_place(source, deaf, signals):
     Crashes(source, concurrencyPolicy="Replace").play(scenario)
 
 
+def test_a_survivor_that_has_just_ended_does_not_count_as_cancelled():
+    async def scenario(fleet):
+        process = await fleet.crash()
+        node = await fleet.start()
+        process.end()
+        assert list_live(node)
+        await node.do(CancelRun("job"))
+        await anyio.sleep(10)
+        assert (fleet.list_signals(), list_outcomes(node)) == ([], ["unknown"])
+
+    Crashes().play(scenario)
+
+
 def test_cancel_ends_a_survivor_and_its_children():
     async def scenario(fleet):
         process = await fleet.crash()
