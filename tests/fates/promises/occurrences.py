@@ -157,5 +157,7 @@ def _judge_new_logs(evidence, track):
     for begin in (evidence.first, *(each.end for each in evidence.episodes if each.kind == "new-store")):
         for at in track.owed:
             is_early = begin + 1 <= at <= begin + TTL + 1
-            if is_early and at not in track.started and not track.may_be_paused(at) and is_calm(at, begin):
+            if not is_early or at in track.started or track.may_be_paused(at) or not is_calm(at, begin):
+                continue
+            if not any(row.reason in track.job.own_reasons for row in track.get_skips(at)):
                 yield "new-log-skips-prefer-leader", f"{track.name(at)} did not run"
