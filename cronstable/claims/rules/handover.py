@@ -158,11 +158,10 @@ class Handover:
 
     def is_blocked(self, job: Job, boot: float) -> bool:
         """Return True if a run on another node forces the current occurrence of ``job`` to be skipped."""
-        if not self.runs_elsewhere(job.name, boot):
-            return False
-        if job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
-            return not self.is_awaiting_cancel(job, boot)
-        return job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+        policy = job.options.concurrency_policy
+        if policy is ConcurrencyPolicy.REPLACE:
+            return self.runs_elsewhere(job.name, boot) and not self.is_awaiting_cancel(job, boot)
+        return policy is ConcurrencyPolicy.FORBID and self.runs_elsewhere(job.name, boot)
 
     @property
     def started_runs(self) -> frozenset[str]:

@@ -149,13 +149,13 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
 def _record_spawn(state: ClaimState, run_id: str, created: bool, now: Instant) -> ClaimState:
     if not created:
         return replace(state, spawning=(*state.spawning, run_id))
-    spawning = tuple(run for run in state.spawning if run != run_id)
+    spawning = tuple([run for run in state.spawning if run != run_id])
     spawned_at = now.boot if state.spawned_at is None else state.spawned_at
     return replace(state, spawning=spawning, spawned=(*state.spawned, run_id), spawned_at=spawned_at)
 
 
 def _remove_pending(state: ClaimState, run_id: str) -> ClaimState:
-    return replace(state, pending=tuple(claim for claim in state.pending if claim.run_id != run_id))
+    return replace(state, pending=tuple([claim for claim in state.pending if claim.run_id != run_id]))
 
 
 def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:

@@ -75,17 +75,18 @@ def list_waits(ledger: Ledger, job: str) -> tuple[LoggedWait, ...]:
 
 def is_waiting(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
     """Return True if the log has the occurrence as waiting."""
-    return at in _list_times(ledger.memos.get(WAIT + job))
+    return (memo := ledger.memos.get(WAIT + job)) is not None and at in _list_times(memo)
 
 
 def is_set_aside(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
     """Return True if the occurrence waits or is in the backlog. It can then be decided although the floor covers it."""
-    return is_waiting(ledger, job, at) or at in _list_times(ledger.memos.get(BACKLOG + job))
+    owed = ledger.memos.get(BACKLOG + job)
+    return is_waiting(ledger, job, at) or (owed is not None and at in _list_times(owed))
 
 
-def _list_times(memo: Memo | None) -> list[Json]:
+def _list_times(memo: Memo) -> list[Json]:
     """Return the scheduled time of each entry of a backlog or a list of waits."""
-    entries = memo.value if memo is not None and isinstance(memo.value, list) else ()
+    entries = memo.value if isinstance(memo.value, list) else ()
     return [entry[0] if isinstance(entry, list) and entry else entry for entry in entries]
 
 

@@ -36,6 +36,7 @@ from cronstable.claims.rules.types import (
     Phase,
     RecordReceived,
     RunKind,
+    Spawned,
     SweepResult,
     TermBegan,
     TermEnded,
@@ -115,6 +116,9 @@ class Session:
         """Apply an event to the state machine and return its commands."""
         before, was_open, decided = self.state, self.is_open, self.state.ledger.decided
         self.state, commands = claim_log.step(self.state, event, now)
+        if isinstance(event, Spawned):
+            # The most frequent event changes neither the term nor the log.
+            return commands
         for record in (event, *commands):
             if isinstance(record, RecordReceived | Append) and len(record.data or b"") > LARGE_RECORD_BYTES:
                 self._large.add(record.number)
