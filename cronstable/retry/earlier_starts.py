@@ -5,29 +5,29 @@ An attempt can start while the store is away, and the claim log forgets the clai
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final
 
 from cronstable.claims.local import LocalClaims
+from cronstable.claims.rules.log import collect_returned
 from cronstable.claims.rules.memos import DUTY, is_short_of_room
-from cronstable.claims.rules.types import Ledger
+from cronstable.claims.rules.types import ClaimState
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import RunRecord
 from cronstable.retry.rules.records import PlannedAttempt
 from cronstable.state.history import RunHistory
-from cronstable.state.rules.duties import ROW, unpack
+from cronstable.state.rules.duties import is_row_of, unpack
 
-READ_CHECKS: Final[Sequence[Seconds]] = (0.01, 0.04, 0.15, 0.3, 0.5, 0.0)
-"""The pauses between the checks of whether this leader has read the log."""
+SHORTEST_PAUSE: Final[Seconds] = 0.01
+LONGEST_PAUSE: Final[Seconds] = 0.5
+"""The range of the pauses between the checks of whether this leader has read the log."""
 
 
 class Trace(Enum):
     """What the claim log and the state store show of an attempt."""
 
     NONE = auto()
-    """It has not started, or the log still has its claim and refuses a second one."""
     STARTED = auto()
     UNREADABLE = auto()
     """The store that could tell does not answer."""
@@ -39,9 +39,9 @@ class EarlierStarts:
     """Follows a run from its open claim to the duty of its row, and from there to the state store."""
 
     def __init__(self, *, claims: LocalClaims, history: RunHistory, clock: Clock) -> None:
-        self._clock = clock
         self._claims = claims
         self._history = history
+        self._clock = clock
         self._lost_until = 0
 
     def note_room(self) -> None:
@@ -55,22 +55,20 @@ class EarlierStarts:
         if (session := self._claims.open_session) is None:
             return []
         duties = ((key.removeprefix(DUTY), memo.value) for key, memo in session.state.ledger.memos.items())
-        values = ((key, value) for key, value in duties if key.startswith(ROW) and isinstance(value, dict))
-        rows = (unpack(key, value) for key, value in values)
-        return [row for row, _ in filter(None, rows) if row.key.job == name]
+        rows = (unpack(key, value) for key, value in duties if isinstance(value, dict) and is_row_of(name, key, value))
+        return [row for row, _ in filter(None, rows)]
 
     async def find(self, job: Job, place: PlannedAttempt) -> Trace:
         """Look for a start of an attempt that another process may have had."""
         name, at = job.name, place.scheduled_at
         if at is None or not self._claims.needs_claim(job):
             return Trace.NONE
-        if (ledger := await self._wait_for_ledger()) is None:
+        if (state := await self._wait_for_log()) is None:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
-        if ledger.get_last_attempt(name, at) >= place.attempt:
-            return Trace.NONE
-        if any(
-            (claim.job, claim.at) == (name, at) and claim.attempt >= place.attempt for claim in ledger.open.values()
-        ):
+        ledger = state.ledger
+        unused = {claim.run_id for claim in state.pending} | state.dropped.keys() | collect_returned(state)
+        claims = (claim for run_id, claim in ledger.open.items() if run_id not in unused)
+        if any((claim.job, claim.at) == (name, at) and claim.attempt >= place.attempt for claim in claims):
             return Trace.STARTED
         self.note_room()
         # The log is read first, because a row leaves it only after the state store has taken it.
@@ -83,10 +81,12 @@ class EarlierStarts:
             return Trace.UNREADABLE
         return Trace.LOST if place.not_before <= self._lost_until else Trace.NONE
 
-    async def _wait_for_ledger(self) -> Ledger | None:
-        """Return what the log says, after giving a new leader a moment to read it."""
-        for pause in READ_CHECKS:
-            if (session := self._claims.open_session) is not None:
-                return session.state.ledger
+    async def _wait_for_log(self) -> ClaimState | None:
+        """Return the state of the claims once this leader has read the log, or None if this node no longer leads."""
+        claims, pause = self._claims, SHORTEST_PAUSE
+        while (session := claims.open_session) is None:
+            if claims.log is None or claims.log.term is None or claims.session is None or claims.session.closing:
+                return None
             await self._clock.sleep(pause)
-        return None
+            pause = min(2 * pause, LONGEST_PAUSE)
+        return session.state

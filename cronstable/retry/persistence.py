@@ -92,10 +92,10 @@ class SavedRetries:
         background: BackgroundTasks,
         clock: Clock,
     ) -> None:
-        self._earlier = earlier
         self._retry_log = retry_log
         self._state = retry_log.state
         self._duties = duties
+        self._earlier = earlier
         self._background = background
         self._clock = clock
         self._entries: dict[str, _SavedRetry] = {}

@@ -74,6 +74,11 @@ def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -
     return value
 
 
+def is_row_of(job: str, key: str, value: Mapping[str, Json]) -> bool:
+    """Return True if a duty stands for a row of ``job``. This is much faster than ``unpack``."""
+    return key.startswith(ROW) and isinstance(listed := value.get("r"), list) and listed[:1] == [job]
+
+
 def unpack(key: str, value: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
     """Return the row and the recipients of a duty, or None if it is damaged."""
     listed, to = value.get("r"), decode_as(list[str], value.get("to", []))

@@ -1,8 +1,10 @@
 """A retry that starts while the state store is away does not start again, although the log forgets its claim."""
 
+import anyio
 import pytest
 
 from cronstable.claims.rules import memos
+from cronstable.testing.clock import until
 from tests.daemons import virtual
 from tests.unit.retry.test_ends import World, count_cancelled, job
 from tests.unit.retry.test_persistence import FENCED
@@ -65,4 +67,31 @@ async def test_a_retry_that_nobody_could_start_still_starts_long_after_it_was_du
         node.kill()
         await world.wait_until(LOST_AT)
         await world.start_until(LOST_AT + 30, "b")
+    assert list_attempts(world) == [0, 1]
+
+
+@virtual
+async def test_a_due_retry_starts_as_soon_as_a_slow_leader_has_opened_its_term():
+    async with World(job(), **FENCED).running() as world:
+        first, second = await world.start_until(58, "ab")
+        second.slow_claims = 10.0
+        first.kill()
+        await until(lambda: second.logged("retry 1 is taken over"), within=20)
+        await anyio.sleep(2)
+        second.slow_claims = 0.0
+        await world.wait_until(80)
+    assert world.numbers == [("a", 0, 0), ("b", 0, 1)]
+
+
+@pytest.mark.parametrize("slow_state", [0.0, 3.0])
+@virtual
+async def test_a_leader_that_trims_the_claim_at_once_has_seen_it_before(slow_state):
+    async with World(job(), TICK, **FENCED).running() as world:
+        (first,) = await world.start_until(20)
+        first.state_down = True
+        await world.wait_until(70)
+        first.kill()
+        await world.wait_until(LOST_AT)
+        (await world.start("a", wait=0)).slow_state = slow_state
+        await world.wait_until(LOST_AT + 120)
     assert list_attempts(world) == [0, 1]
