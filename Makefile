@@ -84,12 +84,23 @@ years: $(READY) ## ten simulated cluster-years under faults, in two processes (a
 # These tests run for many minutes. Printing the stacks of a test that is only slow can crash it.
 LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
 
-endurance: $(READY) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
-	$(MAKE) years test-install
+# Each step is a target, so that a step that failed can be repeated alone.
+ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-fates endurance-repeats
+.PHONY: $(ENDURANCE_STEPS)
+
+endurance: years test-install $(ENDURANCE_STEPS) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
+
+endurance-faults: $(READY)
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -n 3 --dist loadfile tests/live
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -m endurance --ignore tests/live
+
+endurance-simulator: $(READY)
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/testing/sim plugins/cronstable-gossip
+
+endurance-fates: $(READY)
 	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
+
+endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
 
 # The directory whose bin/ holds kube-apiserver, kube-controller-manager, kubectl and helm. It is filled on first use.
