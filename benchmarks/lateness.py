@@ -136,7 +136,7 @@ class Figures:
         )
 
 
-TABLE_HEADER = f"{'store':<28}{'starts':>7}{'missing':>9}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'growth_mib MiB':>10}"
+TABLE_HEADER = f"{'store':<28}{'starts':>7}{'missing':>9}{'p50 ms':>9}{'p99 ms':>9}{'max ms':>9}{'MiB more':>10}"
 
 
 @contextlib.contextmanager
