@@ -230,7 +230,9 @@ class Outcomes(RunObserver):
             ledger, prefixes = session.state.ledger, tuple(f"{DUTY}{REPORT}{name}/" for _, name in told)
             whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
             keys = [mark_told(run_id) for run_id in whole if run_id in ledger.open]
-            keys += [key.removeprefix(DUTY) for key in ledger.memos if key.startswith(prefixes)]
+            # Another daemon may still owe other reports of the same row.
+            logged = (key.removeprefix(DUTY) for key in ledger.memos if key.startswith(prefixes))
+            keys += filter(self._claims.runs.duties.has_finished, logged)
             if keys:
                 await self._once.win_all(keys)
         self._told -= told

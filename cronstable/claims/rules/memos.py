@@ -168,6 +168,10 @@ class Duties:
         self._ended[key] = None
         return True
 
+    def has_finished(self, key: str) -> bool:
+        """Return True if this process has ended a duty, and other processes may not know that yet."""
+        return DUTY + key in self._ended and self._ended[DUTY + key] is None
+
     def release(self, key: str) -> None:
         """Leave a duty to the next leader."""
         key = DUTY + key
