@@ -8,6 +8,7 @@ import fcntl
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -540,6 +541,11 @@ def rounds() -> int:
 
 
 @pytest.fixture(name="find_abandoned")
-def find_abandoned_fixture() -> Callable[[Store], set[str]]:
-    """Provide ``find_abandoned`` to test modules."""
-    return find_abandoned
+def find_abandoned_fixture(tmp_path: Path) -> Callable[[Store], set[str]]:
+    """Provide ``find_abandoned``. In a long test, only the daemons' logs still show what the store has trimmed."""
+
+    def find(store: Store) -> set[str]:
+        text = "".join(log.read_text() for log in tmp_path.glob("*.log"))
+        return find_abandoned(store) | set(re.findall(r"(\S+) was claimed and is not known to have started", text))
+
+    return find
