@@ -364,7 +364,12 @@ class Directory:
 
     def read_numbered_records(self) -> dict[int, bytes]:
         found = self.path.glob("default/claims/*/" + "[0-9]" * 12)
-        return {int(record.name): record.read_bytes() for record in found}
+        records = {}
+        for record in found:
+            # The leader may trim a record at any time.
+            with contextlib.suppress(FileNotFoundError):
+                records[int(record.name)] = record.read_bytes()
+        return records
 
 
 class Etcd:
