@@ -98,7 +98,8 @@ class Simulation:
     def on_moment(self, node: Node, moment: Moment) -> None:
         """Inject on ``node`` the first fault that waits for ``moment``, if there is one."""
         for fault, until in self._armed:
-            if fault.moment is moment:
+            # A fault period may end in this very instant, before or after this call.
+            if fault.moment is moment and self.engine.at < until:
                 self._armed.remove((fault, until))
                 counts = self.checker.counts.moments
                 counts[moment] = counts.get(moment, 0) + 1
