@@ -56,6 +56,7 @@ class SimClaims:
         self._lease = lease
         self._claims = claims
         self._runs = runs
+        self._is_in_round = True
         rng, clock = process.rng.fork("claims"), FiberClock(node)
         self._session = session = _WatchedSession(world, node, rng.token(6), claims)
         session.load(world.jobs.values(), process.now())
@@ -100,7 +101,9 @@ class SimClaims:
             self._checker.set_working(self._node.name, is_healthy and may_work and session.is_open)
             if not again:
                 wait = session.compute_sleep(self._process.now(), may_work=may_work, longest=self._find_longest_sleep())
+                self._is_in_round = False
                 yield from follow(claims.woken.wait(wait))
+                self._is_in_round = True
 
     def _settle_gaps(self) -> None:
         """Skip the occurrences that have left the window. ``onMissed`` is not simulated."""
@@ -197,11 +200,12 @@ class SimClaims:
         return tuple(self._lease.store.lease.entries.values())
 
     def is_idle(self) -> bool:
-        """Return True if no append is in progress and nothing is left to claim, launch or log."""
+        """Return True if no round is in progress and nothing is left to claim, launch or log."""
         session, now = self._session, self._process.now()
         state, left, ahead = session.state, session.left, session.horizon.next_at
         if (
             session.closing
+            or self._is_in_round
             or state.pending_append is not None
             or not (self._claims.pending.is_idle and session.handover.is_quiet(now.boot))
             or session.list_unlogged_starts(now.boot)
