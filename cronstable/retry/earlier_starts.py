@@ -85,7 +85,9 @@ class EarlierStarts:
         """Return the state of the claims once this leader has read the log, or None if this node no longer leads."""
         claims, pause = self._claims, SHORTEST_PAUSE
         while (session := claims.open_session) is None:
-            if claims.log is None or claims.log.term is None or claims.session is None or claims.session.closing:
+            # A term ends only when the store answers again.
+            has_term = claims.log is not None and claims.log.term is not None and not claims.has_lost_store
+            if not has_term or claims.session is None or claims.session.closing:
                 return None
             await self._clock.sleep(pause)
             pause = min(2 * pause, LONGEST_PAUSE)
