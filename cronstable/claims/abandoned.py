@@ -22,6 +22,8 @@ from cronstable.runs.journal import Journal
 
 STARTUP_TIMEOUT: Final[Seconds] = 5.0
 ERROR_DELAY: Final[Seconds] = 10.0
+REVIEW_DELAY: Final[Seconds] = 2.0
+"""The delay after which a review is repeated, if the state store did not answer."""
 RUNS_REMEMBERED: Final = 10_000
 """The number of interrupted runs for which a late result is still accepted."""
 
@@ -30,7 +32,8 @@ class Resolver(Protocol):
     """The part of ``Interruptions`` that the claims driver uses."""
 
     async def resolve_claim(self, run: OpenRun) -> Fate: ...
-    async def review(self, run: OpenRun) -> None: ...
+    async def prepare_reviews(self) -> None: ...
+    async def review(self, run: OpenRun) -> bool: ...
     async def find_orphans(self) -> frozenset[str]: ...
 
 
@@ -55,6 +58,7 @@ class AbandonedClaims:
         self._clock = clock
         self._log = log
         self._found = anyio.Event()
+        self._expects_reviews = False
         self._presumed: dict[str, OpenRun] = {}
         self._interrupted: dict[str, OpenRun] = {}
         self._unstarted: set[tuple[str, EpochSeconds | None]] = set()
@@ -76,11 +80,10 @@ class AbandonedClaims:
         if session.is_open and session.state.ledger.term != self._term:
             self._term = session.state.ledger.term
             self._check_skips(session.state.ledger)
-        if session.is_open:
-            self._presumed |= {
-                run.key.run_id: run for run in session.runs.find_presumed(session.state, session.handover)
-            }
-        if self._presumed or session.find_abandoned():
+            self._expects_reviews = any(claim.draining for claim in session.state.ledger.open.values())
+        presumed = session.runs.find_presumed(session.state, session.handover) if session.is_open else []
+        self._presumed |= {run.key.run_id: run for run in presumed}
+        if self._expects_reviews or presumed or session.find_abandoned():
             self._found.set()
         for run_id in self._interrupted.keys() & session.handover.results.keys():
             run = self._interrupted.pop(run_id)
@@ -96,16 +99,27 @@ class AbandonedClaims:
     async def run(self) -> None:
         """Resolve the claims that ``check`` finds, until cancelled."""
         while True:
-            await self._found.wait()
+            with anyio.move_on_after(REVIEW_DELAY if self._presumed else None):
+                await self._found.wait()
             self._found = anyio.Event()
             try:
                 if (session := self._claims.session) is not None:
                     await self._resolve_all(session)
-                while self._presumed:
-                    await self._resolver.review(self._presumed.popitem()[1])
+                await self._review_all()
             except Exception:  # noqa: BLE001 - a bug may delay a report, but must not stop the daemon
                 self._log.exception("cluster: internal error while resolving an abandoned claim")
                 await self._clock.sleep(ERROR_DELAY)
+
+    async def _review_all(self) -> None:
+        if self._expects_reviews:
+            self._expects_reviews = False
+            await self._resolver.prepare_reviews()
+        for run_id in tuple(self._presumed):
+            run = self._presumed.pop(run_id)
+            if not await self._resolver.review(run):
+                # This run is now the last one. The store is asked about the others in later rounds.
+                self._presumed[run_id] = run
+                return
 
     async def _resolve_all(self, session: Session) -> None:
         for run in session.find_abandoned():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Collection
 
 import anyio
 from msgspec.structs import replace
@@ -64,6 +65,7 @@ class Interruptions:
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # names of run lists
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
+        self._told: Collection[str] = ()
 
     async def find_orphans(self) -> frozenset[str]:
         """Return the ids of runs on this machine that have lost their daemon and that no state store lists."""
@@ -136,15 +138,26 @@ class Interruptions:
                 self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
 
-    async def review(self, run: OpenRun) -> None:
-        """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report."""
+    async def prepare_reviews(self) -> None:
+        """Read which reports were delivered, because the store may be away when ``review`` needs to know."""
+        await self._read_told()
+
+    async def review(self, run: OpenRun) -> bool:
+        """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report.
+
+        Return False if the result is not known because the store did not answer. Calls may be repeated.
+        """
         job = self._current.jobs.get(run.key.job)
-        if job is None or not self._state.shared:
-            return
-        row = self._history.find_row(run, await self._history.read_since(run))
-        is_real = row is not None and not is_ended_by_stop(job, row, stopping=True)
-        if row is not None and is_real and await self._may_be_untold(run, row, from_claim_log=True):
+        if job is None or not self._state.configured:
+            return True
+        if not self._state.shared:
+            return self._state.info is not None
+        stored = await self._history.read_since(run)
+        if (row := self._history.find_row(run, stored)) is None:
+            return stored is not None
+        if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_untold(run, row, from_claim_log=True):
             self._observers.notify(RunObserver.on_untold, job, row)
+        return True
 
     def inherit(self, stored: StoredList) -> None:
         """Take on the duties in the run list of a dead daemon. Calls may be repeated."""
@@ -177,7 +190,13 @@ class Interruptions:
         return is_own_command and not run.claimed and bool(await self._once.win(mark_told(run.key.run_id)))
 
     async def _is_told(self, run_id: str) -> bool:
-        return self._state.shared and mark_told(run_id) in (await self._once.read_keys() or ())
+        return mark_told(run_id) in await self._read_told()
+
+    async def _read_told(self) -> Collection[str]:
+        """Return the keys that the daemons have noted. While the store is away, its last answer counts."""
+        if self._state.shared and (keys := await self._once.read_keys()) is not None:
+            self._told = keys
+        return self._told
 
     def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:

@@ -258,6 +258,29 @@ async def test_a_failure_during_a_stop_is_reported_once_although_the_last_note_e
         assert f.told == [("b" if is_down else "a", "onFailure", "failure")]
 
 
+@pytest.mark.parametrize("retries", [0, 1])
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(("after", "lasts"), [(0, 30), (0, 900), (3, 30), (3, 900)])
+@virtual
+async def test_a_failure_whose_note_has_expired_is_reported_once_despite_a_state_outage(after, lasts, is_down, retries):
+    retry = {"maximumRetries": retries, "initialDelay": 20, "maximumDelay": 20, "backoffMultiplier": 1}
+    async with Cluster(JOB | {"onFailure": REPORT | {"retry": retry}, "onPermanentFailure": REPORT}).running() as f:
+        a = await f.start("a")
+        f.down = {"onFailure", "onPermanentFailure"} if is_down else set()
+        await f.wait_until(0.5)
+        await a.stop()
+        f.down = set()
+        f.lease.entries.clear()
+        b = await f.start("b", wait=after)
+        b.state_down = True
+        await anyio.sleep(lasts)
+        b.state_down = False
+        await anyio.sleep(200)
+        told = sorted((each.event, each.record.key.attempt) for each in f.messages)
+        assert told == [*(("onFailure", attempt) for attempt in range(retries + 1)), ("onPermanentFailure", retries)]
+        assert len(f.list_stored()) == retries + 1
+
+
 # -- alerts
 
 
