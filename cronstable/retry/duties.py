@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -10,7 +10,7 @@ from msgspec import Struct
 from cronstable.claims.local import LocalClaims
 from cronstable.claims.rules.memos import DONE, DUTY
 from cronstable.claims.rules.sweep import is_claimable
-from cronstable.claims.rules.types import OccurrenceState
+from cronstable.claims.rules.types import OccurrenceState, OpenClaim
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
@@ -52,6 +52,11 @@ def decode_duty(duty: Mapping[str, Json]) -> tuple[str, Handoff] | None:
     rest = found.failed, found.params, found.started_by
     place = PlannedAttempt(found.attempt, found.first_run_id, found.scheduled_at, found.job_digest, *times, *rest)
     return found.job, Handoff(place, found.node, "", found.armed_at, found.voids)
+
+
+def is_claimed(name: str, place: PlannedAttempt, claims: Iterable[OpenClaim]) -> bool:
+    """Return True if one of ``claims`` is for this attempt of the job ``name``, or for a later one."""
+    return any((each.job, each.at) == (name, place.scheduled_at) and each.attempt >= place.attempt for each in claims)
 
 
 class RetryDuties:
@@ -107,11 +112,10 @@ class RetryDuties:
 
     def is_unclaimed(self, name: str, place: PlannedAttempt) -> bool:
         """Return True if this node leads, and the log has no start and no open claim of the attempt."""
-        session, at = self._claims.open_session, place.scheduled_at
-        if session is None or at is None or self.has_started(name, place):
+        session = self._claims.open_session
+        if session is None or place.scheduled_at is None or self.has_started(name, place):
             return False
-        claims = session.state.ledger.open.values()
-        return not any((claim.job, claim.at) == (name, at) and claim.attempt >= place.attempt for claim in claims)
+        return not is_claimed(name, place, session.state.ledger.open.values())
 
     def has_started(self, name: str, place: PlannedAttempt) -> bool:
         """Return True if the log shows that the attempt, or a later one, has started."""

@@ -15,6 +15,7 @@ from cronstable.claims.rules.types import ClaimState
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import RunRecord
+from cronstable.retry.duties import is_claimed
 from cronstable.retry.rules.records import PlannedAttempt
 from cronstable.state.history import RunHistory
 from cronstable.state.rules.duties import is_row_of, unpack
@@ -45,7 +46,7 @@ class EarlierStarts:
         self._lost_until = 0
 
     def note_room(self) -> None:
-        """Remember if the log has run out of room for duties. It no longer shows that once they are done."""
+        """Remember that the log is short of room, because that no longer shows once its duties are done."""
         session = self._claims.open_session
         if session is not None and is_short_of_room(session.state.ledger):
             self._lost_until = max(self._lost_until, session.state.ledger.floor)
@@ -67,8 +68,7 @@ class EarlierStarts:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
         ledger = state.ledger
         unused = {claim.run_id for claim in state.pending} | state.dropped.keys() | collect_returned(state)
-        claims = (claim for run_id, claim in ledger.open.items() if run_id not in unused)
-        if any((claim.job, claim.at) == (name, at) and claim.attempt >= place.attempt for claim in claims):
+        if is_claimed(name, place, (claim for run_id, claim in ledger.open.items() if run_id not in unused)):
             return Trace.STARTED
         self.note_room()
         # The log is read first, because a row leaves it only after the state store has taken it.

@@ -380,7 +380,7 @@ class Retries(RunObserver):
             case LaunchVerdict.LATER:
                 self._step(name, Due(Answer.NOT_NOW))
             case LaunchVerdict.GONE:
-                self._log.info("job %s: another node continues its retries", name)
+                self._log.info("job %s: its retry has passed to another daemon, or has already started", name)
                 self._step(name, Settled())
             case LaunchVerdict.UNKNOWN:
                 self._abandon(name, MAY_HAVE_STARTED)
