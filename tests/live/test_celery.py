@@ -47,9 +47,11 @@ def to_seconds(text):
 
 
 def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_fleet, waiting):
-    sections = {"followed": {"args": [2], "resultBackend": broker.url}, "accepted": {"args": [0.01]}}
+    # A kill may lose the report of a success, but not that of a failure. The followed task therefore ends with one.
+    sections = {"followed": {"args": [2, True], "resultBackend": broker.url}, "accepted": {"args": [0.01]}}
     url = {"value": f"http://127.0.0.1:{receiver.server_port}"}
-    webhook = {"url": url, "body": '["{{ name }}", "{{ scheduled_at }}", "{{ outcome }}"]'}
+    end = "{{ 'done' if success or 'EOFError' in fail_reason else outcome }}"
+    webhook = {"url": url, "body": json.dumps(["{{ name }}", "{{ scheduled_at }}", end])}
     hooks = {hook: {"report": {"webhook": webhook}} for hook in ("onSuccess", "onFailure")}
     jobs = [
         {"name": name, "schedule": "* * * * * * *", "celery": {"task": "shop.stamp", "broker": broker.url, **keys}}
@@ -85,7 +87,7 @@ def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_flee
 
     def list_unexplained():
         executed, reported = {task[:2] for task in list_tasks()}, list_reports()
-        failed = {(job, at) for job, at, outcome in reported if outcome != "success"}
+        failed = {(job, at) for job, at, outcome in reported if outcome != "done"}
         ended = {(job, at) for job, at, _ in reported}
         return [run for run in due - failed if run not in executed or (run[0] == "followed" and run not in ended)]
 
@@ -94,7 +96,7 @@ def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_flee
     finally:
         print(len(due), "due; unexplained:", list_unexplained(), Counter(row[::2] for row in list_reports()))
     assert set(Counter(task[:2] for task in list_tasks()).values()) == {1}
-    assert {outcome for _, _, outcome in list_reports()} <= {"success", "unknown"}
+    assert {outcome for _, _, outcome in list_reports()} <= {"done", "unknown"}
     assert any("job followed: following run" in node.log.read_text() for node in fleet.nodes)
 
 

@@ -43,9 +43,11 @@ def wait(self):
 
 
 @app.task(bind=True)
-def stamp(self, seconds):
+def stamp(self, seconds, fails=False):
     traces.rpush("stamps", json.dumps(self.request.headers))
     traces.blpop("nothing", seconds)
+    if fails:
+        raise EOFError
 
 
 @app.task(bind=True)
