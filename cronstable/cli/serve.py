@@ -28,7 +28,7 @@ from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import NotifierBackend, ServiceProvider
 from cronstable.plugin.manager import Plugins, Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
-from cronstable.process.posix_spawn import keep_descriptors_from_children
+from cronstable.process.posix_spawn import keep_descriptors_from_children, probe_process_start
 from cronstable.process.process_table import ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
@@ -77,6 +77,8 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
         return 1
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
+    if not _check_process_start(first.config, log):
+        return 1
     configure = _LoggingConfigurator()
     spawner = PosixSpawner()
     configure(first.config.logging)
@@ -113,6 +115,22 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
     )
     _tune_garbage_collector()
     return anyio.run(_run, first, first.config, deps)
+
+
+def _check_process_start(config: Config, log: logging.Logger) -> bool:
+    """Log it if no process can start. Return False if this node would then take commands from nodes that work."""
+    if (error := probe_process_start()) is None:
+        return True
+    has_commands = any(job.runner is None for job in config.jobs)
+    must_exit = has_commands and config.cluster is not None and config.cluster.elect_leader
+    log.log(
+        logging.ERROR if has_commands else logging.WARNING,
+        "this daemon cannot start any process (%s), so %s; check its process limit (ulimit -u, TasksMax, pids.max) "
+        "and its seccomp filter, or try another build of Python",
+        error,
+        "it exits and leaves the jobs to the other nodes" if must_exit else "every command will fail",
+    )
+    return not must_exit
 
 
 def _connect_to_systemd(log: logging.Logger) -> Supervisor | None:

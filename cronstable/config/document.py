@@ -1,4 +1,4 @@
-"""Parses a YAML file into values and their positions, using the events of PyYAML's C parser.
+"""Parses a YAML file into values and their positions, using the events of PyYAML's parser.
 
 PyYAML's node tree takes 200 MiB for 10,000 jobs. Its plain loader has no positions and accepts duplicate keys. Here,
 positions are packed into one integer array per file, and duplicate keys and custom tags are errors. Scalars stay text,
@@ -14,7 +14,6 @@ from typing import Any, Final, TypeAlias
 
 import yaml
 from msgspec import Struct, field
-from yaml._yaml import CParser
 from yaml.reader import ReaderError
 
 from cronstable.config.limits import ALIAS_VALUE_LENGTH, MAX_ALIAS_VALUES, MAX_DEPTH, MAX_FINDINGS, MIN_ALIAS_VALUES
@@ -111,19 +110,18 @@ def parse(file: str, text: str) -> Document:
 
 def _parse_text(file: str, text: str) -> Document:
     document = Document(file)
-    parser = CParser(text)
     try:
-        document.root = _Builder(document, parser, text).build()
+        # PyYAML lacks libyaml if pip had to build it, as for a Python that has no wheel of it.
+        parser = yaml.CBaseLoader(text) if yaml.__with_libyaml__ else yaml.BaseLoader(text)
+        document.root = _Builder(document, parser.get_event, text).build()
     except _ParseAborted:
         document.root = None
     except ReaderError as error:
-        before = re.split(_LINE_END, text.encode()[: error.position].decode(errors="ignore"))
         code = error.character if isinstance(error.character, int) else ord(str(error.character)[:1] or "\0")
+        before = re.split(_LINE_END, text.partition(chr(code))[0])
         document.add(len(before), len(before[-1]) + 1, f"the control character U+{code:04X} is not allowed in YAML")
     except yaml.MarkedYAMLError as error:
         _report_syntax_error(document, text, error)
-    finally:
-        parser.dispose()
     return document
 
 
@@ -206,14 +204,14 @@ class _ParseAborted(Exception):
 
 
 class _Builder:
-    """Builds nodes from libyaml's parser events, without recursion."""
+    """Builds nodes from the parser's events, without recursion."""
 
-    def __init__(self, document: Document, parser: CParser, text: str) -> None:
+    def __init__(self, document: Document, next_event: Callable[[], Any], text: str) -> None:
         self._text = text
         self._document = document
         self._positions = document.positions
         # Typed as Any, because the YAML grammar determines which event comes next.
-        self._next: Callable[[], Any] = parser.get_event
+        self._next = next_event
         self._anchors: dict[str, tuple[Node, int]] = {}
         self._open_anchors: set[str] = set()
         self._budget = self._max_values = min(MIN_ALIAS_VALUES + len(text), MAX_ALIAS_VALUES)

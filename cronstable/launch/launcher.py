@@ -18,7 +18,7 @@ from cronstable.launch.gate import Gate
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.system import Ids
 from cronstable.runs.active import ActiveRun, ActiveRuns
 from cronstable.runs.journal import Journal
@@ -262,13 +262,15 @@ class Launcher:
         self._active.remove(active)
 
     def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:
-        """Log an internal error, and build the record of the run whose outcome it has lost."""
+        """Log an internal error, and build the run's record: a failure before the start, and ``unknown`` after it."""
         key = active.key
         self._log.error("job %s: the run failed with an internal error (run %s)", key.job, key.run_id, exc_info=error)
-        now, started = self._clock.now().wall, None if active.run is None else active.run.started_at
-        duration = None if started is None else now - started
-        reason = f"internal error in cronstable: {type(error).__name__}"
-        return RunRecord(key, Outcome.UNKNOWN, None, started, now, duration, fail_reason=reason)
+        # The error's text is left out, because it may hold a secret.
+        now, reason = self._clock.now().wall, f"internal error in cronstable: {type(error).__name__}"
+        if active.run is None:
+            return RunRecord(key, Outcome.FAILURE, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
+        started = active.run.started_at
+        return RunRecord(key, Outcome.UNKNOWN, None, started, now, now - started, reason)
 
     def _log_result(self, record: RunRecord) -> None:
         name, run = record.key.job, record.key.run_id

@@ -5,6 +5,7 @@ Both use vfork and report exec errors. Avoiding Popen saves a fifth of the daemo
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import subprocess
@@ -12,10 +13,11 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
 
 _SIGNALS = frozenset(signal.valid_signals()) - {signal.SIGKILL, signal.SIGSTOP}
 _CAN_SPAWN = sys.platform == "linux" and hasattr(os, "posix_spawn")
+_UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOSYS, errno.EPERM})
+"""The errors of ``posix_spawn`` if the C library, the kernel or a seccomp filter refuses one of its steps."""
 
 
 def start_process(
@@ -35,9 +37,15 @@ def start_process(
     if _CAN_SPAWN and cwd is None and not keep and "/" in argv[0]:
         actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         actions += [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in ((stdout, 1), (stderr, 2)) if fd is not None]
-        return os.posix_spawn(
-            argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
-        )
+        try:
+            # A Python that was built against glibc before 2.26, as conda-forge's is, does not implement setsid.
+            with suppress(NotImplementedError):
+                return os.posix_spawn(
+                    argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
+                )
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
     with _reset_signals_on_exec():
         popen = subprocess.Popen(
             argv,
@@ -52,6 +60,17 @@ def start_process(
     # Without a return code, a discarded Popen would reap the child and take its exit status.
     popen.returncode = 0
     return popen.pid
+
+
+def probe_process_start() -> str | None:
+    """Start an empty shell command. Return the error if no process can be created, and otherwise None."""
+    try:
+        os.waitpid(start_process(("/bin/sh", "-c", ""), env={}), 0)
+    except Exception as error:  # noqa: BLE001 - every job would meet the same error
+        # A missing or forbidden shell says nothing about other programs.
+        if getattr(error, "errno", None) not in (errno.ENOENT, errno.EACCES):
+            return f"{type(error).__name__}: {error}"
+    return None
 
 
 @contextmanager
@@ -72,7 +91,11 @@ def _reset_signals_on_exec() -> Iterator[None]:
 
 def keep_descriptors_from_children() -> None:
     """Make inherited descriptors above 2 close-on-exec, so that jobs do not get them. Call once at startup."""
-    for name in os.listdir("/dev/fd") if Path("/dev/fd").is_dir() else ():
-        if int(name) > 2:
-            with suppress(OSError):  # The descriptor used for the listing is already closed.
-                os.set_inheritable(int(name), False)
+    try:
+        descriptors = [int(name) for name in os.listdir("/dev/fd")]
+    except OSError:  # /proc is not mounted.
+        descriptors = list(range(1024))
+    for fd in descriptors:
+        if fd > 2:
+            with suppress(OSError):  # The descriptor is not open.
+                os.set_inheritable(fd, False)

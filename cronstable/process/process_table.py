@@ -71,7 +71,7 @@ class ProcTable:
 
     def find_orphans(self, node: str) -> dict[str, Orphan]:
         orphans: dict[str, Orphan] = {}
-        for pid in sorted(int(path.name) for path in Path(self._root).glob("[0-9]*")):
+        for pid in list_pids(self._root):
             with suppress(OSError):
                 variables = self._read_orphan_variables(pid, node)
                 if (run_id := variables.get("CRONSTABLE_RUN_ID")) and (token := self.identify(pid)):
@@ -90,6 +90,14 @@ class ProcTable:
         if b"cronstable" in Path(self._root, fields[1].decode(), "cmdline").read_bytes():
             return {}
         return {name: value for name, _, value in (text.partition("=") for text in variables)}
+
+
+def list_pids(root: str = "/proc") -> list[int]:
+    """Return the pids of all processes in ascending order, or [] if /proc is unreadable."""
+    try:
+        return sorted(int(name) for name in os.listdir(root) if name.isdigit())
+    except OSError:
+        return []
 
 
 def read_stat(pid: int, root: str = "/proc") -> list[bytes]:

@@ -7,7 +7,6 @@ children are never reaped here. Other zombies get a grace period, in case a libr
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import signal
 import sys
@@ -18,7 +17,7 @@ import anyio
 from anyio.abc import TaskStatus
 
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.process.process_table import read_stat
+from cronstable.process.process_table import list_pids, read_stat
 
 ZOMBIE_TIMEOUT: Seconds = 2.0
 """Seconds for which a zombie is left alone, so that the code that started it can read its exit code."""
@@ -26,16 +25,22 @@ SCAN_INTERVAL: Seconds = 60.0
 """Seconds between scans when no SIGCHLD arrives. Signals can be merged or go to another handler."""
 
 _PR_GET_CHILD_SUBREAPER = 37
+_TASKS = Path("/proc/self/task")
 
 
 def must_reap() -> bool:
-    """Return True if the kernel reparents orphans to this process."""
+    """Return True if the kernel reparents orphans to this process, or if this Python cannot ask it."""
     if os.getpid() == 1:
         return True
     if sys.platform != "linux":
         return False
-    flag = ctypes.c_int(0)
-    answer: int = ctypes.CDLL(None).prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(flag), 0, 0, 0)
+    try:
+        import ctypes  # A Python that was built without libffi lacks it, and a static one cannot load a library.
+
+        flag = ctypes.c_int(0)
+        answer: int = ctypes.CDLL(None).prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(flag), 0, 0, 0)
+    except (ImportError, OSError, AttributeError):
+        return True
     return answer == 0 and flag.value != 0
 
 
@@ -104,14 +109,16 @@ class Reaper:
 
 
 def _list_children() -> list[int]:
-    """Return the pids of the children of all threads of this process."""
+    """Return the pids of the children of all threads of this process. Without /proc, return at most one zombie."""
     try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        zombie = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) if hasattr(os, "waitid") else None
     except ChildProcessError:
         # No children. This spares an idle daemon the walk through /proc.
         return []
+    if not _TASKS.is_dir():
+        return [] if zombie is None else [zombie.si_pid]
     found: set[int] = set()
-    for task in Path("/proc/self/task").iterdir():
+    for task in _TASKS.iterdir():
         try:
             found.update(int(pid) for pid in (task / "children").read_text().split())
         except FileNotFoundError:
@@ -122,8 +129,9 @@ def _list_children() -> list[int]:
 
 def _find_children_by_parent() -> list[int]:
     own = str(os.getpid()).encode()
-    return [int(name) for name in os.listdir("/proc") if name.isdigit() and read_stat(int(name))[1:2] == [own]]
+    return [pid for pid in list_pids() if read_stat(pid)[1:2] == [own]]
 
 
 def _is_zombie(pid: int) -> bool:
-    return read_stat(pid)[:1] == [b"Z"]
+    """Return True if a listed child has exited. Without /proc, only such children are listed."""
+    return read_stat(pid)[:1] == [b"Z"] or not _TASKS.is_dir()

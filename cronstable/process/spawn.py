@@ -12,7 +12,6 @@ import errno
 import json
 import os
 import signal
-import subprocess
 import sys
 import tempfile
 import threading
@@ -24,7 +23,7 @@ from msgspec import Struct
 
 from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.posix_spawn import start_process
-from cronstable.process.process_table import read_stat
+from cronstable.process.process_table import list_pids, read_stat
 from cronstable.process.user import ProcessUser
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
@@ -33,6 +32,8 @@ READ_BYTES = 256 * 1024
 """Bytes per read. This is large enough to make the cost of system calls negligible."""
 MAX_DRAIN_BYTES = 2 * 1024 * 1024
 """The most bytes read from a stream after ``end_output``. This empties a pipe but cuts off an endless writer."""
+POLL_INTERVAL = 0.05
+"""Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
 
 PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
 HAS_PROC = sys.platform == "linux"
@@ -127,7 +128,9 @@ class PosixSpawner:
                 plan = _write_plan(spec, spec.identity)
                 status = os.pipe()
                 argv = (sys.executable, "-I", "-S", _HELPER, str(plan), str(status[1]))
-                env, cwd, extra = {}, None, (plan, status[1])
+                # Some builds of Python find their shared library only through the daemon's LD_LIBRARY_PATH.
+                env = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+                cwd, extra = None, (plan, status[1])
             pid = start_process(
                 argv,
                 stdout=pipes["stdout"][1] if "stdout" in pipes else None,
@@ -136,7 +139,7 @@ class PosixSpawner:
                 cwd=cwd,
                 keep=extra,
             )
-        except (OSError, ValueError, subprocess.SubprocessError) as error:
+        except Exception as error:
             for reading, _ in [*pipes.values(), *([status] if status else [])]:
                 os.close(reading)
             raise SpawnFailed(_explain_failure(error, spec)) from error
@@ -180,7 +183,7 @@ def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
 
 def _explain_failure(error: Exception, spec: SpawnSpec) -> str:
     if not isinstance(error, OSError):
-        return f"cannot start {spec.argv[0]!r}: {error}"
+        return f"cannot start {spec.argv[0]!r}: {error} ({type(error).__name__})"
     reason = error.strerror or str(error)
     if spec.cwd is not None and error.filename == spec.cwd:
         return f"cannot enter the working directory {spec.cwd!r}: {reason}"
@@ -206,7 +209,7 @@ class PosixProcess:
         self._released = False
 
     def watch(self, pidfd_open: Callable[[int], int] | None) -> None:
-        """Watch for the exit with a pidfd. Fall back to a thread on old kernels, on macOS, or without descriptors."""
+        """Watch for the exit with a pidfd. Without one, use a thread. If no thread can start either, poll."""
         pidfd: int | None = None
         try:
             if pidfd_open is None:
@@ -216,7 +219,17 @@ class PosixProcess:
         except OSError:
             if pidfd is not None:
                 os.close(pidfd)
-            threading.Thread(target=self._wait_in_thread, name=f"wait-{self.pid}", daemon=True).start()
+            try:
+                threading.Thread(target=self._wait_in_thread, name=f"wait-{self.pid}", daemon=True).start()
+            except RuntimeError:
+                self._poll()
+
+    def _poll(self) -> None:
+        code, reaped = _peek_exit_code(self.pid, os.WNOHANG)
+        if code is None and not reaped:
+            self._loop.call_later(POLL_INTERVAL, self._poll)
+        else:
+            self._on_exit(code, reaped)
 
     def _on_pidfd_ready(self, pidfd: int) -> None:
         self._loop.remove_reader(pidfd)
@@ -300,7 +313,8 @@ def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
     """Return a child's exit code and whether it has been reaped. With ``waitid``, it stays a zombie."""
     try:
         if not hasattr(os, "waitid"):
-            return os.waitstatus_to_exitcode(os.waitpid(pid, flags)[1]), True
+            exited, status = os.waitpid(pid, flags)
+            return (os.waitstatus_to_exitcode(status), True) if exited else (None, False)
         result = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | flags)
     except ChildProcessError:
         return None, True
@@ -318,7 +332,7 @@ def _is_running_in(group: int, pid: int) -> bool:
 
 def _list_pids() -> list[int]:
     if HAS_PROC:
-        return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+        return list_pids()
     import psutil
 
     return psutil.pids()

@@ -8,8 +8,18 @@ import time
 
 from cronstable.model.clock import Instant, Seconds
 
-# CLOCK_BOOTTIME keeps counting during suspend. macOS lacks it, but its monotonic clock does the same.
-_BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", None) or getattr(time, "CLOCK_MONOTONIC", None)
+
+def _find_boot_clock() -> int | None:
+    """Return the clock that keeps counting during suspend, or the monotonic one if Python or the kernel lacks it."""
+    try:
+        time.clock_gettime(time.CLOCK_BOOTTIME)
+    except (AttributeError, OSError):
+        # On macOS, this clock counts during suspend too.
+        return getattr(time, "CLOCK_MONOTONIC", None)
+    return time.CLOCK_BOOTTIME
+
+
+_BOOT_CLOCK = _find_boot_clock()
 
 
 class SystemClock:

@@ -50,7 +50,7 @@ class Console:
         self._thread: threading.Thread | None = None
 
     def write(self, data: bytes) -> None:
-        """Queue ``data`` without blocking."""
+        """Queue ``data`` without blocking. If no thread can be started, write it directly."""
         with self._ready:
             if self._size + len(data) > self._limit:
                 self._dropped += 1
@@ -60,8 +60,13 @@ class Console:
             self._size += len(data)
             if self._thread is None:
                 # Use a daemon thread, so that a blocked write cannot keep the process from exiting.
-                self._thread = threading.Thread(target=self._drain, name="cronstable-console", daemon=True)
-                self._thread.start()
+                thread = threading.Thread(target=self._drain, name="cronstable-console", daemon=True)
+                try:
+                    thread.start()
+                    self._thread = thread
+                except RuntimeError:
+                    self._size = 0
+                    self._write_all(self._chunks.pop())
             elif first:
                 self._ready.notify()
 
@@ -95,16 +100,19 @@ class Console:
             if dropped:
                 writes = format_count(dropped, "write")
                 data += f"cronstable: {writes} dropped, nobody reads this stream fast enough\n".encode()
-            view = memoryview(data)
-            while view:
-                try:
-                    view = view[os.write(self._fd, view) :]
-                except BlockingIOError:
-                    # Another process made the shared descriptor non-blocking.
-                    select.select([], [self._fd], [], 1.0)
-                except OSError:
-                    # The reader is gone or the disk is full. There is nowhere to report that.
-                    break
+            self._write_all(data)
+
+    def _write_all(self, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            try:
+                view = view[os.write(self._fd, view) :]
+            except BlockingIOError:
+                # Another process made the shared descriptor non-blocking.
+                select.select([], [self._fd], [], 1.0)
+            except OSError:
+                # The reader is gone or the disk is full. There is nowhere to report that.
+                break
 
 
 class ConsoleHandler(logging.Handler):

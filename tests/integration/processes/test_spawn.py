@@ -52,6 +52,20 @@ async def test_child_starts_with_default_signals_and_an_empty_mask(spawner, opti
     assert [signum for signum in signal.valid_signals() if int(ignored, 16) >> (signum - 1) & 1] == []
 
 
+async def test_the_exec_helper_gets_the_library_path_of_the_daemon_and_not_of_the_job(spawner, monkeypatch, tmp_path):
+    python = tmp_path / "python"
+    python.write_text('#!/bin/sh\necho "$LD_LIBRARY_PATH"\n')
+    python.chmod(0o700)
+    monkeypatch.setattr("sys.executable", str(python))
+    monkeypatch.setenv("LD_LIBRARY_PATH", "/daemon")
+    user = ProcessUser(65534, 65534, (65534,))
+    process = spawner.spawn(SpawnSpec(("true",), {"LD_LIBRARY_PATH": "/job"}, capture_stdout=True, identity=user))
+    with anyio.fail_after(10):
+        await process.wait()
+        assert await process.read("stdout") == b"/daemon\n"
+    process.release()
+
+
 async def test_buffered_output_is_read_after_end_output(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sh", "-c", "sleep 600 & echo there"), ENV, capture_stdout=True))
     with anyio.fail_after(10):

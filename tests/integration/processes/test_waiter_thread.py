@@ -1,11 +1,13 @@
-"""The spawner's fallback to a waiter thread when it cannot use a pidfd."""
+"""The spawner's fallbacks, a waiter thread and polling, when it cannot use a pidfd."""
 
 from __future__ import annotations
 
 import errno
 import os
 import signal
+import threading
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -30,8 +32,12 @@ def refuse(_: int) -> int:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
-@pytest.fixture(params=["no pidfd at all", "no descriptor left for one", "the loop cannot watch it"])
-def threaded(request: pytest.FixtureRequest) -> PosixSpawner:
+@pytest.fixture(
+    params=["no pidfd at all", "no descriptor left for one", "the loop cannot watch it", "no thread either"]
+)
+def threaded(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> PosixSpawner:
+    if request.param == "no thread either":
+        monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
     if request.param == "the loop cannot watch it":
         # epoll rejects regular files.
         return PosixSpawner(pidfd_open=lambda _: os.open(__file__, os.O_RDONLY))

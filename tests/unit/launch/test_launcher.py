@@ -8,7 +8,7 @@ from cronstable.model.runs import Outcome
 from cronstable.retry.rules.policy import RetryPolicy
 from cronstable.state.run_lists import RunLists
 from cronstable.testing.clock import run_virtual
-from tests.daemons import DUE, Fleet
+from tests.daemons import DUE, REPORT, Fleet, virtual
 
 
 def make_fleet(**keys):
@@ -38,16 +38,19 @@ def list_tracebacks(node):
     return [record.getMessage() for record in node.log_records if record.exc_info]
 
 
-@pytest.mark.parametrize(("fault", "duration"), [(fail, None), (break_wait, 5.0)])
-def test_an_internal_error_fails_only_its_run_and_does_not_block_the_next(fault, duration):
+@pytest.mark.parametrize(
+    ("fault", "result", "prefix"),
+    [(fail, (Outcome.FAILURE, 127, None), "launch failed: "), (break_wait, (Outcome.UNKNOWN, None, 5.0), "")],
+)
+def test_an_internal_error_fails_only_its_run_and_does_not_block_the_next(fault, result, prefix):
     async def scenario():
         async with make_fleet(captureStderr=False).running() as fleet:
             fleet.script = lambda process: (process.job, process.at) == ("bad", DUE) and fault(process)
             node = await fleet.start()
             await fleet.wait_until(30)
             (bad,), (good,) = node.get_rows("bad"), node.get_rows("good")
-            assert (bad.outcome, bad.exit_code, bad.duration) == (Outcome.UNKNOWN, None, duration)
-            assert bad.fail_reason == "internal error in cronstable: ZeroDivisionError"
+            assert (bad.outcome, bad.exit_code, bad.duration) == result
+            assert bad.fail_reason == f"{prefix}internal error in cronstable: ZeroDivisionError"
             assert good.outcome is Outcome.SUCCESS
             assert [event.record.key.job for event in node.events if isinstance(event, RunFinished)] == ["bad", "good"]
             assert [len(fleet.read_stream(f"runs/{name}")) for name in ("bad", "good")] == [1, 1]
@@ -58,6 +61,20 @@ def test_an_internal_error_fails_only_its_run_and_does_not_block_the_next(fault,
             assert node.get_rows("bad")[1].outcome is Outcome.SUCCESS
 
     run_virtual(scenario)
+
+
+@pytest.mark.parametrize("election", [None, "claims"])
+@virtual
+async def test_an_internal_error_during_a_start_is_reported_and_retried(election):
+    retry = {"maximumRetries": 1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}
+    async with make_fleet(onFailure=REPORT | {"retry": retry}).running() as fleet:
+        fleet.election = election
+        fleet.script = lambda process: (process.job, process.attempt) == ("bad", 0) and fail()
+        node = await fleet.start()
+        await fleet.wait_until(50)
+        assert [row.outcome for row in node.get_rows("bad")] == [Outcome.FAILURE, Outcome.SUCCESS]
+        (message,) = fleet.messages
+        assert message.record.fail_reason == "launch failed: internal error in cronstable: ZeroDivisionError"
 
 
 def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -184,6 +185,11 @@ async def test_pid_1_always_reaps(table: Table, monkeypatch: pytest.MonkeyPatch)
 
 def test_ordinary_process_need_not_reap() -> None:
     assert not must_reap()
+
+
+def test_a_python_without_ctypes_reaps_in_case_it_must(monkeypatch):
+    monkeypatch.setitem(sys.modules, "ctypes", None)
+    assert must_reap()
 
 
 def test_pid_1_must_reap(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,10 +6,15 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import yaml
 from yaml.composer import Composer
+
+if TYPE_CHECKING or yaml.__with_libyaml__:
+    from yaml import CSafeLoader as SafeLoader
+else:
+    from yaml import SafeLoader
 
 RENDER_HINT: Final = "it looks like a Helm template; render it first, for example with `helm template CHART`"
 
@@ -33,11 +38,15 @@ _FLAG_KEY: Final = re.compile(
 )
 
 
-class _Loader(Composer, yaml.CSafeLoader):
-    """Parses with libyaml, from which kubectl's parser derives. The composer in C would crash on deep nesting."""
+class _PythonComposer(Composer):
+    """Overrides the composer in C, which would crash on deep nesting. Unlike its base, it can precede either loader."""
+
+
+class _Loader(_PythonComposer, SafeLoader):
+    """Parses with libyaml if PyYAML has it, because kubectl's parser derives from libyaml."""
 
     def __init__(self, text: str) -> None:
-        yaml.CSafeLoader.__init__(self, text)
+        SafeLoader.__init__(self, text)
         Composer.__init__(self)
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node:
