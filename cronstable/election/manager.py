@@ -67,29 +67,44 @@ class _RunningElection(Struct, eq=False):
     logged_bugs: set[str] = field(default_factory=set)
 
 
+class _ActiveSection(Struct):
+    """Holds the cluster section for a manager without a daemon's ``Current``."""
+
+    cluster: ClusterConfig | None = None
+
+
 class ClusterManager:
     """Holds at most one running election.
 
     The configuration is recorded before the election starts, so Leader jobs stay blocked if the start fails. Call all
     methods on the daemon's event loop.
+
+    Pass either ``current``, a daemon's configuration, or ``job_set_id``, a function that returns the job-set ID.
     """
 
     def __init__(
         self,
         *,
-        current: Current,
         make: MakeElection,
         host: Host,
         bus: EventBus,
         clock: Clock,
         log: logging.Logger,
+        current: Current | None = None,
+        job_set_id: Callable[[], str] | None = None,
     ) -> None:
+        if job_set_id is not None:
+            self._job_set_id = job_set_id
+        elif current is not None:
+            self._job_set_id = lambda: current.config.job_set_id
+        else:
+            raise TypeError("ClusterManager needs the argument current or job_set_id")
         self._make = make
         self._host = host
         self._bus = bus
         self._clock = clock
         self._log = log
-        self._current = current
+        self._current = current or _ActiveSection()
         self._tasks: TaskGroup | None = None
         self._running: _RunningElection | None = None
         self._starting: _RunningElection | None = None
@@ -121,6 +136,11 @@ class ClusterManager:
     def postponed(self) -> str | None:
         """The reason why an edited cluster section has not been applied yet, or None."""
         return self._postponed
+
+    @property
+    def wanted(self) -> ClusterConfig | None:
+        """The active cluster section, even if its election failed to start."""
+        return self._current.cluster
 
     def view(self) -> ClusterView | None:
         """Return the current cluster view, or None if no election is running."""
@@ -258,7 +278,7 @@ class ClusterManager:
             node_name=config.node_name,
             settings=config.settings,
             cluster=config.section,
-            job_set_id=lambda: self._current.config.job_set_id,
+            job_set_id=self._job_set_id,
             connect_timeout=config.connect_timeout,
             elect_leader=config.elect_leader,
             distribution=config.distribution,

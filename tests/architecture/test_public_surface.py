@@ -1,4 +1,7 @@
-"""Snapshot of the plugin API. After an intended change, run ``make snapshot`` and commit the difference."""
+"""Snapshot of the plugin API. After an intended change, run ``make snapshot`` and commit the difference.
+
+``test_released_surfaces.py`` decides which changes are allowed.
+"""
 
 from __future__ import annotations
 

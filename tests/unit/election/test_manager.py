@@ -12,9 +12,9 @@ import anyio.lowlevel
 import pytest
 from msgspec import structs
 
+from cronstable.cluster import ClusterManager
 from cronstable.config import ClusterConfig, Config
 from cronstable.config.current import Current
-from cronstable.election.manager import ClusterManager
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.events import Event, LeaderChanged, QuorumChanged
 from cronstable.model.job import Json
@@ -70,7 +70,7 @@ class FakeElection:
 
 
 class Harness:
-    def __init__(self) -> None:
+    def __init__(self, **source) -> None:
         self.clock = VirtualClock.of_loop()
         self.bus = EventBus(LOG)
         self.created: list[FakeElection] = []
@@ -79,7 +79,7 @@ class Harness:
         self.seen: list[Event] = []
         self.current = Current(Config((), None, {}, {}, None, "v1:0", ()), "host")
         self.manager = ClusterManager(
-            current=self.current,
+            **(source or {"current": self.current}),
             make=self._make,
             host=cast(Host, None),
             bus=self.bus,
@@ -107,9 +107,9 @@ class Harness:
         return out
 
 
-def scenario(body: Callable[[Harness], Awaitable[None]]) -> Harness:
+def scenario(body: Callable[[Harness], Awaitable[None]], **source) -> Harness:
     async def run() -> Harness:
-        harness = Harness()
+        harness = Harness(**source)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(harness.listen)
             await anyio.lowlevel.checkpoint()
@@ -120,6 +120,25 @@ def scenario(body: Callable[[Harness], Awaitable[None]]) -> Harness:
         return harness
 
     return run_virtual(run)
+
+
+@pytest.mark.parametrize(("source", "expected"), [({}, "v1:0"), ({"job_set_id": lambda: "v1:own"}, "v1:own")])
+def test_the_manager_is_built_from_a_configuration_or_from_a_job_set_id(source, expected):
+    async def body(harness):
+        manager, harness.queue = harness.manager, [FakeElection(leader=True)]
+        assert (manager.wanted, manager.configured) == (None, False)
+        await manager.reconcile(CONFIG)
+        assert (manager.wanted, manager.elects, manager.view().is_leader) == (CONFIG, True, True)
+        assert harness.contexts[0].job_set_id() == expected
+        await manager.reconcile(None)
+        assert (manager.wanted, manager.view()) == (None, None)
+
+    scenario(body, **source)
+
+
+def test_a_manager_needs_a_source_of_the_job_set_id():
+    with pytest.raises(TypeError, match="current or job_set_id"):
+        ClusterManager(make=None, host=None, bus=None, clock=None, log=LOG)
 
 
 def test_a_failed_backend_start_closes_the_gate_and_reports_the_reason() -> None:
