@@ -9,9 +9,9 @@ from collections import Counter, defaultdict
 
 from tests.fates.evidence import show_time
 from tests.fates.flow import plan as flow_plan
-from tests.fates.flow import run as flow
+from tests.fates.flow.run import run_plan
 from tests.fates.plan import KINDS, ON_REQUEST, SETUPS, draw_plan
-from tests.fates.run import run_plan
+from tests.fates.plan_text import format_plan, read_rare_cases
 
 
 def list_timeline(evidence, job=""):
@@ -61,6 +61,8 @@ def _parse_arguments():
     parser.add_argument("--seeds", "--seed", type=_parse_seeds, default=range(20), help="a seed, or FIRST-LAST")
     parser.add_argument("--flow", action="store_true", help="draw jobs with pools and parents")
     parser.add_argument("--faults", help=f"draw only these: none, or some of {','.join(kinds)}")
+    parser.add_argument("--case", help="run the plans of rare_cases.yaml whose name contains this, instead of seeds")
+    parser.add_argument("--print-plan", action="store_true", help="only print the plans, for rare_cases.yaml")
     parser.add_argument("--kinds", help="show only the findings of these kinds")
     parser.add_argument("--first", type=int, default=3, help="how many seeds of each kind of finding to show")
     parser.add_argument("--excused", action="store_true", help="show the excused findings too")
@@ -78,11 +80,16 @@ def main():
     logging.root.addHandler(logging.NullHandler())
     gc.set_threshold(20_000, 20, 20)
     setups = SETUPS if arguments.setup == "all" else [arguments.setup]
-    draw, run = (flow_plan.draw_plan, flow.run_plan) if arguments.flow else (draw_plan, run_plan)
+    draw = flow_plan.draw_plan if arguments.flow else draw_plan
     plans = [draw(setup, seed, arguments.faults) for setup in setups for seed in arguments.seeds]
+    if arguments.case and not (plans := [plan for name, plan in read_rare_cases().items() if arguments.case in name]):
+        return f"no name in rare_cases.yaml contains {arguments.case!r}"
+    if arguments.print_plan:
+        print(*(format_plan(f"{plan.setup} {plan.seed}", plan) for plan in plans), sep="\n", end="")
+        return 0
     counts, examples, failed = Counter(), defaultdict(dict), 0
     for plan in plans:
-        evidence, findings = run(plan)
+        evidence, findings = run_plan(plan)
         findings = [each for each in findings if not arguments.kinds or each.kind in arguments.kinds.split(",")]
         failed += any(not each.excuse for each in findings)
         findings = [each for each in findings if arguments.excused or not each.excuse]

@@ -5,7 +5,7 @@ from dataclasses import replace
 from tests.fates import run as basic
 from tests.fates.flow.excuses import excuse_promise
 from tests.fates.flow.order import judge_order, judge_skips
-from tests.fates.flow.plan import draw_plan
+from tests.fates.flow.plan import FlowJob, draw_plan
 from tests.fates.flow.pools import judge_deadlines, judge_limits, judge_queues, judge_refusals
 from tests.fates.flow.waits import judge_ended_waits, judge_idle_waits, judge_reruns, judge_survival
 from tests.fates.flow.world import FlowSaboteur, FlowWorld
@@ -43,7 +43,9 @@ def judge_flow(evidence):
 
 
 def run_plan(plan):
-    """Return the evidence and the findings of a plan. Excused findings are included."""
+    """Return the evidence and the findings of any plan. Excused findings are included."""
+    if not any(isinstance(job, FlowJob) for job in plan.jobs):
+        return basic.run_plan(plan)
     return basic.run_plan(plan, (FlowWorld, FlowSaboteur, judge_flow))
 
 

@@ -11,11 +11,9 @@ from tests.fates.flow.run import check_seed
 SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
 """About twenty-five CPU seconds in all."""
 CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FLOW_SEEDS", count)))]
-FOUND = [("both", 147), ("both", 180), ("both", 1012), ("both", 1045), ("log", 1002), ("single", 143)]
-"""Seeds that have found a rare fault which no other test has."""
 
 
-@pytest.mark.parametrize(("setup", "number"), dict.fromkeys(CASES + FOUND))
+@pytest.mark.parametrize(("setup", "number"), CASES)
 def test_limits_order_and_promises_hold(setup, number):
     check_seed(setup, number)
 
