@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from cronstable import __version__
 from cronstable.testing.clock import VirtualLoop
 
-RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c"}
+RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9"}
 """The commit of each release, oldest first."""
 
 
@@ -79,5 +80,5 @@ def build_release(export_release: Callable[[str], Path]) -> Callable[[str], dict
 
 @pytest.fixture(scope="session")
 def released_wheels(build_release: Callable[[str], dict[str, Path]]) -> dict[str, Path]:
-    """The wheels of the latest release by distribution."""
-    return build_release(list(RELEASES)[-1])
+    """The wheels of the latest release before this version, by distribution."""
+    return build_release([version for version in RELEASES if version != __version__][-1])
