@@ -1,4 +1,4 @@
-"""The kit's pytest plugin. It provides ``memory_path``, and the two names of a test module's harness.
+"""The kit's pytest plugin. It provides ``memory_path``, ``free_ports``, and the two names of a module's harness.
 
 A module names its fixture ``harness`` or, as in earlier releases, ``door``. The suites request ``door``. Its default
 here returns ``harness``, and a module's own ``door`` overrides that default.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 import os
+import socket
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
@@ -17,6 +18,8 @@ from typing import Any
 import pytest
 
 _MEMORY = "/dev/shm"
+_PORTS = range(20_000, 32_000)
+"""Ports for test servers. They are below the ephemeral range, so no outgoing connection can take one."""
 
 
 @pytest.fixture
@@ -29,6 +32,32 @@ def memory_path() -> Iterator[Path]:
         # One level down, a test may rename the directory and still have it removed.
         (path := Path(top, "test")).mkdir()
         yield path
+
+
+def _iterate_ports() -> Iterator[int]:
+    """Yield this pytest worker's share of the ports. The starting point differs between concurrent test runs."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    share = _PORTS[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))]
+    first = os.getpid() * 97 % len(share)
+    yield from (*share[first:], *share[:first])
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        # Bind as a server does, so that a port in TIME_WAIT counts as free.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+        return True
+
+
+@pytest.fixture(scope="session")
+def free_ports() -> Callable[[int], list[int]]:
+    """Return a function that reserves a number of free loopback ports. No port is returned twice."""
+    free = filter(_is_free, _iterate_ports())
+    return lambda count: [next(free) for _ in range(count)]
 
 
 @pytest.fixture
