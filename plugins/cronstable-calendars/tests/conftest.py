@@ -1,6 +1,7 @@
 """Loads calendars through the daemon's loader."""
 
 from datetime import UTC, datetime
+from importlib.metadata import entry_points
 
 import pytest
 
@@ -12,7 +13,9 @@ NOW = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
 
 @pytest.fixture(scope="session")
 def installed_plugins():
-    return load_plugins({})
+    """Load only this plugin and the built-in ones, so that no test depends on another."""
+    others = entry_points(group="cronstable.plugins").names - {"calendars"}
+    return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 
 @pytest.fixture

@@ -142,10 +142,6 @@ async def run(runner, **variables):
     return await follow(runner, await runner.start(make_request(**variables)))
 
 
-def test_the_task_id_is_the_same_in_every_version():
-    assert make_task_id(Occurrence("job", "0" * 32, 1)) == "ce4b620f-a967-23c3-4ca2-4766fd671bf9"
-
-
 async def test_the_task_gets_typed_arguments_and_the_fence_but_no_environment(harness):
     args, kwargs = [1, "1", 1.0, None, True, 2**70, "ü\n"], {"deep": {"list": [False]}}
     runner = harness.runner("echo", args=args, kwargs=kwargs, options={"headers": {"own": 1}})

@@ -1,9 +1,10 @@
-"""Mistakes in a ``celery`` section, and job keys that cannot work with it."""
+"""Mistakes in a ``celery`` section, job keys that cannot work with it, and task IDs."""
 
 import pytest
+from cronstable_celery.runner import make_task_id
 from cronstable_celery.settings import parse
 
-from cronstable.api import ConcurrencyPolicy, InvalidSettings, JobOptions
+from cronstable.api import ConcurrencyPolicy, InvalidSettings, JobOptions, Occurrence
 
 URL = "redis://:hunter2@redis.test"
 BASE = {"task": "t", "broker": URL, "lostAfter": 3600}
@@ -60,3 +61,7 @@ def test_keys_that_need_the_end_of_the_task_need_its_result(keys, refused):
 def test_a_numeric_option_may_be_text():
     options = parse(BASE | {"options": {"expires": "1.5", "priority": "3", "shadow": "3"}}).options
     assert options == {"expires": 1.5, "priority": 3, "shadow": "3"}
+
+
+def test_the_task_id_is_the_same_in_every_version():
+    assert make_task_id(Occurrence("job", "0" * 32, 1)) == "ce4b620f-a967-23c3-4ca2-4766fd671bf9"

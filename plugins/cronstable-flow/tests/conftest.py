@@ -1,5 +1,7 @@
 """Loads configurations through the daemon's loader."""
 
+from importlib.metadata import entry_points
+
 import pytest
 
 from cronstable.config import load
@@ -9,7 +11,9 @@ from cronstable.testing.admission import NOW
 
 @pytest.fixture(scope="session")
 def installed_plugins():
-    return load_plugins({})
+    """Load only this plugin and the built-in ones, so that no test depends on another."""
+    others = entry_points(group="cronstable.plugins").names - {"flow"}
+    return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 
 @pytest.fixture

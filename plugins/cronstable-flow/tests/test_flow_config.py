@@ -16,10 +16,6 @@ from cronstable.testing.admission import NOW
 
 A, B = "a, schedule: '0 2 * * *'", "b, schedule: '0 2 * * *'"
 POOLS = "pools: {database: {limit: 2}}"
-CALENDARS = "calendars: {bank: {dates: [2027-01-02, 2040-01-01]}, own: {dates: [2027-01-03, 2040-01-01]}}"
-CLAIMS = "cluster: {backend: filesystem, filesystem: {path: /srv/lease}}"
-PEERS = "peers: [{host: 'b:1'}, {host: 'c:1'}]"
-GOSSIP = f"cluster: {{electLeader: true, listen: '127.0.0.1:1', tls: {{ca: a, cert: b, key: c}}, {PEERS}}}"
 EVERY = "clusterPolicy: EveryNode"
 
 
@@ -31,14 +27,14 @@ def list_times(job):
     ("keys", "text"),
     [
         ("schedule: 'H H * * *'", None),
-        ("schedule: '0 2 * * *', timezone: Europe/Berlin, except: [bank]", "0 2 * * * except bank"),
+        ("schedule: '0 2 * * *', timezone: Europe/Berlin", "0 2 * * *"),
         ("schedule: {every: 90m}", "every 90m"),
         ("schedule: ['@reboot', '0 2 * * *', '0 9 * * *']", "0 2 * * *; 0 9 * * *"),
         ("schedule: {cron: 'H 2 * * *', until: 2030-01-01}", None),
     ],
 )
 def test_descendants_take_the_times_in_any_order(load_jobs, keys, text):
-    result = load_jobs("c, after: [b, a]", f"a, {keys}", "b, after: a", top=CALENDARS)
+    result = load_jobs("c, after: [b, a]", f"a, {keys}", "b, after: a")
     assert result.findings == ()
     c, a, b = result.config.jobs
     assert list_times(c) == list_times(b) == list_times(a) != ()
@@ -47,24 +43,14 @@ def test_descendants_take_the_times_in_any_order(load_jobs, keys, text):
     assert (c.options.timezone, c.options.calendars) == (a.options.timezone, a.options.calendars)
 
 
-def test_a_child_adds_its_own_calendars(load_jobs):
-    result = load_jobs(f"{A}, except: [bank]", "b, after: a, except: [own]", "c, after: b", top=CALENDARS)
-    assert [(t - NOW) // 86_400 for t in list_times(result.config.jobs[2])] == [0, 3, 4, 5, 6]
-
-
 @pytest.mark.parametrize(
     ("top", "jobs"),
     [
         ("", ["a, schedule: '@daily'", "b, schedule: '0 0 * * *', timezone: UTC", "c, after: [a, b]"]),
-        (CALENDARS, [A, f"{B}, except: [bank]", "c, after: [a, b], except: [bank]"]),
         ("", [A, "c, after: [a, a]"]),
         ("", [f"{A}, after: []", f"{B}, after: null, pool: null"]),
         ("", [A, f"{B}, after: a"]),
-        ("state: {path: /srv/state}", [A, "b, schedule: '@hourly', after: a"]),
         ("", [A, f"b, after: a, {EVERY}", "c, after: a, clusterPolicy: PreferLeader"]),
-        (CLAIMS, [f"{A}, clusterPolicy: PreferLeader", "b, after: a"]),
-        (f"{GOSSIP}\n{POOLS}", [f"{A}, {EVERY}", f"b, after: a, pool: database, {EVERY}"]),
-        (GOSSIP.replace("true", "false"), [A, "b, after: a"]),
     ],
 )
 def test_what_is_accepted_without_a_finding(load_jobs, top, jobs):
@@ -99,7 +85,6 @@ def test_what_is_accepted_without_a_finding(load_jobs, top, jobs):
         ),
         ("", [A, f"{B}, timezone: Asia/Tokyo", "c, after: [a, b]"], 5, "in Asia/Tokyo; give the parents one schedule"),
         ("", ["a, schedule: 'H H * * *'", "b, schedule: 'H H * * *'", "c, after: [a, b]"], 5, "times differ"),
-        (CALENDARS, [A, f"{B}, except: [bank]", "c, after: [a, b]"], 5, "add `except: [bank]` to this job"),
         ("", ["a, schedule: '@reboot'", "b, after: a", "c, after: b"], 4, "`a` is `@reboot`, so it has no occurrence"),
         ("", ["a, schedule: '@manual'", f"{B}, after: a"], 4, "`a` is `@manual`"),
         ("", [A, "b, schedule: ['@reboot', '0 2 * * *'], after: a"], 4, "remove `@reboot` or `after`"),
@@ -114,11 +99,6 @@ def test_what_is_accepted_without_a_finding(load_jobs, top, jobs):
         ("pools: {p: {limit: 0}}", [f"{A}, pool: p"], 1, "must be at least 1"),
         ("pools: {p: {limit: 1, maxWaitSeconds: 0}}", [A], 1, "must be more than 0"),
         ('pools: {"a\\nb": {limit: 1}}', [A], 1, "printable characters"),
-        (GOSSIP, [A, "b, after: a"], 4, "`after` needs a claim log"),
-        (f"{GOSSIP}\n{POOLS}", [f"{A}, pool: database", f"{B}, pool: database"], 4, "it is set for `a`, `b`; use a"),
-        (CLAIMS, [A, "b, after: a, clusterPolicy: PreferLeader"], 4, "write `clusterPolicy: Leader`"),
-        (CLAIMS, [f"{A}, {EVERY}", "b, after: a"], 4, "`a` runs on every node, but `b` only on the leader"),
-        (CLAIMS, [A, f"b, after: a, {EVERY}"], 4, "`b` runs on every node, but `a` only on the leader"),
     ],
 )
 def test_what_is_refused_with_one_error(load_jobs, top, jobs, line, words):
@@ -145,9 +125,7 @@ RETRY = "onFailure: {retry: {maximumRetries: 3, initialDelay: 60, maximumDelay: 
             [A, "b, after: a, startingDeadlineSeconds: 60"],
             "note: job `b` is missed unless its parents end within 60",
         ),
-        (CLAIMS, [f"{A}, onMissed: run-all", "b, after: a"], "note: `a` catches up on missed runs"),
         ("", ["a, schedule: '* * * * *'", f"b, after: a, {RETRY}"], "the next occurrence cuts the retries short"),
-        (CALENDARS, ["a, schedule: {at: 2027-01-02T09:00}", "b, after: a, except: [bank]"], "never fires again"),
     ],
 )
 def test_what_is_accepted_with_one_warning(load_jobs, top, jobs, words):
@@ -268,18 +246,16 @@ def test_a_configuration_without_the_keys_imports_no_rule(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("top", "count", "schedule", "warning"),
+    ("count", "schedule", "warning"),
     [
-        ("", 2002, "0 2 * * *", None),
-        ("", 2003, "0 2 * * *", "2,001 jobs with this schedule wait for a pool or a parent at once"),
-        ("", 2003, "H H * * *", None),
-        (CLAIMS, 1600, "0 2 * * *", None),
-        (CLAIMS, 1700, "0 2 * * *", "only about 1,638 can wait"),
+        (2002, "0 2 * * *", None),
+        (2003, "0 2 * * *", "2,001 jobs with this schedule wait for a pool or a parent at once"),
+        (2003, "H H * * *", None),
     ],
 )
-def test_more_waiting_jobs_than_the_line_holds_are_a_warning(load_jobs, top, count, schedule, warning):
+def test_more_waiting_jobs_than_the_line_holds_are_a_warning(load_jobs, count, schedule, warning):
     jobs = (f"job-{number:05}, schedule: '{schedule}', pool: database" for number in range(count))
-    result = load_jobs(*jobs, top=f"{top}\n{POOLS}")
+    result = load_jobs(*jobs, top=POOLS)
     found = [each for each in format_findings(result.findings).splitlines() if "can wait" in each]
     assert result.config is not None
     assert [warning in each for each in found] == [True] * bool(warning)

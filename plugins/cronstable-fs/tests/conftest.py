@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
+import hypothesis
 import pytest
 from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
@@ -20,6 +21,12 @@ from cronstable_fs.process_locks import BOOT_ID_PATH
 from cronstable.api import Grant, Held, Holder, Instant, Seen
 from cronstable.system.files import SystemFiles
 from cronstable.testing.host import FakeHost
+
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
+hypothesis.settings.register_profile(
+    "repeatable", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("repeatable")
 
 T = TypeVar("T")
 ELECTION = "cluster/leader"

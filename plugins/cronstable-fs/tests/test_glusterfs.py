@@ -84,7 +84,7 @@ def missing() -> str | None:
     if not os.path.exists("/dev/fuse"):
         return "there is no /dev/fuse"
     absent = [name for name in ("glusterfs", "glusterfsd") if shutil.which(name) is None]
-    return f"not installed: {', '.join(absent)} (Debian: glusterfs-server, glusterfs-client)" if absent else None
+    return "GlusterFS is not installed: apt-get install glusterfs-server glusterfs-client" if absent else None
 
 
 class Gluster:

@@ -8,6 +8,7 @@ from functools import partial
 from types import MappingProxyType
 
 import anyio
+import hypothesis
 import pytest
 from anyio.abc import TaskGroup, TaskStatus
 from cronstable_gossip import payload
@@ -20,6 +21,12 @@ from cronstable_gossip.wire import Caller, Reply, Responder, Untrusted
 from cronstable.api import ElectionContext
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
+hypothesis.settings.register_profile(
+    "repeatable", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("repeatable")
 
 Edges = frozenset[tuple[str, str]]
 """Directed links, as (client, server)."""

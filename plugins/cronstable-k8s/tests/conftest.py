@@ -12,6 +12,7 @@ from types import MappingProxyType, ModuleType
 from typing import Any
 
 import anyio
+import hypothesis
 import pytest
 from cronstable_k8s.leases import LeaseClient
 from cronstable_k8s.store import KubernetesLeaseStore
@@ -19,6 +20,12 @@ from cronstable_k8s.store import KubernetesLeaseStore
 from cronstable.api import Grant, Held, Holder, HttpResponse, HttpStream
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
+
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
+hypothesis.settings.register_profile(
+    "repeatable", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("repeatable")
 
 SCRIPT = Path(__file__).with_name("apiserver.py")
 

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
+import hypothesis
 import pytest
 from cronstable_notify_webhook.notifier import make
 from cronstable_notify_webhook.settings import parse
@@ -13,6 +14,12 @@ from cronstable_notify_webhook.settings import parse
 from cronstable.api import HttpResponse, Message, NotDelivered, QuorumLoss, Seconds
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+
+# No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
+hypothesis.settings.register_profile(
+    "repeatable", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("repeatable")
 
 SECRET_URL = "https://user:sesame@hooks.example.org/T0/sesame?key=sesame"
 

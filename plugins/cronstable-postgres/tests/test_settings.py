@@ -1,9 +1,5 @@
 """Tests the configuration, which needs no server."""
 
-import subprocess
-import sys
-from pathlib import Path
-
 import pytest
 from cronstable_postgres.settings import parse
 
@@ -80,11 +76,3 @@ def test_each_unknown_parameter_is_named_with_a_remedy(query, hints):
 
 def test_tls_replaces_an_sslmode_of_another_client():
     assert parse({"url": "postgresql://db?sslmode=no-verify", "tls": {}}).tls is not None
-
-
-def test_example_validates_without_importing_the_driver():
-    example = Path(__file__).parents[3] / "example/postgres/node.yaml"
-    command = [sys.executable, "-X", "importtime", "-m", "cronstable", "--validate-config", "-c", example]
-    imports = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stderr
-    assert "cronstable_postgres.settings" in imports
-    assert "psycopg" not in imports

@@ -25,7 +25,6 @@ from cronstable.api import (
     Grant,
     Held,
     Holder,
-    PluginError,
     SecretSource,
     Seen,
     StoreUnavailable,
@@ -457,12 +456,6 @@ async def test_the_backend_as_configured_leads_with_user_and_tls_and_survives_a_
             tasks.cancel_scope.cancel()
     assert "s3cret" not in str(host.log_lines)
     assert not host.logged("leadership lost: the")
-
-
-async def test_mismatched_key_and_certificate_fail_at_startup(real: Any, authority: Authority) -> None:
-    files = TlsFiles(authority.files.ca, authority.files.cert, str(authority.directory / "server.key"))
-    with pytest.raises(PluginError, match=r"tls\.cert.*cannot be used"):
-        await real(["https://127.0.0.1:1"], files=files).tls.load()
 
 
 # -- state

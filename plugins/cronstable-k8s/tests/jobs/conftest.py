@@ -7,6 +7,7 @@ import json
 import os
 import runpy
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+from importlib.metadata import entry_points
 from pathlib import Path
 
 import anyio
@@ -29,9 +30,13 @@ from cronstable.testing.host import FakeHost
 
 HERE = Path(__file__).parent
 STAND_IN = runpy.run_path(str(HERE / "jobserver.py"))
-ROLE = (HERE.parents[3] / "example/kubernetes/rbac-jobs.yaml").read_text()
+ROLE = (HERE / "rbac-jobs.yaml").read_text()
 BINARY = os.environ.get("CRONSTABLE_KUBE_APISERVER")
-KINDS = ["stand-in", pytest.param("real", marks=pytest.mark.kubernetes)] if BINARY else ["stand-in"]
+KINDS = (
+    ["stand-in", pytest.param("real", marks=[pytest.mark.integration, pytest.mark.kubernetes])]
+    if BINARY
+    else ["stand-in"]
+)
 CLUSTER = {
     "server": "https://in-memory.invalid",
     "certificate-authority-data": base64.b64encode(trustme.CA().cert_pem.bytes()).decode(),
@@ -235,7 +240,9 @@ def play(plane, tmp_path):
 
 @pytest.fixture(scope="session")
 def installed_plugins():
-    return load_plugins({})
+    """Load only this plugin and the built-in ones, so that no test depends on another."""
+    others = entry_points(group="cronstable.plugins").names - {"kubernetes"}
+    return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 
 @pytest.fixture

@@ -33,12 +33,14 @@ def cronjob(name="report", namespace="batch", job=(), **spec):
 
 
 @pytest.fixture
-def convert(load_text, tmp_path):
+def convert(load_text):
     def run(given, code=0):
         text = given if isinstance(given, str | bytes) else json.dumps(given)
         result = CliRunner().invoke(cronjob_command, ["-"], input=text, standalone_mode=False, catch_exceptions=False)
-        loaded = load_text(f"{result.stdout}state: {{path: {tmp_path}}}")
-        assert (result.return_value, list(loaded.findings)) == (code, [])
+        loaded = load_text(result.stdout)
+        # State stores come from other plugins.
+        findings = [each for each in loaded.findings if "without a `state` section" not in each.message]
+        assert (result.return_value, findings) == (code, [])
         return loaded.config.jobs, result.stderr
 
     return run
@@ -234,6 +236,7 @@ def test_other_input_is_refused(text):
     assert (result.exit_code, result.stdout, result.stderr[:6]) == (1, "", "Error:")
 
 
+@pytest.mark.integration
 @pytest.mark.kubernetes
 @pytest.mark.parametrize("plane", ["real"], indirect=True)
 def test_an_exported_cronjob_gives_the_same_pod(play, convert):
@@ -248,6 +251,7 @@ def test_an_exported_cronjob_gives_the_same_pod(play, convert):
         assert notes == ""
 
 
+@pytest.mark.integration
 @pytest.mark.kubernetes
 @pytest.mark.parametrize("plane", ["real"], indirect=True)
 def test_kubectl_reads_a_file_as_the_importer_does(plane, convert):

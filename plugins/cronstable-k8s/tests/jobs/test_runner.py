@@ -13,7 +13,9 @@ from cronstable.api import HttpResponse, Occurrence, RunEnd, RunnerUnavailable, 
 from cronstable.testing.runner_contract import RunnerContract
 
 only_stand_in = pytest.mark.parametrize("plane", ["stand-in"], indirect=True)
-only_real = pytest.mark.parametrize("plane", [pytest.param("real", marks=pytest.mark.kubernetes)], indirect=True)
+only_real = pytest.mark.parametrize(
+    "plane", [pytest.param("real", marks=[pytest.mark.integration, pytest.mark.kubernetes])], indirect=True
+)
 
 POD = {"spec": {"containers": [{"name": "main", "image": "app:1"}], "restartPolicy": "Never"}}
 WITH_INIT = {"spec": POD["spec"] | {"initContainers": [{"name": "setup", "image": "app:1"}]}}

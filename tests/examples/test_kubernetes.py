@@ -11,12 +11,14 @@ from typing import Any
 import kubernetes_validate
 import pytest
 import yaml
+from click.testing import CliRunner
+from cronstable_k8s.importer.command import cronjob_command
 from cronstable_k8s.settings import KubernetesSettings
 
 from cronstable.config import format_findings, load
 from cronstable.plugin.manager import load_plugins
 
-REPO = Path(__file__).parents[3]
+REPO = Path(__file__).parents[2]
 EXAMPLE = REPO / "example" / "kubernetes"
 PAGE = (REPO / "docs/backends/kubernetes.md").read_text(encoding="utf-8")
 FILES = ("deployment", "statefulset")
@@ -115,3 +117,17 @@ def test_the_role_in_the_manual_is_that_of_the_example() -> None:
 def test_every_key_of_the_schema_has_a_description() -> None:
     schema = json.loads((REPO / "plugins/cronstable-k8s/src/cronstable_k8s/schema.json").read_text())
     assert [key for key, about in schema["properties"].items() if not about["description"]] == []
+
+
+def test_the_plugin_tests_its_runner_with_the_role_of_the_example() -> None:
+    tested = (REPO / "plugins/cronstable-k8s/tests/jobs/rbac-jobs.yaml").read_text()
+    assert list(yaml.safe_load_all(tested)) == documents("rbac-jobs")
+
+
+def test_an_imported_cronjob_has_no_finding_beside_a_state_store(tmp_path: Path) -> None:
+    pod = {"containers": [{"name": "main", "image": "app:1"}], "restartPolicy": "Never"}
+    spec = {"schedule": "@daily", "concurrencyPolicy": "Forbid", "jobTemplate": {"spec": {"template": {"spec": pod}}}}
+    cronjob = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "report"}, "spec": spec}
+    result = CliRunner().invoke(cronjob_command, ["-"], input=json.dumps(cronjob), catch_exceptions=False)
+    (tmp_path / "jobs.yaml").write_text(f"{result.stdout}state: {{path: {tmp_path}}}")
+    assert [job.name for job in loaded(tmp_path / "jobs.yaml", {}).jobs] == ["report"]

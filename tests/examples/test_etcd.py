@@ -13,7 +13,7 @@ from cronstable_etcd.settings import EtcdSettings, StateSettings
 from cronstable.config import format_findings, load
 from cronstable.plugin.manager import load_plugins
 
-REPO = Path(__file__).parents[3]
+REPO = Path(__file__).parents[2]
 EXAMPLE = REPO / "example" / "etcd"
 
 

@@ -13,7 +13,7 @@ from cronstable_gossip.settings import normalise, parse_address
 from cronstable.config import format_findings, load
 from cronstable.plugin.manager import load_plugins
 
-EXAMPLES = Path(__file__).resolve().parents[3] / "example"
+EXAMPLES = Path(__file__).resolve().parents[2] / "example"
 CLUSTERS = {"cluster": 3, "grand-tour": 5, "cluster-large": 10}
 
 
