@@ -1,4 +1,4 @@
-"""Runs the demo with real daemons on each backend."""
+"""Tests the commands and the output of the demo on each backend. The failovers themselves are tested in ``live``."""
 
 from __future__ import annotations
 
@@ -79,8 +79,8 @@ def frozen() -> subprocess.CompletedProcess[str]:
 
 @pytest.fixture(scope="module")
 def killed() -> subprocess.CompletedProcess[str]:
-    """A demo whose leader was killed."""
-    done = run_script("wait run; kill; wait moved; wait run; quit")
+    """A demo whose leader was killed and restarted, and whose next leader was stopped."""
+    done = run_script("wait run; kill; wait moved; wait run; restart; term; wait moved; wait run; quit")
     assert done.returncode == 0, done.stderr
     return done
 
@@ -96,22 +96,10 @@ def test_jobs_continue_on_a_new_leader_after_a_kill(
     assert moved[2] != first[1]
     assert int(moved[5]) > int(first[2])
     assert moved[4] == "kill -9"
-    before, after = done.stdout[: moved.start()], done.stdout[moved.end() :]
+    before, after = done.stdout[: moved.start()], done.stdout[moved.end() :].partition("SIGTERM")[0]
     assert set(RUN.findall(before)) == {first[1]}
     assert set(RUN.findall(after)) == {moved[2]}
     assert_nothing_is_left(done.stdout)
-
-
-def test_a_killed_leader_is_detected_before_its_ttl_expires() -> None:
-    done = run_script("wait run; kill; wait moved; quit", "--keep")
-    assert done.returncode == 0, done.stderr
-    first, kept = FIRST.search(done.stdout), re.search(r"config (\S+)/node-a\.yaml", done.stdout)
-    assert first is not None
-    assert kept is not None
-    logs = "".join(path.read_text() for path in Path(kept[1]).glob("node-*.log"))
-    shutil.rmtree(kept[1])
-    message = f"the holder's process has ended: its lease is let go ({first[1]}, fence {first[2]})"
-    assert logs.count(message) == 1
 
 
 def test_runs_show_their_reason_and_follower_skips_are_counted(
@@ -132,9 +120,8 @@ def test_runs_show_their_reason_and_follower_skips_are_counted(
     assert len(set(re.findall(r"(node-[abc]) [1-9]", counted))) >= 2
 
 
-def test_a_killed_node_restarts_and_sigterm_hands_over() -> None:
-    done = run_script("wait run; kill; wait moved; restart; term; wait moved; wait run; quit")
-    assert done.returncode == 0, done.stderr
+def test_a_killed_node_restarts_and_sigterm_hands_over(killed: subprocess.CompletedProcess[str]) -> None:
+    done = killed
     (_, second, _, _, _), (left, third, _, how, _) = MOVED.findall(done.stdout)
     assert (left, how) == (second, "SIGTERM")
     assert third != second
@@ -152,15 +139,10 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
 
 
 @pytest.mark.skipif(ETCD is None, reason="etcd is not installed: apt-get install etcd-server")
-def test_etcd_demo_survives_a_kill_and_a_store_outage() -> None:
-    script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
-    done = run_script(script, "--backend", "etcd")
+def test_etcd_demo_survives_a_store_outage() -> None:
+    done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "etcd")
     assert done.returncode == 0, done.stderr
-    moved = re.search(
-        r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), [0-9.]+ s after kill -9 \(lease \d+\)", done.stdout
-    )
-    assert moved is not None
-    assert moved[1] != moved[2]
+    assert re.search(r"LEADER is node-[abc] \(lease \d+\)", done.stdout)
     assert RUN.findall(done.stdout.partition("the store comes back")[2])
     assert_nothing_is_left(done.stdout)
     port = re.search(r"--endpoints http://127\.0\.0\.1:(\d+) get", done.stdout)
@@ -172,8 +154,8 @@ def test_etcd_demo_survives_a_kill_and_a_store_outage() -> None:
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl on this machine, which makes the certificates")
 @pytest.mark.parametrize(
     ("count", "options"),
-    [(3, ()), (5, ("--spread",)), pytest.param(10, ("--spread",), marks=pytest.mark.endurance)],
-    ids=["demo-gossip", "demo-grand-tour", "demo-cluster-large"],
+    [(5, ("--spread",)), pytest.param(10, ("--spread",), marks=pytest.mark.endurance)],
+    ids=["demo-grand-tour", "demo-cluster-large"],
 )
 def test_gossip_demo_survives_a_kill(count: int, options: tuple[str, ...]) -> None:
     script = "wait run; kill; wait moved; quit"
@@ -185,58 +167,56 @@ def test_gossip_demo_survives_a_kill(count: int, options: tuple[str, ...]) -> No
     assert_nothing_is_left(done.stdout, count)
 
 
-needs_openssl = pytest.mark.skipif(
-    shutil.which("openssl") is None, reason="no openssl on this machine, which makes the certificates"
-)
+GOSSIP_SCRIPTS = {
+    "start": "wait agreed",
+    "drift": "drift; wait drifted; mend; wait agreed",
+    "clash": "clash; wait conflict; wait nobody; mend; wait agreed; wait leader",
+    "kill": "kill; wait moved; kill; wait nobody; restart; wait agreed",
+    "grow": "grow; wait agreed; grow; wait run; quit",
+}
+AGREED = "node-a  sees  node-b agreed, node-c agreed\n"
 
 
-def run_gossip_script(script: str) -> str:
-    """Run a script on three gossip nodes and return the output."""
-    done = run_script(script, "--backend", "gossip")
+@pytest.fixture(scope="module")
+def gossip() -> dict[str, str]:
+    """The output of each of ``GOSSIP_SCRIPTS``. They run in one demo, and its help text separates them."""
+    if shutil.which("openssl") is None:
+        pytest.skip("no openssl on this machine, which makes the certificates")
+    done = run_script("; help; ".join(GOSSIP_SCRIPTS.values()), "--backend", "gossip")
     assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert_nothing_is_left(done.stdout, 5)
+    return dict(zip(GOSSIP_SCRIPTS, done.stdout.split("edit one node's jobs")[1:], strict=True))
 
 
-@needs_openssl
-def test_a_node_with_other_jobs_is_drifted_until_restored() -> None:
-    output = run_gossip_script("wait agreed; drift; wait drifted; mend; wait agreed; quit")
-    found = re.search(r"(node-[bc]) has other jobs", output)
-    assert found is not None
-    name, broken_at, restored_at = found[1], found.start(), output.index(f"{found[1]} has its jobs and its name again")
-    assert "node-a  sees  node-b agreed, node-c agreed\n" in output[:broken_at]
-    assert re.search(rf"node-[abc]  sees  .*{name} drifted", output[broken_at:restored_at])
-    assert re.search(rf"{name}  sees  .*: no quorum\n", output[broken_at:restored_at])
-    assert "node-a  sees  node-b agreed, node-c agreed\n" in output[restored_at:]
-    assert "NOBODY LEADS" not in output, "two of three go on"
-    assert_nothing_is_left(output)
+def test_a_node_with_other_jobs_is_drifted_until_restored(gossip: dict[str, str]) -> None:
+    (name,) = re.findall(r"(node-[bc]) has other jobs", gossip["drift"])
+    broken, restored = gossip["drift"].split(f"{name} has its jobs and its name again")
+    assert AGREED in gossip["start"]
+    assert re.search(rf"node-[abc]  sees  .*{name} drifted", broken)
+    assert re.search(rf"{name}  sees  .*: no quorum\n", broken)
+    assert AGREED in restored
+    assert "NOBODY LEADS" not in gossip["start"] + gossip["drift"], "two of three go on"
 
 
-@needs_openssl
-def test_a_duplicate_name_blocks_leadership_until_restored() -> None:
-    output = run_gossip_script("wait agreed; clash; wait conflict; wait nobody; mend; wait agreed; wait leader; quit")
-    broken_at, restored_at = output.index("goes by the name of node-a"), output.index("has its jobs and its name again")
-    assert re.search(r"node-a  sees  .*node-[bc] conflict.*: conflict \(node-a\)\n", output[broken_at:restored_at])
-    assert "NOBODY LEADS: a conflict" in output[broken_at:restored_at]
-    assert "LEADER is node-" in output[restored_at:]
-    assert_nothing_is_left(output)
+def test_a_duplicate_name_blocks_leadership_until_restored(gossip: dict[str, str]) -> None:
+    broken, restored = gossip["clash"].split("has its jobs and its name again")
+    assert "goes by the name of node-a" in broken
+    assert re.search(r"node-a  sees  .*node-[bc] conflict.*: conflict \(node-a\)\n", broken)
+    assert "NOBODY LEADS: a conflict" in broken
+    assert "LEADER is node-" in restored
 
 
-@needs_openssl
-def test_one_of_three_nodes_has_no_quorum_until_the_others_restart() -> None:
-    output = run_gossip_script("wait agreed; kill; wait moved; kill; wait nobody; restart; wait agreed; quit")
-    lost = output.index("NOBODY LEADS: no quorum")
-    assert re.search(r"node-[abc]  sees  node-[ab] unreachable, node-[bc] unreachable: no quorum\n", output[:lost])
-    assert "LEADER" in output[lost + len("NOBODY LEADS") :]
-    assert_nothing_is_left(output)
+def test_one_of_three_nodes_has_no_quorum_until_the_others_restart(gossip: dict[str, str]) -> None:
+    before, _, after = gossip["kill"].partition("NOBODY LEADS: no quorum")
+    assert re.search(r"LEADERSHIP MOVED (node-[abc]) -> (?!\1)node-[abc], [0-9.]+ s after kill -9", before)
+    assert re.search(r"node-[abc]  sees  node-[ab] unreachable, node-[bc] unreachable: no quorum\n", before)
+    assert "LEADER" in after
 
 
-@needs_openssl
-def test_three_nodes_grow_to_five_that_all_agree() -> None:
-    output = run_gossip_script("wait agreed; grow; wait agreed; grow; wait run; quit")
-    assert "*** 5 nodes from now on, node-d, node-e are new" in output
-    assert "node-e  sees  node-a agreed, node-b agreed, node-c agreed, node-d agreed\n" in output
-    assert "*** there are 5 nodes already" in output
-    assert_nothing_is_left(output, 5)
+def test_three_nodes_grow_to_five_that_all_agree(gossip: dict[str, str]) -> None:
+    assert "*** 5 nodes from now on, node-d, node-e are new" in gossip["grow"]
+    assert "node-e  sees  node-a agreed, node-b agreed, node-c agreed, node-d agreed\n" in gossip["grow"]
+    assert "*** there are 5 nodes already" in gossip["grow"]
 
 
 def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
@@ -259,17 +239,10 @@ def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
     assert_nothing_is_left(done.stdout)
 
 
-def test_kubernetes_demo_survives_a_kill_and_a_store_outage() -> None:
-    script = "wait run; kill; wait moved; wait run; away; wait 2; back; wait leader; wait run; quit"
-    done = run_script(script, "--backend", "kubernetes")
+def test_kubernetes_demo_survives_a_store_outage() -> None:
+    done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "kubernetes")
     assert done.returncode == 0, done.stderr
-    moved = re.search(
-        r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), [0-9.]+ s after kill -9 "
-        r"\(Lease default/cronstable-leader\)",
-        done.stdout,
-    )
-    assert moved is not None
-    assert moved[1] != moved[2]
+    assert re.search(r"LEADER is node-[abc] \(Lease default/cronstable-leader\)", done.stdout)
     assert RUN.findall(done.stdout.partition("the store comes back")[2])
     assert_nothing_is_left(done.stdout)
 
@@ -281,8 +254,11 @@ def test_the_away_command_is_refused_for_a_directory() -> None:
     assert_nothing_is_left(done.stdout)
 
 
-def test_an_unknown_command_is_refused() -> None:
-    done = run_script("dance")
+def test_an_unknown_command_is_refused_and_keep_leaves_the_logs() -> None:
+    done = run_script("dance", "--keep")
+    (kept,) = re.findall(r"config (\S+)/node-a\.yaml", done.stdout)
+    assert len(list(Path(kept).glob("node-*.log"))) == 3
+    shutil.rmtree(kept)
     assert done.returncode == 1
     assert "there is no command 'dance'" in done.stderr
     assert_nothing_is_left(done.stdout)
@@ -331,7 +307,7 @@ def read_until(fd: int, pattern: re.Pattern[str], seen: str = "") -> str:
     return text
 
 
-def test_the_printed_dashboard_url_serves_the_leader_page_and_events() -> None:
+def test_a_demo_without_colour_serves_the_printed_dashboard_url_until_an_interrupt() -> None:
     with run_on_terminal(NO_COLOR="1") as (process, terminal):
         text = read_until(terminal, re.compile(r"dashboard: http://127\.0\.0\.1:(\d+)/ is the leader's"))
         port = re.search(r"dashboard: http://127\.0\.0\.1:(\d+)/", text)
@@ -353,8 +329,12 @@ def test_the_printed_dashboard_url_serves_the_leader_page_and_events() -> None:
             next(line for line in lines if line.startswith(b"event: ") and b"hello" not in line) == b"event: finished\n"
         )
         connection.close()
-        os.write(terminal, b"q")
-        assert process.wait(timeout=TIMEOUT) == 0
+        text = read_until(terminal, RUN, text)
+        process.send_signal(signal.SIGINT)
+        text = read_until(terminal, re.compile("directory removed"), text)
+        assert process.wait(timeout=TIMEOUT) == 130
+    assert "\x1b[" not in text
+    assert_nothing_is_left(text)
 
 
 def test_single_keys_act_on_a_terminal_and_colour_is_used() -> None:
@@ -366,16 +346,6 @@ def test_single_keys_act_on_a_terminal_and_colour_is_used() -> None:
         os.write(terminal, b"q")
         text = read_until(terminal, re.compile("directory removed"), text)
         assert process.wait(timeout=TIMEOUT) == 0
-    assert_nothing_is_left(text)
-
-
-def test_an_interrupt_ends_all_daemons_and_no_color_is_respected() -> None:
-    with run_on_terminal(NO_COLOR="1") as (process, terminal):
-        text = read_until(terminal, RUN)
-        process.send_signal(signal.SIGINT)
-        text = read_until(terminal, re.compile("directory removed"), text)
-        assert process.wait(timeout=TIMEOUT) == 130
-    assert "\x1b[" not in text
     assert_nothing_is_left(text)
 
 

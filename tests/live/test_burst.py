@@ -42,7 +42,9 @@ def count_claim_records(store: Store) -> int | None:
     return None
 
 
-@pytest.mark.parametrize("unfinished", ["skip", "rerun"])
+@pytest.mark.parametrize(
+    ("fresh_store", "unfinished"), [("filesystem", "skip"), ("etcd", "rerun")], indirect=["fresh_store"]
+)
 def test_a_thousand_simultaneous_jobs_are_claimed_in_eighteen_writes(
     make_fleet: Callable[..., Fleet], fresh_store: Store, waiting: Wait, unfinished: str
 ) -> None:
