@@ -359,16 +359,17 @@ class ClusterManager:
 
     async def _watch(self, running: _RunningElection) -> None:
         """Turn changes of the view into events: at once where the election announces them, else by polling."""
-        announces = isinstance(running.election, Observable)
+        observable = running.election if isinstance(running.election, Observable) else None
         while self._running is running and not running.ended.is_set():
             # A lease can expire without an announcement, so its view is polled often.
-            with anyio.move_on_after(FALLBACK_POLL_INTERVAL if announces and running.leaseless else POLL_INTERVAL):
-                if announces and isinstance(running.election, Observable):
+            announces_all = observable is not None and running.leaseless
+            with anyio.move_on_after(FALLBACK_POLL_INTERVAL if announces_all else POLL_INTERVAL):
+                if observable is not None:
                     try:
-                        await running.election.wait_change()
+                        await observable.wait_change()
                     except Exception as error:  # noqa: BLE001 - a plugin's bug must not stop the daemon
                         self._log_bug_once(running, "wait_change() failed, so its view is polled", error)
-                        announces = False
+                        observable = None
                     # Yield, in case the plugin returns without ever waiting.
                     await anyio.lowlevel.checkpoint()
                 else:
