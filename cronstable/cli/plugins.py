@@ -56,6 +56,7 @@ def _print_table(healths: tuple[PluginHealth, ...]) -> None:
             state = Cell("disabled", WARNING)
         else:
             state = Cell("ok", GOOD)
-        provides = ", ".join(health.provides) or ("checks" if health.ok else "")
+        checks = ["checks"] if "cronstable_check_config" in health.hooks else []
+        provides = ", ".join([*health.provides, *checks])
         rows.append([Cell(plugin.name, "bold"), Cell(f"{plugin.distribution} {plugin.version}"), state, Cell(provides)])
     show_table(["plugin", "distribution", "health", "provides"], rows, flexible="health")

@@ -75,6 +75,15 @@ def test_the_table_has_a_row_for_each_plugin(listing: Plugins, name: str, shown:
     assert shown in line
 
 
+def test_a_validator_is_listed_beside_the_other_features_of_its_plugin(monkeypatch):
+    health = PluginHealth(plugin("both"), ok=True, hooks=("cronstable_check_config",), provides=("runner:batch",))
+    monkeypatch.setattr(module, "load_plugins", lambda *_, **__: Plugins({}, {}, {}, {}, {}, (), (health, HEALTH[1])))
+    assert "runner:batch, checks" in run().stdout
+    assert run().stdout.count("checks") == 1
+    row = json.loads(run("--json").stdout)[0]
+    assert (row["hooks"], row["provides"]) == (["cronstable_check_config"], ["runner:batch"])
+
+
 def test_a_disabled_name_that_does_not_exist_is_reported_on_stderr(listing: Plugins) -> None:
     result = run("--json")
     assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost'" in result.stderr
