@@ -7,6 +7,7 @@ from typing import Protocol, runtime_checkable
 import anyio
 import pytest
 
+from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, Held, Seen, StoreUnavailable, Taken, Won
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
@@ -16,6 +17,8 @@ from cronstable.testing.races import Races
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
+_LARGEST_VALUE = 256 * 1024
+_LARGEST_RECORD = 96 * 1024
 
 
 @runtime_checkable
@@ -70,6 +73,21 @@ class ClaimLogContract(AsyncContractKit, suite=True):
         assert [await other.read(number) for number in (1, 2, 3)] == [data, RECORD, None]
         span = await other.span()
         assert (span.first, span.last) == (1, 2)
+
+    async def test_a_cas_store_holds_the_largest_values(self, harness: LeaseHarness) -> None:
+        """A ``CasStore`` holds a claim record of 96 KiB, and holds and compares a value of 256 KiB."""
+        store, log, grant = await self.leading(harness)
+        if not isinstance(store, CasStore):
+            return
+        record = RECORD.rjust(_LARGEST_RECORD)
+        assert isinstance(await log.append(grant, 1, record), Won)
+        assert await log_of(harness.store()).read(1) == record
+        # The two values differ only at their ends.
+        first, second = RECORD.rjust(_LARGEST_VALUE), OTHER.rjust(_LARGEST_VALUE)
+        assert await store.swap("large", None, first, {})
+        assert not await store.swap("large", second, RECORD, {})
+        assert await store.swap("large", first, second, {})
+        assert await store.get(["large"]) == {"large": second}
 
     async def test_a_number_is_taken_once_and_for_all(self, harness: LeaseHarness) -> None:
         """An append to a used number returns ``Taken`` with the first record."""
