@@ -30,6 +30,7 @@ UPTIMES = (0.9, 0.99, 0.999)
 HOURS_PER_YEAR = 8760
 FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
+ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
 
 
@@ -99,12 +100,24 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
-    page = NAMES.sub(_render_names, page)
+    page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
 
 
 def _render_names(match: re.Match[str]) -> str:
     return match[1] + "".join(_describe_name(f"{match[2]}.{name}") for name in match[3].split()) + match[4]
+
+
+def _render_aliases(match: re.Match[str]) -> str:
+    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
+    modules = {name: module for module, name in re.findall(r"from (\S+) import (\w+)", stub)}
+    lines = "".join(
+        f"{name} = {ast.unparse(node.value)}\n"
+        for name in match[2].split()
+        for node in ast.parse(inspect.getsource(pkgutil.resolve_name(modules[name]))).body
+        if isinstance(node, ast.AnnAssign) and node.value and ast.unparse(node.target) == name
+    )
+    return f"{match[1]}```text\n{lines}```\n{match[3]}"
 
 
 def _describe_name(path: str) -> str:

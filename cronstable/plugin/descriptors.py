@@ -62,7 +62,12 @@ class ElectionBackend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateStoreBackend:
-    """A durable state store. ``factory(settings, host)`` returns a ``StateStore``."""
+    """A durable state store, selected with ``state.backend: <name>``.
+
+    ``schema``: the JSON Schema of ``state.<name>``. With None, the store's section is all of ``state``.
+    ``parse``: converts the validated section to settings or raises ``InvalidSettings``. None keeps the mapping.
+    ``factory``: a ``"module:callable"``. ``factory(settings, host)`` returns a ``StateStore``, without I/O.
+    """
 
     name: str
     factory: str

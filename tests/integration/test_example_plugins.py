@@ -25,18 +25,13 @@ DEADLINE = 180.0
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory into which both examples were installed from their wheels."""
+    """A directory into which the examples were installed from their wheels."""
     target = tmp_path_factory.mktemp("site")
-    for name in ("plugin-lease", "plugin-extras"):
-        options = ["--quiet", "--disable-pip-version-check", "--no-index", "--no-deps", "--no-build-isolation"]
-        done = subprocess.run(
-            [sys.executable, "-m", "pip", "install", *options, "--target", str(target), str(REPO / "example" / name)],
-            capture_output=True,
-            text=True,
-            timeout=DEADLINE,
-            check=False,
-        )
-        assert done.returncode == 0, done.stderr
+    examples = [REPO / "example" / name for name in ("plugin-lease", "plugin-state", "plugin-extras")]
+    options = ["--quiet", "--disable-pip-version-check", "--no-index", "--no-deps", "--no-build-isolation"]
+    command = [sys.executable, "-m", "pip", "install", *options, "--target", target, *examples]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
+    assert done.returncode == 0, done.stderr
     return target
 
 
@@ -56,22 +51,22 @@ def cronstable(environ: Mapping[str, str], *arguments: str) -> subprocess.Comple
     )
 
 
-def test_the_example_backend_passes_the_contract_kit(environ: Mapping[str, str]) -> None:
-    done = run_pytest(REPO, "example/plugin-lease/tests", environ=environ)
+def test_the_example_stores_pass_the_contract_kit(environ: Mapping[str, str]) -> None:
+    done = run_pytest(REPO, "example/plugin-lease/tests", "example/plugin-state/tests", environ=environ)
     assert done.returncode == 0, done.stdout
     assert " passed" in done.stdout
     assert "skipped" not in done.stdout
 
 
-def test_both_examples_are_listed_with_their_distribution(environ: Mapping[str, str]) -> None:
+def test_the_examples_are_listed_with_their_distribution(environ: Mapping[str, str]) -> None:
     done = cronstable(environ, "plugins", "--json")
     found: dict[str, dict[str, Any]] = {entry["name"]: entry for entry in json.loads(done.stdout)}
-    for name, distribution in (("sqlite", "cronstable-sqlite"), ("extras", "cronstable-extras")):
+    for name in ("sqlite", "sqlite-state", "extras"):
         assert found[name]["ok"], found[name]["error"]
-        assert found[name]["distribution"] == distribution
+        assert found[name]["distribution"] == f"cronstable-{name}"
 
 
-def test_the_keys_of_both_examples_are_accepted(environ: Mapping[str, str], tmp_path: Path) -> None:
+def test_the_keys_of_the_examples_are_accepted(environ: Mapping[str, str], tmp_path: Path) -> None:
     config = tmp_path / "cronstable.yaml"
     config.write_text(
         "cluster: {backend: sqlite, sqlite: {path: lease.db, ttl: 5}}\n"
@@ -133,6 +128,31 @@ def test_the_example_service_runs_in_a_daemon(environ: Mapping[str, str], tmp_pa
             assert_alive()
             assert time.monotonic() < deadline, log.read_text(encoding="utf-8")
             select.select([], [], [], 0.05)
+
+
+def test_a_retry_survives_a_restart_in_the_example_state_store(environ, tmp_path):
+    attempts, config, log = tmp_path / "attempts", tmp_path / "cronstable.yaml", tmp_path / "log"
+    job = {
+        "name": "a",
+        "command": f"echo $CRONSTABLE_ATTEMPT >> {attempts}; exit 3",
+        "schedule": "@reboot",
+        # The job starts only with a lease of the store.
+        "concurrencyPolicy": "Forbid",
+        "concurrencyScope": "cluster",
+        "onFailure": {"retry": {"maximumRetries": -1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}},
+    }
+    state = {"backend": "sqlite", "sqlite": {"path": str(tmp_path / "state.db")}, "onStoreUnavailable": "fail-closed"}
+    config.write_text(json.dumps({"state": state, "jobs": [job]}), encoding="utf-8")
+    attempts.touch()
+    for _ in range(2):
+        before, deadline = attempts.read_bytes(), time.monotonic() + DEADLINE
+        with run_daemon(environ, config, log) as assert_alive:
+            while attempts.read_bytes() == before:
+                assert_alive()
+                assert time.monotonic() < deadline, log.read_text(encoding="utf-8")
+                select.select([], [], [], 0.05)
+    numbers = [int(line) for line in attempts.read_bytes().split()]
+    assert numbers == list(range(len(numbers)))
 
 
 def test_the_example_notifier_appends_a_line(environ: Mapping[str, str], tmp_path: Path) -> None:
