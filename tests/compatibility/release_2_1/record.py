@@ -10,25 +10,15 @@ data/ was written by commit 408771c on etcd 3.4, PostgreSQL 15, Redis 7.0, Consu
 Each store gets a JSON file with its raw contents and the release's own answers, and a state store also a backup.
 """
 
-import json
-import subprocess
 import sys
-import tempfile
 import time
-from contextlib import ExitStack, chdir
 from pathlib import Path
 
-import httpx
+import yaml
 
-from conftest import _is_free, _iterate_ports
-from tests.compatibility.release_2_1.stores import STORES
-from tests.live.conftest import get, wait_until
+from tests.compatibility.recording import record_stores, run_release
+from tests.live.conftest import wait_until
 
-RELEASE = """
-import runpy, socket
-socket.gethostname = lambda: "node-a"
-runpy.run_module("cronstable", run_name="__main__")
-"""
 JOBS = ("tick", "paused", "invoice", "greet", "failing")
 
 
@@ -52,33 +42,11 @@ def act(api):
     return {"started": started, "runs": {job: read_runs(job) for job in JOBS}}
 
 
-def record(python, store, port, target):
-    release = [python, "-I", "-c", RELEASE]
-    url = f"http://127.0.0.1:{port}"
-    store.write_config(web={"listen": [url]})
-    with subprocess.Popen([*release, "-c", "cronstable.yaml"]) as daemon:
-        try:
-            wait_until(lambda: get(port, "/version"), 60, "the daemon")
-            with httpx.Client(base_url=url, trust_env=False) as api:
-                answers = act(api)
-        finally:
-            daemon.kill()  # This leaves a held lease, a pending retry and an active run.
-    text = json.dumps({**answers, "contents": store.dump()}, indent=1)
-    target.with_suffix(".json").write_text(f"{text}\n")
-    if "state" in store.sections:
-        backup = target.with_suffix(".backup.jsonl")
-        subprocess.run([*release, "state", "backup", "-c", "cronstable.yaml", backup], check=True)
-
-
-def main(python, directory, *names):
-    directory = Path(directory).absolute()
-    directory.mkdir()
-    ports = filter(_is_free, _iterate_ports())
-    for name in names or STORES:
-        with tempfile.TemporaryDirectory() as scratch, chdir(scratch), ExitStack() as stack:
-            store = STORES[name](stack, lambda count: [next(ports) for _ in range(count)])
-            record(python, store, next(ports), directory / name)
+def record(python, store):
+    """Leave a held lease, a pending retry and an active run."""
+    with run_release(python, store, yaml.safe_load(Path(__file__).with_name("jobs.yaml").read_bytes())) as (_, api):
+        return act(api)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    record_stores(record, *sys.argv[1:])

@@ -3,28 +3,18 @@
 ``record.py`` recorded it; never edit ``data/``. The release was killed just after its last run of ``tick``.
 """
 
-import asyncio
-import gc
 import json
-from contextlib import ExitStack
-from datetime import datetime
 from pathlib import Path
 
-import anyio
 import pytest
-from click.testing import CliRunner
+import yaml
 
 from cronstable.api import StartRun
-from cronstable.claims.rules import clocks
-from cronstable.cli.state.commands import state_command
 from cronstable.fleet.rules import messages
-from cronstable.leadership import CasBackend
 from cronstable.state.rules import records
-from cronstable.testing.clock import VirtualLoop, until
-from cronstable.testing.host import RealHttp
-from tests.compatibility.release_2_1.stores import STORES
-from tests.compatibility.test_released_data import CONFIG, ReleasedNode
-from tests.conftest import IdleTimeLoop
+from cronstable.testing.clock import until
+from tests.compatibility.replay import expect_backup, open_store, read_time, run_daemon, run_state_command
+from tests.compatibility.stores import STORES
 from tests.daemons import Fleet
 
 pytestmark = pytest.mark.integration
@@ -36,56 +26,16 @@ RETRY_DELAY = 10
 
 
 @pytest.fixture
-def store(name, memory_path, monkeypatch, free_ports):
+def store(name, memory_path, free_ports):
     """The empty store ``name``, and its configuration in the working directory."""
-    monkeypatch.chdir(memory_path)
-    with ExitStack() as stack:
-        store = STORES[name](stack, free_ports)
-        store.write_config()
+    with open_store(name, memory_path, free_ports) as store:
+        store.write_config(yaml.safe_load(DATA.with_name("jobs.yaml").read_bytes()))
         yield store
-    gc.collect()
 
 
 @pytest.fixture
 def released(name):
     return json.loads((DATA / f"{name}.json").read_bytes())
-
-
-def read_time(text):
-    return datetime.fromisoformat(text).timestamp()
-
-
-def run_state_command(command, *arguments):
-    result = CliRunner().invoke(state_command, [command, "-c", CONFIG, *map(str, arguments)])
-    assert result.exit_code == 0, result.output
-
-
-def expect_released_backup(name):
-    run_state_command("check")
-    run_state_command("backup", "new.jsonl")
-    assert Path("new.jsonl").read_bytes() == (DATA / f"{name}.backup.jsonl").read_bytes()
-
-
-class ConnectedNode(ReleasedNode):
-    """A daemon that reaches real servers."""
-
-    election = None
-
-    async def request(self, *arguments, **keys):
-        return await RealHttp().request(*arguments, **keys)
-
-    def make_election(self, *arguments):
-        self.election = super().make_election(*arguments)
-        return self.election
-
-    async def exit(self):
-        """Stop, and close the connections that a daemon leaves to the end of its process."""
-        await self.stop()
-        if isinstance(self.election, CasBackend):
-            await self.election._close_store()
-        for transport in list(asyncio.get_running_loop()._transports.values()):
-            transport.abort()
-        await anyio.lowlevel.checkpoint()
 
 
 async def expect_state(fleet, node, released):
@@ -107,34 +57,27 @@ async def expect_state(fleet, node, released):
 # The state commands leave their connections to etcd to the end of the process. The `store` fixture collects them.
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("name", STORES)
-def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released, monkeypatch):
+def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released):
     store.load(released["contents"])
     if name in WITH_STATE:
-        expect_released_backup(name)
-    # A server's clock cannot be set back to the recording, so its readings are.
-    record_time = clocks.record_store_time
-    monkeypatch.setattr(clocks, "record_store_time", lambda state, at, now: record_time(state, at and now.wall, now))
+        expect_backup(DATA / f"{name}.backup.jsonl")
     last = int(read_time(released["runs"]["tick"][0]["scheduled_at"]))
     fleet = Fleet(at=last + 5)
-    fleet.node_class, fleet.boot_id = ConnectedNode, BOOT_ID
+    fleet.boot_id = BOOT_ID
     # With a claim log, the two occurrences in the gap start late.
     due = [at for at in range(last + 2, last + 11, 2) if name != "single" or at > fleet.at]
 
     def list_ticks():
         return sorted(run.at for run in fleet.starts if run.job == "tick" and run.at <= due[-1])
 
-    async def main():
-        async with fleet.running():
-            node = await fleet.start("node-a")
-            await until(lambda: set(list_ticks()) >= set(due), within=60, every=0.1, what="the starts of tick")
-            again = await node.do(StartRun("invoice", idempotency_key="invoice-1"))
-            assert (again.detail, again.duplicate) == (released["started"]["invoice"], True)
-            if name in WITH_STATE:
-                await expect_state(fleet, node, released)
-            assert not node.logged("damage")
-            await node.exit()
+    async def scenario(node):
+        await until(lambda: set(list_ticks()) >= set(due), within=60, every=0.1, what="the starts of tick")
+        again = await node.do(StartRun("invoice", idempotency_key="invoice-1"))
+        assert (again.detail, again.duplicate) == (released["started"]["invoice"], True)
+        if name in WITH_STATE:
+            await expect_state(fleet, node, released)
 
-    anyio.run(main, backend_options={"loop_factory": VirtualLoop if name in ("single", "directory") else IdleTimeLoop})
+    run_daemon(name, fleet, scenario)
     assert list_ticks() == due
     assert not {"greet", "invoice", "slow"} & {run.job for run in fleet.starts}
     if name != "single":
@@ -148,7 +91,7 @@ def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released, mo
 @pytest.mark.parametrize("source", WITH_STATE)
 def test_each_backup_restores_whole(source, store):
     run_state_command("restore", DATA / f"{source}.backup.jsonl")
-    expect_released_backup(source)
+    expect_backup(DATA / f"{source}.backup.jsonl")
 
 
 @pytest.mark.parametrize("name", ["directory", "etcd", "postgres"])

@@ -1,4 +1,4 @@
-"""The stores of release 2.1.0. Each starts its server, and dumps or loads its raw contents without cronstable."""
+"""The stores of the recordings. Each starts its server, and dumps or loads its raw contents without cronstable."""
 
 import base64
 import runpy
@@ -6,6 +6,7 @@ import shutil
 import ssl
 import subprocess
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -17,8 +18,7 @@ from tests.live import test_kubernetes as kubernetes
 from tests.live.conftest import Etcd as EtcdServer
 from tests.live.conftest import wait_until
 
-HERE = Path(__file__).parent
-PLUGINS = HERE.parents[2] / "plugins"
+PLUGINS = Path(__file__).parents[2] / "plugins"
 TTL = 3
 
 
@@ -42,12 +42,27 @@ def load_server_class(path):
     return runpy.run_path(str(PLUGINS / path))["Server"]
 
 
+def dump_files():
+    files = (path for path in Path("store").rglob("*") if path.is_file() and path.suffix != ".lock")
+    return {str(path): to_text(path.read_bytes()) for path in sorted(files)}
+
+
+def load_files(contents):
+    for name, text in contents.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_bytes(to_bytes(text))
+
+
 class Store:
     """An empty store in the working directory. ``stack`` stops its server. ``sections`` is its configuration."""
 
-    def write_config(self, **more):
-        jobs = yaml.safe_load((HERE / "jobs.yaml").read_bytes())
-        Path("cronstable.yaml").write_text(yaml.safe_dump({**self.sections, **jobs, **more}))
+    def write_config(self, config):
+        sections = {name: section | config.get(name, {}) for name, section in self.sections.items()}
+        Path("cronstable.yaml").write_text(yaml.safe_dump(config | sections))
+
+    def add_state(self):
+        """Make sure of a state store. A backend that has none gets a shared directory."""
+        self.sections.setdefault("state", {"path": "store/state", "topology": "shared"})
 
 
 class Single(Store):
@@ -56,14 +71,7 @@ class Single(Store):
     def __init__(self, stack, free_ports):
         self.sections = {"state": {"path": "store/state", "topology": "single-node"}}
 
-    def dump(self):
-        files = (path for path in Path("store").rglob("*") if path.is_file() and path.suffix != ".lock")
-        return {str(path): to_text(path.read_bytes()) for path in sorted(files)}
-
-    def load(self, contents):
-        for name, text in contents.items():
-            Path(name).parent.mkdir(parents=True, exist_ok=True)
-            Path(name).write_bytes(to_bytes(text))
+    dump, load = staticmethod(dump_files), staticmethod(load_files)
 
 
 class Directory(Single):
@@ -163,18 +171,25 @@ class Redis(Store):
     def __init__(self, stack, free_ports):
         server = load_server_class("cronstable-redis/tests/server.py")(Path.cwd(), free_ports, {}, durable=False)
         stack.enter_context(server)
-        self.client = stack.enter_context(redis.Redis.from_url(server.url, protocol=2, decode_responses=True))
+        client = redis.Redis.from_url(server.url, protocol=2, decode_responses=True, encoding_errors="surrogateescape")
+        self.client = stack.enter_context(client)
         self.sections = {"cluster": {"backend": "redis", "redis": {"url": server.url, "ttl": TTL}}}
 
+    def add_state(self):
+        self.sections["state"] = {"backend": "redis", "redis": {"url": self.sections["cluster"]["redis"]["url"]}}
+
     def dump(self):
-        """Return each hash as a mapping, and each stream as a list."""
-        read = {"hash": self.client.hgetall, "stream": self.client.xrange}
+        """Return each hash as a mapping, each stream as [ID, fields] pairs, and each sorted set as [member, score]."""
+        read_set = partial(self.client.zrange, start=0, end=-1, withscores=True)
+        read = {"hash": self.client.hgetall, "stream": self.client.xrange, "zset": read_set}
         return {key: read[self.client.type(key)](key) for key in sorted(self.client.keys())}
 
     def load(self, contents):
         for key, value in contents.items():
             if isinstance(value, dict):
                 self.client.hset(key, mapping=value)
+            elif isinstance(value[0][1], float):
+                self.client.zadd(key, dict(value))
             else:
                 for entry, fields in value:
                     self.client.xadd(key, fields, id=entry)

@@ -1,0 +1,85 @@
+"""Runs today's daemon and state commands on a store that holds a recording."""
+
+import asyncio
+import gc
+from contextlib import ExitStack, chdir, contextmanager
+from datetime import datetime
+from pathlib import Path
+from unittest.mock import patch
+
+import anyio
+from click.testing import CliRunner
+
+from cronstable.claims.rules import clocks
+from cronstable.cli.state.commands import state_command
+from cronstable.leadership import CasBackend
+from cronstable.testing.clock import VirtualLoop
+from cronstable.testing.host import RealHttp
+from tests.compatibility.stores import STORES
+from tests.compatibility.test_released_data import CONFIG, ReleasedNode
+from tests.conftest import IdleTimeLoop
+
+SERVERLESS = ("single", "directory")
+
+
+@contextmanager
+def open_store(name, directory, free_ports):
+    """Yield the empty store ``name``, with ``directory`` as the working directory."""
+    with chdir(directory), ExitStack() as stack:
+        yield STORES[name](stack, free_ports)
+    # The state commands leave their connections to etcd to the end of the process.
+    gc.collect()
+
+
+def read_time(text):
+    return datetime.fromisoformat(text).timestamp()
+
+
+def run_state_command(command, *arguments):
+    result = CliRunner().invoke(state_command, [command, "-c", CONFIG, *map(str, arguments)])
+    assert result.exit_code == 0, result.output
+
+
+def expect_backup(path):
+    run_state_command("check")
+    run_state_command("backup", "new.jsonl")
+    assert Path("new.jsonl").read_bytes() == path.read_bytes()
+
+
+class ConnectedNode(ReleasedNode):
+    """A daemon that reaches real servers."""
+
+    election = None
+
+    async def request(self, *arguments, **keys):
+        return await RealHttp().request(*arguments, **keys)
+
+    def make_election(self, *arguments):
+        self.election = super().make_election(*arguments)
+        return self.election
+
+    async def exit(self):
+        """Stop, and close the connections that a daemon leaves to the end of its process."""
+        await self.stop()
+        if isinstance(self.election, CasBackend):
+            await self.election._close_store()
+        for transport in list(asyncio.get_running_loop()._transports.values()):
+            transport.abort()
+        await anyio.lowlevel.checkpoint()
+
+
+def run_daemon(name, fleet, scenario):
+    """Start one daemon on the store ``name``, and await ``scenario(node)``. Without a server, time is virtual."""
+
+    async def main():
+        fleet.node_class = ConnectedNode
+        async with fleet.running():
+            node = await fleet.start("node-a")
+            await scenario(node)
+            assert not node.logged("damage")
+            await node.exit()
+
+    # A server's clock cannot be set back to the recording, so its readings are.
+    record_time = clocks.record_store_time
+    with patch.object(clocks, "record_store_time", lambda state, at, now: record_time(state, at and now.wall, now)):
+        anyio.run(main, backend_options={"loop_factory": VirtualLoop if name in SERVERLESS else IdleTimeLoop})
