@@ -56,7 +56,7 @@ def _print_table(healths: tuple[PluginHealth, ...]) -> None:
             state = Cell("disabled", WARNING)
         else:
             state = Cell("ok", GOOD)
-        checks = ["checks"] if "cronstable_check_config" in health.hooks else []
-        provides = ", ".join([*health.provides, *checks])
+        validator = ["config validator"] if "cronstable_check_config" in health.hooks else []
+        provides = ", ".join([*health.provides, *validator])
         rows.append([Cell(plugin.name, "bold"), Cell(f"{plugin.distribution} {plugin.version}"), state, Cell(provides)])
     show_table(["plugin", "distribution", "health", "provides"], rows, flexible="health")

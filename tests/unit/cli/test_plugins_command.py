@@ -68,7 +68,7 @@ def test_a_broken_plugin_is_listed_with_its_error_and_exit_code_0(listing: Plugi
 
 
 @pytest.mark.parametrize(
-    ("name", "shown"), [("builtin.jobs", "checks"), ("redis", "state store:redis"), ("idle", "disabled")]
+    ("name", "shown"), [("builtin.jobs", "config validator"), ("redis", "state store:redis"), ("idle", "disabled")]
 )
 def test_the_table_has_a_row_for_each_plugin(listing: Plugins, name: str, shown: str) -> None:
     (line,) = [line for line in run().stdout.splitlines() if line.startswith(name)]
@@ -78,8 +78,8 @@ def test_the_table_has_a_row_for_each_plugin(listing: Plugins, name: str, shown:
 def test_a_validator_is_listed_beside_the_other_features_of_its_plugin(monkeypatch):
     health = PluginHealth(plugin("both"), ok=True, hooks=("cronstable_check_config",), provides=("runner:batch",))
     monkeypatch.setattr(module, "load_plugins", lambda *_, **__: Plugins({}, {}, {}, {}, {}, (), (health, HEALTH[1])))
-    assert "runner:batch, checks" in run().stdout
-    assert run().stdout.count("checks") == 1
+    assert "runner:batch, config validator" in run().stdout
+    assert run().stdout.count("config validator") == 1
     row = json.loads(run("--json").stdout)[0]
     assert (row["hooks"], row["provides"]) == (["cronstable_check_config"], ["runner:batch"])
 
