@@ -62,7 +62,8 @@ class CasStore(ABC):
     """A ``LeaseStore``, ``ClaimLog``, ``RebootMarks`` and ``StartKeys`` for any store with compare-and-swap.
 
     Implement ``get`` and ``swap``. ``watch``, ``read_time``, ``check`` and ``aclose`` are optional. Keys are short
-    ASCII names such as ``lease``; add your own prefix for each election. Never let a key expire.
+    ASCII names such as ``lease``; add your own prefix for each election. Never let a key expire. Values of 256 KiB
+    must fit.
 
     Calls can overlap, and each can be cancelled. List the driver's exceptions in ``errors`` to have them reported as
     ``StoreUnavailable``. Their text is logged. The constructor must not do I/O.
