@@ -12,6 +12,7 @@ A test acts as an operator, a plugin or the outside world does. It does not reac
 """
 
 import asyncio
+import inspect
 import json
 import logging
 import math
@@ -183,7 +184,7 @@ class _Reached:
             await self._node.reach_state(name, *self._subject, *args)
             return await method(*args, **keys)
 
-        return call if asyncio.iscoroutinefunction(method) else method
+        return call if inspect.iscoroutinefunction(method) else method
 
 
 class _Files(SystemFiles):

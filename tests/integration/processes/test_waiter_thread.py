@@ -21,7 +21,7 @@ from cronstable.runs.command import RunTools
 from cronstable.runs.request import RunRequest
 from tests.commands import run_command
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 KEY = RunKey("run", "job", 60)
 SLEEP_PREFIX = f"990.{os.getpid():07d}"
@@ -90,6 +90,7 @@ def steal(pid: int) -> None:
     os.waitpid(pid, 0)
 
 
+@pytest.mark.skipif(spawn.PIDFD_OPEN is None, reason="without a pidfd, the waiter thread may read the exit code first")
 async def test_exit_code_is_unknown_if_reaped_elsewhere(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sh", "-c", "exit 5"), {"PATH": os.environ["PATH"]}))
     steal(process.pid)

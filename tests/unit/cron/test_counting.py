@@ -23,7 +23,8 @@ def parse(text, zone):
 @given(st.sampled_from(LINES), st.sampled_from(ZONES), st.data())
 def test_the_count_around_a_clock_change_equals_the_length_of_the_list(text, name, data):
     schedule = parse(text, ZoneInfo(name))
-    change = data.draw(st.sampled_from(find_changes(schedule.zone, YEAR_2027, YEAR_2027 + YEAR)))
+    # The changes are those of 2025, because a new tzdata can remove future ones.
+    change = data.draw(st.sampled_from(find_changes(schedule.zone, YEAR_2027 - 2 * YEAR, YEAR_2027 - YEAR)))
     near = st.builds(
         lambda halves, seconds: change.at + 1800 * halves + seconds, st.integers(-6, 6), st.integers(-1, 1)
     )
