@@ -1,4 +1,4 @@
-# `make test` is what CI runs. It works on a fresh checkout. `make help` lists the other targets.
+# CI runs `make test` and `make test-slow`. Both work on a fresh checkout. `make help` lists the other targets.
 # PYTHON is the interpreter for .venv, version 3.11 or newer.
 
 PYTHON ?= python3
@@ -13,13 +13,17 @@ CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) an
 PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
 WORKERS ?= 6
+# The tests of `make test` mostly compute, and each worker takes seconds to collect them.
+QUICK_WORKERS ?= 3
+SLOW := integration or slow or endurance
+PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test pytest check bench years endurance test-kubernetes test-install dist snapshot clean
+.PHONY: help venv lint format typecheck test test-slow pytest bench years endurance test-kubernetes test-install dist snapshot clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -51,17 +55,17 @@ format: $(READY) ## format the code and apply safe fixes
 	$(BIN)/ruff format .
 
 pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
-	$(BIN)/python -m pytest -n $(WORKERS) --dist loadfile $(PYTEST_ARGS)
+	$(PYTEST) -n $(WORKERS) $(PYTEST_ARGS)
 
 # The tests run even if lint fails, so the last line is always pytest's summary.
 # A collection beside lint compiles the tests once. Otherwise each worker would compile them.
-test: $(READY) ## run lint and all tests
+test: $(READY) ## run lint and the quick tests, which need no server (five minutes)
 	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1 & \
-	status=0; $(MAKE) lint || status=$$?; wait; $(MAKE) pytest || status=$$?; exit $$status
+	status=0; $(MAKE) lint || status=$$?; wait; \
+	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW))" $(PYTEST_ARGS) || status=$$?; exit $$status
 
-check: $(READY) ## run lint and the tests that need no server
-	$(MAKE) lint
-	$(BIN)/python -m pytest -m "not integration" tests/unit tests/architecture $(TESTS)
+test-slow: $(READY) ## run the other tests: real daemons, servers and browsers, long scenarios and more seeds
+	$(PYTEST) -n $(WORKERS) -m "$(SLOW)" $(PYTEST_ARGS)
 
 bench: $(READY) ## print the tables of docs/performance.md (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
@@ -122,16 +126,17 @@ else
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_kubernetes*.py $(PYTEST_ARGS) && \
-	$(BIN)/python -m pytest tests/compatibility/release_2_1 -k kubernetes $(PYTEST_ARGS)
+	$(BIN)/python -m pytest tests/compatibility/release_2_* -k kubernetes $(PYTEST_ARGS)
 endif
 
 dist: ## build wheels and source archives into dist/, install them and run a job
 	$(PYTHON) packaging/build_dist.py
 
-test-install: $(READY) ## try every documented way of installing (about ten minutes)
+test-install: $(READY) ## try every documented way of installing, and each plugin's tests alone (about half an hour)
 	CRONSTABLE_INSTALL_TESTS=1 $(BIN)/python -m pytest -o faulthandler_timeout=600 tests/packaging $(PYTEST_ARGS)
 
-snapshot: $(READY) ## update the snapshot of the public API after an intended change
+snapshot: $(READY) ## update the snapshot of the public API after an addition; it fails if a release's surface is broken
+	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
 
 clean: ## remove .venv, .demo, build output and caches

@@ -9,6 +9,9 @@ from collections import Counter
 import pytest
 from hypothesis import HealthCheck, settings
 
+FIRST = ("tests/live/", "tests/packaging/")
+"""The folders with the longest waits."""
+
 # No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
 settings.register_profile(
     "cronstable", deadline=None, derandomize=True, database=None, suppress_health_check=[HealthCheck.too_slow]
@@ -25,6 +28,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip the long runs outside ``make endurance``."""
     if item.get_closest_marker("endurance") and "CRONSTABLE_ENDURANCE_ROUNDS" not in os.environ:
         pytest.skip("a long run: make endurance")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run the files with real daemons first. Their waits overlap, and short files keep the cores busy until the end."""
+    waiting = {item.path for item in items if item.get_closest_marker("integration")}
+    items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), item.path not in waiting))
 
 
 def pytest_collection_finish() -> None:

@@ -4,17 +4,28 @@ import signal
 import subprocess
 import sys
 import tempfile
+import tomllib
+from pathlib import Path
 
 import pytest
 
+_SETTINGS = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
+
 
 def run_pytest(directory, *arguments, environ=None, deadline=180):
-    """Run pytest in ``directory``. The result has all its output in ``stdout``.
+    """Run pytest in ``directory`` with this suite's warning filters. The result has all its output in ``stdout``.
 
     After ``deadline`` seconds, fail with the tests so far and the stacks of all threads. A suite that syncs often
     should keep its files in ``memory_path``.
     """
-    options = ["-v", "--tb=short", "-Werror", "-p", "no:cacheprovider"]
+    options = [
+        "-v",
+        "--tb=short",
+        "-o",
+        "filterwarnings=" + "\n".join(_SETTINGS["filterwarnings"]),
+        "-p",
+        "no:cacheprovider",
+    ]
     python = [sys.executable, "-u", "-X", "faulthandler"]
     # SIGABRT makes the fault handler print the stacks. It must leave no core dump.
     command = ["sh", "-c", 'ulimit -c 0; exec "$@"', "sh", *python, "-m", "pytest", *options, *arguments]

@@ -10,7 +10,8 @@ from types import MappingProxyType
 from typing import Any, TypeAlias
 
 import pytest
-import yaml
+
+from tests.case_files import read_case
 
 Sources: TypeAlias = Mapping[Path, ast.Module]
 Case: TypeAlias = Mapping[str, Any]
@@ -79,15 +80,13 @@ PAIRED = frozenset({"config", "exec", "reload", "report", "signal", "web"})
 
 @pytest.fixture(scope="module")
 def given(repo: Path) -> Mapping[str, Case]:
-    return {
-        path.stem: yaml.safe_load(path.read_text("utf-8")) for path in sorted((repo / "tests/cases").glob("*.yaml"))
-    }
+    return {path.stem: read_case(path) for path in sorted((repo / "tests/cases").glob("*.yaml"))}
 
 
 @pytest.fixture(scope="module")
 def extra(repo: Path) -> Mapping[str, Case]:
     paths = sorted((repo / "tests/cases/extra").glob("*.yaml"))
-    return {path.stem: yaml.safe_load(path.read_text("utf-8")) for path in paths}
+    return {path.stem: read_case(path) for path in paths}
 
 
 @pytest.fixture(scope="module")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 import subprocess
+import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -93,3 +94,16 @@ def test_no_file_ties_the_repository_to_one_machine(repo: Path, pattern: str, wh
 def test_no_lock_file_is_kept(repo: Path) -> None:
     names = re.compile(r"(.*\.lock|.*-lock\.(json|ya?ml)|pip\.conf|constraints.*\.txt)")
     assert [str(path.relative_to(repo)) for path in list_tracked_files(repo) if names.fullmatch(path.name)] == []
+
+
+@pytest.mark.parametrize(
+    "warning",
+    [DeprecationWarning("x"), PendingDeprecationWarning("x"), FutureWarning("x"), UserWarning("x\nis Deprecated")],
+    ids=repr,
+)
+def test_a_deprecation_is_shown_and_other_warnings_are_errors(warning: Warning) -> None:
+    with warnings.catch_warnings(record=True) as shown:
+        warnings.warn(warning, stacklevel=1)
+    assert [each.message for each in shown] == [warning]
+    with pytest.raises(ResourceWarning):
+        warnings.warn(ResourceWarning("unclosed"), stacklevel=1)

@@ -1,6 +1,8 @@
-"""Gives each test with a ``seed`` its seeds: a few in CI, and thousands in ``make endurance``."""
+"""Gives each test with a ``seed`` its seeds: one in ``make test``, more in CI, and thousands in ``make endurance``."""
 
 import os
+
+import pytest
 
 SEEDS_IN_CI = {"both": 12, "log": 15, "single": 30}
 """About twenty CPU seconds for each set-up."""
@@ -9,4 +11,4 @@ SEEDS_IN_CI = {"both": 12, "log": 15, "single": 30}
 def pytest_generate_tests(metafunc):
     if "seed" in metafunc.fixturenames:
         count = os.environ.get("CRONSTABLE_FATE_SEEDS", SEEDS_IN_CI[metafunc.module.SETUP])
-        metafunc.parametrize("seed", range(int(count)))
+        metafunc.parametrize("seed", [pytest.param(n, marks=pytest.mark.slow if n else ()) for n in range(int(count))])

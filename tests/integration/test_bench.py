@@ -16,6 +16,7 @@ def run_bench(*arguments):
     return subprocess.run(command, capture_output=True, text=True, timeout=110, check=False)
 
 
+@pytest.mark.slow
 def test_each_program_gets_its_figures_or_its_error():
     done = run_bench("validate", "idle", "--seconds", "1", "--beside", "false")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -37,6 +38,7 @@ def test_missed_and_duplicate_runs_are_counted_separately(monkeypatch, runs, mis
     assert importlib.import_module("failover").count_errors(runs, range(1, 4)) == (missed, duplicates)
 
 
+@pytest.mark.slow
 def test_a_runner_is_compared_with_a_bare_loop():
     done = run_bench("http", "--bursts", "1")
     assert re.search(r"^\| 3( \| [\d.,]+){8} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr

@@ -18,6 +18,8 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.case_files import read_case
+
 pytestmark = pytest.mark.integration
 
 EXTRA = Path(__file__).parents[1] / "cases" / "extra"
@@ -28,7 +30,7 @@ Wait = Callable[[Callable[[], object], float, str], None]
 
 
 def load_cases() -> list[Any]:
-    found = [yaml.safe_load(path.read_text()) for path in sorted(EXTRA.glob("*.yaml"))]
+    found = [read_case(path) for path in sorted(EXTRA.glob("*.yaml"))]
     return [pytest.param(case, id=case["id"]) for case in found if case["input"].get("how") == "daemon"]
 
 

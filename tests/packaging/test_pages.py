@@ -11,8 +11,6 @@ import pytest
 from cronstable import __version__
 from tests.packaging.pages import REPO, read_blocks, slow_install
 
-pytestmark = pytest.mark.integration
-
 README, PACKAGES = read_blocks("README.md"), read_blocks("docs/install/packages.md")
 SOURCES = ("From a checkout", "From built packages", "From git")
 
@@ -86,16 +84,19 @@ def check_install_hint(shell, directory):
 
 
 def test_the_readme_cluster_survives_a_kill(shell, free_ports):
+    """This is the real failover of ``make test``."""
     shell.run(f"PATH='{os.path.dirname(sys.executable)}':$PATH")
     check_failover(shell, free_ports(2))
 
 
+@pytest.mark.integration
 @slow_install
 def test_the_readme_works_with_only_python(shell, checkout, free_ports):
     shell.run(f"cd {checkout}", *README["Install"])
     check_failover(shell, free_ports(2))
 
 
+@pytest.mark.integration
 @slow_install
 def test_dist_has_a_wheel_and_a_source_archive_of_every_project(download, projects):
     stems = [f"{name.replace('-', '_')}-{__version__}" for name in projects]
@@ -103,6 +104,7 @@ def test_dist_has_a_wheel_and_a_source_archive_of_every_project(download, projec
     assert set(os.listdir(download / "dist")) == expected
 
 
+@pytest.mark.integration
 @slow_install
 @pytest.mark.parametrize(
     ("source", "block"),
@@ -123,6 +125,7 @@ def test_each_way_of_installing_gives_a_cluster(source, block, shell, checkout, 
     check_install_hint(shell, directory)
 
 
+@pytest.mark.integration
 @slow_install
 def test_pip_upgrades_the_previous_release(shell, download, released_wheels):
     old = f"{released_wheels['cronstable']} {released_wheels['cronstable-fs']}"
@@ -131,6 +134,7 @@ def test_pip_upgrades_the_previous_release(shell, download, released_wheels):
     assert {f"cronstable=={__version__}", f"cronstable-fs=={__version__}"} <= set(shell.run("pip freeze").split())
 
 
+@pytest.mark.integration
 @slow_install
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed: apt-get install systemd")
 def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path):

@@ -80,6 +80,7 @@ class World(Fleet):
         return [(message["alert"], message["streak"]) for message in self.variables]
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_hour_of_failures_through_three_takeovers_sends_one_alert_and_one_recovery():
     async with World().warmed_up("abc") as world:
@@ -100,6 +101,7 @@ async def test_an_hour_of_failures_through_three_takeovers_sends_one_alert_and_o
     assert [name for name in world.get_contents().documents if name.startswith("alerts/")] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("repeat_after", "reminders"), [(300, 2), (0, 0)])
 @virtual
 async def test_a_new_leader_sends_the_reminders_of_a_job_that_has_not_run_again(repeat_after, reminders):
@@ -111,6 +113,7 @@ async def test_a_new_leader_sends_the_reminders_of_a_job_that_has_not_run_again(
     assert world.alerts == [("failing", 1)] + [("reminder", 1)] * reminders
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_new_leader_resends_an_alert_that_was_not_delivered():
     async with World().warmed_up() as world:
@@ -122,6 +125,7 @@ async def test_a_new_leader_resends_an_alert_that_was_not_delivered():
     assert [kind for kind, _ in world.alerts] == ["failing"]
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_alert_is_sent_during_a_store_outage_and_saved_afterwards():
     async with World().warmed_up() as world:
@@ -205,6 +209,7 @@ async def test_an_interrupted_run_that_two_nodes_report_at_once_is_one_failure()
     assert world.alerts == [("failing", 1), ("recovered", 1)]
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_heartbeat_follows_the_leader_and_stops_without_one(caplog):
     async def count_pings():

@@ -56,6 +56,7 @@ async def test_a_pause_is_confirmed_only_after_a_spawn_that_had_passed_its_last_
         assert fleet.clock.now().wall >= fleet.starts[-1].when + 0.9
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_log_keeps_a_pause_through_trims_and_the_loss_of_every_node():
     jobs = make_job("job", "*/2 * * * * * *"), make_job("other", "*/2 * * * * * *")
@@ -76,6 +77,7 @@ async def test_the_log_keeps_a_pause_through_trims_and_the_loss_of_every_node():
         assert set(late.snapshot().paused) == {"job"}
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_pause_that_no_leader_hears_is_not_confirmed_and_spreads_later():
     async with make_fleet().running() as fleet:
@@ -104,6 +106,7 @@ async def test_the_request_of_a_killed_node_does_not_undo_a_later_resume():
         assert await list_started(fleet, 2) == {"job"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("skew", [-30, 30])
 @virtual
 async def test_the_later_command_wins_whatever_the_clocks_say(skew):
@@ -119,6 +122,7 @@ async def test_the_later_command_wins_whatever_the_clocks_say(skew):
             assert not await list_started(fleet, 20)
 
 
+@pytest.mark.slow
 @virtual
 async def test_patterns_cover_later_jobs_and_yield_to_a_later_resume():
     async with make_fleet("db-1", "db-2", "web", "mail").running() as fleet:
@@ -165,6 +169,7 @@ async def test_a_full_book_refuses_to_confirm_but_takes_resumes():
         assert (await a.do(Pause("job-39", HOUR, "x" * 500))).confirmed
 
 
+@pytest.mark.slow
 @virtual
 async def test_older_versions_find_a_pause_in_the_state_store_and_can_end_it():
     async with make_fleet("job", "other", state="shared").running() as fleet:
@@ -178,6 +183,7 @@ async def test_older_versions_find_a_pause_in_the_state_store_and_can_end_it():
         assert await list_started(fleet, 2) == {"job"}
 
 
+@pytest.mark.slow
 @virtual
 async def test_an_idle_cluster_writes_no_bulletin_and_reads_once_per_node_in_five_seconds():
     class Counted(Node):
@@ -242,6 +248,7 @@ class Exchange:
         return await peer.snapshot().cluster_runs.answer(request)
 
 
+@pytest.mark.slow
 @virtual
 async def test_peers_pass_a_pause_on_and_the_answer_names_them():
     async with make_fleet(election="scripted").running() as fleet:

@@ -9,6 +9,7 @@ import json
 import os
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from cronstable.cli.simulate import simulate_command
@@ -17,6 +18,7 @@ YEAR = Path(__file__).parent.parent / "cases" / "simulator" / "year.yaml"
 FAULT_OPTIONS = ("--faults", "all", "--fault-every", "9000", "--fault-spell", "3", "--failing", "0.05")
 
 
+@pytest.mark.slow
 def test_no_invariant_breaks_in_the_life_of_a_cluster() -> None:
     years = os.environ.get("CRONSTABLE_SIM_YEARS", "0.04")
     options = ["-c", str(YEAR), "--years", years, "--backend", "each", *FAULT_OPTIONS, "--json", "--seed", "ci"]

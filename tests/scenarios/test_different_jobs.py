@@ -17,6 +17,7 @@ def list_nodes(node):
     return [each.node for each in node.snapshot().different_jobs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("election", "state"), [("claims", None), ("lease", "shared"), ("scripted", None)])
 @virtual
 async def test_every_node_names_the_difference_until_the_rollout_is_complete(election, state):
@@ -41,6 +42,7 @@ async def test_every_node_names_the_difference_until_the_rollout_is_complete(ele
         assert not any(map(list_nodes, nodes))
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_short_rollout_and_a_killed_node_raise_no_alarm():
     async with Fleet(*OLD, election="claims").running() as fleet:

@@ -53,6 +53,7 @@ async def test_runs_finish_on_the_drained_node_and_still_block_their_job():
         assert [row.outcome for row in a.get_rows() if row.key.scheduled_at == DUE] == ["success"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", [0.0, 0.4])
 @virtual
 async def test_claims_that_were_not_started_move_to_the_successor(offset):

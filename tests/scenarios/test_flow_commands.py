@@ -322,6 +322,7 @@ async def test_cancel_skips_the_waiting_attempts_and_their_children(setup):
         assert list_starts(fleet) == [("x", 0)]
 
 
+@pytest.mark.slow
 @in_clusters
 @virtual
 async def test_cancel_reaches_an_idle_leader(setup):

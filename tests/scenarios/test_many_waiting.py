@@ -56,6 +56,7 @@ class KubernetesNode(Node):
         return KubernetesElection(context, host, parse({"kubeconfig": str(path), "clientLibrary": "http"}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("length", "expected", "detail"),
     [
@@ -119,6 +120,7 @@ class CountingNode(Node):
         return LeaseBackend(store, context, host, timing=LeaseTiming.for_ttl(15), capabilities=capabilities)
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_thousand_waiting_attempts_cost_no_more_calls_than_one():
     needs = ({"pool": "only"}, {"after": ["blocker"]})

@@ -258,6 +258,7 @@ async def test_a_failure_during_a_stop_is_reported_once_although_the_last_note_e
         assert f.told == [("b" if is_down else "a", "onFailure", "failure")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retries", [0, 1])
 @pytest.mark.parametrize("is_down", [False, True])
 @pytest.mark.parametrize(("after", "lasts"), [(0, 30), (0, 900), (3, 30), (3, 900)])
@@ -386,6 +387,7 @@ async def test_a_row_that_the_store_refused_is_written_again():
         assert f.list_stored() == [("success", "a")]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_burst_of_successes_needs_no_duty_and_no_more_appends():
     sizes = []

@@ -482,6 +482,7 @@ def test_a_hung_engine_does_not_delay_the_takeover_of_many_runs(fleet, engine):
     run_virtual(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setup", ["log", "log shared", "shared"])
 @pytest.mark.parametrize("seed", range(ROUNDS))
 def test_random_faults_lose_no_end_and_cause_no_overlap(fleet, engine, setup, seed):

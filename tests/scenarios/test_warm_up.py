@@ -54,6 +54,7 @@ def play(fleet):
     return lambda event=lambda: None, **keys: run_virtual(partial(scenario, event, keys))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [None, "raises", "hangs"])
 def test_the_leader_warms_up_before_each_run_whatever_the_result(play, fault, caplog):
     warm_ups, starts = play(schedule="2,9 * * * *", slow={"fault": fault})
@@ -64,16 +65,19 @@ def test_the_leader_warms_up_before_each_run_whatever_the_result(play, fault, ca
     assert "hunter2" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keys", "count"), [({}, 2), ({"enabled": False}, 0)])
 def test_a_frequent_job_is_warmed_up_every_five_minutes_at_most(play, keys, count):
     assert len(play(schedule="* * * * *", **keys)[0]) == count
 
 
+@pytest.mark.slow
 def test_the_next_leader_warms_up(play, fleet):
     warm_ups, _ = play(lambda: fleet.nodes[0].kill(), schedule="5 * * * *")
     assert [node for node, _ in warm_ups] == ["b"]
 
 
+@pytest.mark.slow
 def test_a_job_from_a_reload_is_warmed_up(play, fleet):
     def rename_job():
         fleet.jobs[0]["name"] = "renamed"

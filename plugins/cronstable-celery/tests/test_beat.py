@@ -225,6 +225,7 @@ def test_a_broken_module_gets_one_line(import_source, source, message):
         import_source(source)
 
 
+@pytest.mark.slow
 def test_the_output_validates_without_importing_celery(tmp_path):
     def cronstable(*arguments, flags=()):
         command = [sys.executable, *flags, "-m", "cronstable", *arguments]

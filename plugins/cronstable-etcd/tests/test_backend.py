@@ -167,6 +167,7 @@ def test_a_dead_leader_is_replaced_within_ttl_and_two_seconds(model: Any, electi
     run_in_virtual_time(scenario)
 
 
+@pytest.mark.slow
 def test_partitions_never_produce_two_leaders(model: Any, elections: Any) -> None:
     async def scenario() -> None:
         async with elections(model(), "a", "b", ttl=3) as nodes:

@@ -211,6 +211,7 @@ def test_a_long_stream_is_trimmed_in_pieces_and_keeps_the_newest(run_scenario: A
     run_scenario(scenario)
 
 
+@pytest.mark.slow
 def test_quarantine_is_bounded(run_scenario: Any) -> None:
     async def scenario(etcd: Any, a: Any) -> None:
         for number in range(260):

@@ -193,6 +193,7 @@ def test_stopped_election_removes_its_process_lock(tmp_path: Path) -> None:
     run_in_virtual_time(scenario)
 
 
+@pytest.mark.slow
 def test_intermittent_hangs_never_produce_two_leaders(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with elections(tmp_path, "a", "b", ttl=3) as nodes:

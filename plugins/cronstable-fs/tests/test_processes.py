@@ -11,6 +11,7 @@ import pytest
 OPERATIONS = 2500
 
 
+@pytest.mark.slow
 def test_four_competing_processes_never_overlap_terms(memory_path: Path, storm: Any) -> None:
     held_results = storm.run_workers([memory_path] * 4, OPERATIONS)
     storm.check_fences(held_results)

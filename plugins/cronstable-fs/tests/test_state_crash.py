@@ -136,6 +136,7 @@ class Successor:
         return held.grant.fence
 
 
+@pytest.mark.slow
 def test_a_kill_at_any_change_loses_nothing_that_was_acknowledged_and_corrupts_nothing(
     memory_path: Path, run: Any
 ) -> None:
@@ -192,6 +193,7 @@ class StressRun:
             process.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_kills_during_concurrent_trims_neither_reuse_numbers_nor_lose_records(
     memory_path: Path, run: Any

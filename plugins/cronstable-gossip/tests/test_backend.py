@@ -143,6 +143,7 @@ def test_a_response_without_an_etag_is_not_cached(cluster: Play) -> None:
     assert cluster(scenario).double == []
 
 
+@pytest.mark.slow
 def test_certificates_are_checked_once_a_minute(cluster: Play) -> None:
     async def scenario(c: Any) -> None:
         await wait_for_leader(c)

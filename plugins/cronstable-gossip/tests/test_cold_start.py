@@ -24,6 +24,7 @@ def test_a_new_node_waits_for_a_leader_that_it_has_never_reached(cluster, broken
     assert cluster(scenario, "").double == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["abc", "abcd"])
 def test_links_that_come_up_in_any_order_never_give_two_leaders(cluster, names):
     def play(draw):
@@ -51,6 +52,7 @@ def test_links_that_come_up_in_any_order_never_give_two_leaders(cluster, names):
     assert [seed for seed in range(SEEDS) if play(random.Random(seed)).double] == []
 
 
+@pytest.mark.slow
 def test_a_staggered_start_has_a_leader_long_before_the_first_interval_ends(cluster):
     """The leader need not be the lowest name. A node that started earlier may lead until its next poll."""
 

@@ -153,6 +153,7 @@ def test_any_bytes_are_decisions_or_refused(data: bytes) -> None:
     assert all(is_well_formed(row) for row in rows)
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(st.sampled_from([*GOOD]), JSON), max_size=3), st.sampled_from(["b", "a", None, 1]))
 def test_any_values_are_sane_decisions_or_refused(changes: list[dict[str, Json]], node: Any) -> None:
     body = answer(*({**GOOD, **change} for change in changes), node=node)

@@ -602,6 +602,7 @@ async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
     assert responder.pushed == []
 
 
+@pytest.mark.slow
 async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest.LogCaptureFixture) -> None:
     draw = random.Random(6)
     bomb = gzip.compress(b"[" * 3_000_000)

@@ -13,7 +13,9 @@ SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
 CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FLOW_SEEDS", count)))]
 
 
-@pytest.mark.parametrize(("setup", "number"), CASES)
+@pytest.mark.parametrize(
+    ("setup", "number"), [pytest.param(s, n, marks=pytest.mark.slow if n else ()) for s, n in CASES]
+)
 def test_limits_order_and_promises_hold(setup, number):
     check_seed(setup, number)
 

@@ -12,7 +12,7 @@ from cronstable.process.spawn import MAX_DRAIN_BYTES, READ_BYTES, PosixSpawner, 
 from cronstable.process.user import ProcessUser
 from cronstable.testing.clock import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 ENV = {"PATH": os.environ["PATH"]}
 

@@ -149,6 +149,7 @@ async def test_a_child_starts_as_soon_as_the_state_store_is_back_with_the_result
         assert [start.job for start in flow.starts] == ["a", "b"]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_wait_is_not_overtaken_by_a_newer_one_that_was_logged_while_an_earlier_gap_stayed_open():
     jobs = job("a", "0,40 * * * * * *"), child("b", "a"), job("tick", "*/2 * * * * * *")

@@ -157,6 +157,7 @@ async def test_the_runs_of_a_stopping_leader_fill_the_pool_and_release_their_chi
         assert 40 <= flow.timeline[4][1] <= 43
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_log_keeps_waits_and_results_long_after_their_records_are_trimmed():
     jobs = [job("quick"), job("slow"), child("report", "quick", "slow"), job("tick", "* * * * * * *")]
@@ -238,6 +239,7 @@ async def test_without_any_store_a_stop_tells_of_the_waits_that_it_drops():
         assert node.logged("job b: missed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("election", "state"), [(None, "local"), ("claims", "shared")])
 @pytest.mark.parametrize("fails", [False, True])
 @virtual
@@ -308,6 +310,7 @@ async def test_forbid_looks_at_the_moment_of_admission_and_not_at_the_scheduled_
         assert node.get_decision("b", DUE + 120).decision.reason == "concurrency-forbid"
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_waits_of_one_job_never_outgrow_a_claim_record():
     jobs = [job("a", "* * * * * * *", pool="db")]
@@ -321,6 +324,7 @@ async def test_the_waits_of_one_job_never_outgrow_a_claim_record():
         assert flow.starts[1].at == flow.starts[0].at + 1
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_claim_that_is_returned_after_a_long_wait_still_starts():
     flow = Flow(job("a"), child("b", "a"), lengths={"a": 200}, election="claims")

@@ -23,6 +23,7 @@ async def test_ends_wait_until_the_last_chunk_has_started():
         assert all(len(fleet.read_stream(f"runs/job{number}")) == 1 for number in range(200))
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_deferred_end_does_not_forbid_the_next_run():
     tick = {"name": "tick", "command": "true", "schedule": "0,1 * * * * * *", "concurrencyPolicy": "Forbid"}
@@ -49,6 +50,7 @@ async def test_late_starts_do_not_cost_a_sweep_for_each_limit(monkeypatch):
         assert sum(bool(found.starts) for found in sweeps) <= 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keys", "most"), [({}, 4), ({"startingDeadlineSeconds": 3}, None)])
 @virtual
 async def test_a_long_burst_is_swept_less_often_unless_a_job_has_a_deadline(monkeypatch, keys, most):

@@ -161,6 +161,7 @@ async def test_a_stopping_leader_returns_its_claims_and_loses_nothing():
         assert "claimed-not-started" not in f.skips()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("unfinished", "minutes"), [("skip", 8), ("rerun", 1)])
 @virtual
 async def test_a_thousand_simultaneous_jobs_cost_twenty_writes(unfinished, minutes):
@@ -189,6 +190,7 @@ async def test_at_most_sixteen_claims_are_spawning_at_a_time():
         assert max(Counter(round(start.when, 1) for start in f.starts).values()) == 16
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_run_that_waits_for_another_one_does_not_hold_up_the_rest():
     async with Cluster(job(MINUTELY, "queued", concurrencyPolicy="Queue"), job(), lasts=90.0).running() as f:
@@ -230,6 +232,7 @@ async def test_a_new_job_does_not_back_fill_and_a_removed_one_stops():
         assert f.times("new") == [11, 12, 13, 14]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_node_whose_clock_is_far_behind_releases_the_lease():
     async with Cluster().running() as f:
@@ -243,6 +246,7 @@ async def test_a_node_whose_clock_is_far_behind_releases_the_lease():
         assert {start.node for start in f.starts} == {"a"}
 
 
+@pytest.mark.slow
 @virtual
 async def test_old_records_are_trimmed():
     async with Cluster().running() as f:
@@ -433,6 +437,7 @@ def limit_log(monkeypatch, is_full):
     monkeypatch.setattr(MemoryLeaseStore, "commit_append", bounded)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("room", "whole"), [(250, True), (30, False)])
 @virtual
 async def test_a_full_log_advances_its_floor_to_make_room(room, whole, monkeypatch):

@@ -82,6 +82,7 @@ async def test_known_since_rule_leaves_out_what_an_earlier_leader_decided_withou
         assert [(start.job, start.at - DUE) for start in f.starts] == [("old", 0), ("renamed", 60), ("added", 65)]
 
 
+@pytest.mark.slow
 @virtual
 async def test_known_since_rule_catches_up_a_job_that_was_added_while_no_leader_could_write():
     async with Cluster(job(TEN, "old"), cluster=WINDOW).running() as f:
@@ -146,6 +147,7 @@ async def test_through_rule_gives_every_cause_of_a_gap_the_same_fates(cause, mon
         assert await read_skips(node, "billing") == [("outside-window", 10, 20)]
 
 
+@pytest.mark.slow
 @virtual
 async def test_backlog_rule_lets_a_successor_continue_a_long_catch_up_without_a_state_store():
     async with Cluster(job("0 * * * * * *", onMissed="run-all"), cluster=WINDOW).running() as f:
@@ -179,6 +181,7 @@ async def test_a_new_log_runs_prefer_leader_jobs_and_records_the_skip_of_leader_
 # -- the size of the log ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @virtual
 async def test_bounded_records_rule_holds_when_all_jobs_are_rescheduled():
     async with Cluster(job(), *make_many(5000)).running() as f:
@@ -245,6 +248,7 @@ async def test_clocks_rule_ignores_the_wrong_time_at_which_a_follower_loaded_its
         assert f.times("added") == [10, 20]
 
 
+@pytest.mark.slow
 @virtual
 async def test_clocks_rule_follows_the_store_while_the_leader_is_far_ahead():
     async with Cluster(job(), cluster=WINDOW).running() as f:
@@ -261,6 +265,7 @@ async def test_clocks_rule_follows_the_store_while_the_leader_is_far_ahead():
         assert f.lease.low > 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restart", [False, True])
 @pytest.mark.parametrize("step", [600, YEAR])
 @virtual
@@ -315,6 +320,7 @@ async def test_clocks_rule_ends_a_stand_down_when_the_clock_is_corrected_or_catc
 # -- rollbacks --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("forgotten", [0.9, 2, 8])
 @virtual
 async def test_rollback_rule_repeats_and_loses_nothing_that_the_leader_knows(forgotten):
@@ -546,6 +552,7 @@ async def test_a_claim_that_was_returned_gets_no_skip_from_its_former_node():
 # -- memos ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @virtual
 async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
     async with Cluster(job(), cluster=WINDOW).running() as f:

@@ -51,6 +51,7 @@ def test_the_same_seed_gives_the_same_log_and_object(config: Path, tmp_path: Pat
     assert seen[0]["starts"] > 0
 
 
+@pytest.mark.slow
 def test_a_violation_exits_with_1_and_is_shrunk(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
     with bug.plant():
@@ -105,6 +106,7 @@ def test_unknown_faults_and_broken_configurations_are_wrong_usage(config: Path, 
     assert simulate(broken).return_value == 2
 
 
+@pytest.mark.slow
 def test_years_are_simulated_month_by_month_on_each_backend(config: Path) -> None:
     done = simulate(
         config, "--years", "0.0002", "--backend", "each", "--faults", "kill", "--fault-every", "600", "--json"
@@ -122,6 +124,7 @@ def test_invalid_option_combinations_with_years_are_rejected(config: Path) -> No
     assert "does not support --log" in str(simulate(config, "--years", "0.001", "--shrink").exception)
 
 
+@pytest.mark.slow
 def test_one_month_of_a_year_can_be_reproduced(config: Path) -> None:
     bug = next(bug for bug in BUGS if bug.name == "opens-without-reading")
     weather = ("--faults", "all", "--fault-every", "60", "--fault-spell", "3", "--failing", "0.5")

@@ -9,20 +9,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from cronstable.cli.init import write_starter
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.model.finding import Severity, format_key_path
 from cronstable.plugin.manager import Plugins
+from tests.case_files import read_case
 
 _CASES = Path(__file__).resolve().parents[2] / "cases"
 
 
 def _cases() -> Iterator[Any]:
     for path in sorted([*_CASES.glob("config-*.yaml"), *(_CASES / "extra").glob("config-*.yaml")]):
-        case = yaml.safe_load(path.read_text("utf-8"))
+        case = read_case(path)
         if isinstance(case["input"]["command"], str):
             yield pytest.param(case, id=case["id"])
 
@@ -97,7 +97,7 @@ def _check_accepted(expected: Mapping[str, Any], result: LoadResult) -> None:
 
 def _list_command_cases() -> Iterator[Any]:
     for path in sorted([*_CASES.glob("config-*.yaml"), *(_CASES / "extra").glob("config-*.yaml")]):
-        case = yaml.safe_load(path.read_text("utf-8"))
+        case = read_case(path)
         if isinstance(case["input"]["command"], list):
             yield pytest.param(case, id=case["id"])
 

@@ -53,6 +53,7 @@ def validator(builtins: Plugins) -> Validator:
     return Validator(compose(builtins))
 
 
+@pytest.mark.slow
 @given(jobs=_JOBS, quoted=st.booleans())
 @settings(max_examples=150)
 def test_a_shape_has_the_verdict_that_jsonschema_gives_each_job(

@@ -8,10 +8,10 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
-import yaml
 
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.expression import Schedule, ScheduleError
+from tests.case_files import read_case
 
 CASES = Path(__file__).parents[2] / "cases"
 JOB = "nightly-backup"
@@ -20,7 +20,7 @@ JOB = "nightly-backup"
 def load() -> list[dict[str, Any]]:
     found = []
     for path in sorted([*CASES.glob("schedule-*.yaml"), *CASES.glob("extra/schedule-*.yaml")]):
-        case = yaml.safe_load(path.read_text(encoding="utf-8"))
+        case = read_case(path)
         assert case["kind"] == "schedule", path
         found.append(case)
     return found

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from itertools import pairwise
 from zoneinfo import ZoneInfo
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -167,6 +168,7 @@ def test_the_zones_have_gaps_and_folds_to_test_with() -> None:
     assert CHANGES_BY_ZONE["UTC"] == ()
 
 
+@pytest.mark.slow
 @settings(max_examples=250, deadline=None)
 @given(line=NIGHTLY, case=st.sampled_from(CHANGES), shift=st.integers(-3 * 3600, 3 * 3600))
 def test_around_a_clock_change_both_directions_agree_with_the_oracle(
@@ -180,6 +182,7 @@ def test_around_a_clock_change_both_directions_agree_with_the_oracle(
     assert list(walk_back(schedule, start, end)) == expected[::-1]
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(line=LINES, name=st.sampled_from(sorted(ZONES)), start=st.integers(START, END))
 def test_any_two_days_agree_with_the_oracle(line: Line, name: str, start: int) -> None:
@@ -190,6 +193,7 @@ def test_any_two_days_agree_with_the_oracle(line: Line, name: str, start: int) -
     assert list(walk_back(schedule, start, end)) == expected[::-1]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(line=LINES, name=st.sampled_from(sorted(ZONES)), t=st.integers(0, 4_000_000_000))
 def test_the_next_occurrence_is_the_first_matching_day_of_the_calendar(line: Line, name: str, t: int) -> None:
@@ -207,6 +211,7 @@ def test_the_next_occurrence_is_the_first_matching_day_of_the_calendar(line: Lin
         assert line.matches(local(found, ZONES[name]).replace(tzinfo=None))
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     second=column(0, 59),
@@ -288,6 +293,7 @@ def try_parse(text: str, zone: tzinfo, day_match: DayMatch = "any") -> Schedule 
     return None
 
 
+@pytest.mark.slow
 @settings(max_examples=1500, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(
     columns=st.lists(ITEMS, min_size=4, max_size=8),
@@ -328,6 +334,7 @@ def test_a_fixed_offset_is_a_zone_without_changes(line: Line, hours: int, t: int
     assert shifted == (None if plain is None else plain - hours * 3600)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(line=NIGHTLY, case=st.sampled_from(CHANGES), flips=st.lists(st.integers(-DAY, DAY), min_size=1, max_size=20))
 def test_nodes_that_take_over_at_any_moment_compute_the_same_occurrences(

@@ -55,6 +55,7 @@ async def restore_after(world, seconds):
     world.lease.record = backup
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("age", [6, 1001])
 def test_a_leader_that_finds_its_own_older_write_warns_and_leads_on_in_a_new_term(age):
     @in_fleet

@@ -37,6 +37,7 @@ async def test_a_replaced_leader_is_silent_until_it_is_heard_again(fault):
         assert await describe_a() == ("up", "follower")
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_follower_lists_what_the_new_leader_started_late_or_skipped():
     async with Fleet(JOB | {"schedule": "*/2 * * * * * *"}, election="claims", state="shared").running() as fleet:

@@ -356,6 +356,7 @@ def count_idle_calls(jobs):
     return run_virtual(scenario)
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_reads_no_requests_and_no_more_with_many_jobs():
     job = make_job("j0", "0 0 29 2 *")
     (few_election, few), (many_election, many) = (

@@ -49,6 +49,7 @@ async def test_a_follower_sees_each_step_of_a_drain_within_two_seconds(source):
         assert await look(b) == {}
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_queue_costs_no_store_traffic_while_it_waits():
     async def measure(count):

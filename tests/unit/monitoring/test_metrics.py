@@ -170,6 +170,7 @@ def test_a_bucket_includes_its_upper_bound() -> None:
     assert seen.freeze().counts == (2, 2, 1)
 
 
+@pytest.mark.slow
 @virtual
 async def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
     count = SUBSCRIBER_QUEUE_LIMIT + 10

@@ -217,6 +217,7 @@ def test_only_an_unreadable_stream_is_read_again():
 KEYS = st.sampled_from(["kind", "proc", "pid", "runId", "startedAt", "trigger", "host"])
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=20)
 @given(st.lists(st.lists(st.dictionaries(KEYS, st.text() | st.integers() | st.just("open"))), min_size=5, max_size=5))
 def test_invalid_records_are_not_open_runs(streams):

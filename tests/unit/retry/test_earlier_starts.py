@@ -29,6 +29,7 @@ def list_attempts(world):
     return [start.attempt for start in world.starts if start.job == "job"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_running", [False, True])
 @pytest.mark.parametrize(("names", "outage"), [("a", 0), ("ab", 0), ("ab", 200)])
 @virtual
@@ -48,6 +49,7 @@ async def test_the_next_leader_finds_the_run(names, outage, is_running):
     assert world.story[-1] == "launched"
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_retry_is_given_up_if_the_log_had_no_room_for_its_row(monkeypatch):
     monkeypatch.setattr(memos, "DUTY_BYTES", 200)

@@ -165,6 +165,7 @@ async def test_a_restarted_leader_with_a_local_store_resumes_only_what_nobody_ha
     assert world.given_up == [int(not other_led)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setup", [FENCED, ELECTED])
 @virtual
 async def test_a_late_write_about_an_older_occurrence_cancels_no_retry(setup):
@@ -181,6 +182,7 @@ async def test_a_late_write_about_an_older_occurrence_cancels_no_retry(setup):
     assert world.given_up == [0, 2]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_job_that_failed_on_all_nodes_during_an_outage_is_retried_once():
     async with World(job(clusterPolicy="PreferLeader"), at=DUE - 20, **FENCED).running() as world:
@@ -213,6 +215,7 @@ async def test_an_attempt_whose_daemon_dies_just_before_the_start_is_reported(se
 # -- edits and limits
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", [{"command": "other"}, {"enabled": False}, {"retries": 0}])
 @pytest.mark.parametrize(("setup", "names"), [(ALONE, "a"), (FENCED, "ab"), (FENCED, "b"), (LOG_AND_LOCAL, "ab")])
 @virtual
@@ -261,6 +264,7 @@ async def test_a_reboot_job_that_runs_again_ends_its_old_sequence(boots):
     assert len(world.story) == 2
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_former_leader_does_not_report_what_the_next_one_has_retried():
     async with World(job(), **FENCED).running() as world:

@@ -222,6 +222,7 @@ async def test_during_a_store_outage_a_retry_runs_or_waits_as_configured(policy,
 # -- several nodes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "election", "at"), [("Leader", "claims", 60), ("Leader", "lease", 90), ("PreferLeader", "claims", 90)]
 )
@@ -261,6 +262,7 @@ async def test_a_former_owner_hands_over_its_retries_without_a_history_row():
     assert "handoff" in world.story
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("freezes", [False, True])
 @virtual
 async def test_two_nodes_that_both_may_start_a_job_never_make_an_attempt_twice(freezes):

@@ -380,6 +380,7 @@ async def test_a_stop_takes_the_waiting_run_out_of_the_queue():
 ACTIONS = ["reload", "change", "remove", "cancel", "pause", "start", "moved", "doubt", "mine"]
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     steps=st.lists(st.tuples(st.floats(0, 6), st.sampled_from(ACTIONS)), max_size=12), lasts=st.sampled_from([0, 1, 5])

@@ -120,6 +120,7 @@ def test_chunks_make_no_difference(parts: list[str], limit: int, cut: int) -> No
     assert (one.text(), one.produced, one.overlong) == (two.text(), two.produced, two.overlong)
 
 
+@pytest.mark.slow
 def test_memory_is_bounded_by_what_is_kept() -> None:
     stream = StreamCapture(4096, 1 << 24)
     chunk = b"line\n" * 50_000

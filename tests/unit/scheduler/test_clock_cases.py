@@ -11,6 +11,7 @@ import yaml
 
 from cronstable.api import Pause
 from cronstable.testing.clock import run_virtual
+from tests.case_files import read_case
 from tests.daemons import DUE, Fleet
 
 CASES = Path(__file__).parents[2] / "cases"
@@ -48,7 +49,7 @@ def shown(instants: list[float]) -> list[str]:
 
 
 def more() -> list[Any]:
-    found = [yaml.safe_load(path.read_text()) for path in sorted((CASES / "extra").glob("exec-*.yaml"))]
+    found = [read_case(path) for path in sorted((CASES / "extra").glob("exec-*.yaml"))]
     return [pytest.param(case, id=case["id"]) for case in found if case["input"].get("how") == "clock"]
 
 
@@ -68,6 +69,7 @@ def test_nothing_runs_at_the_start_of_the_daemon() -> None:
     assert shown(found) == [case["expected"]["first_run_at"]]
 
 
+@pytest.mark.slow
 def test_occurrences_in_a_long_pause_are_not_caught_up() -> None:
     case = yaml.safe_load((CASES / "exec-resume-after-long-pause.yaml").read_text())
     days = 3 * 86_400

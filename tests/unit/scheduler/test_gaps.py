@@ -295,6 +295,7 @@ async def test_a_machine_that_boots_in_the_past_repeats_nothing():
 # -- with a claim log, whose sweep covers the last 120 s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [None, "shared"])
 @virtual
 async def test_on_missed_applies_to_an_outage_of_the_log(state):

@@ -195,6 +195,7 @@ def test_history_falls_back_to_memory_during_an_outage():
     Histories(job(schedule="* * * * *")).play(scenario)
 
 
+@pytest.mark.slow
 def test_the_history_of_ten_thousand_jobs_loads_in_the_background():
     async def scenario(fleet):
         for one in fleet.jobs:
@@ -405,6 +406,7 @@ def test_an_invalid_row_decodes_to_none(row: dict[str, Any]) -> None:
     assert decode_run("a", row) is None
 
 
+@pytest.mark.slow
 @given(st.lists(ROWS, max_size=8), st.lists(ROWS, max_size=8), st.integers(0, 6))
 def test_the_latest_run_is_chosen_by_finish_time(one: list[RunRecord], two: list[RunRecord], limit: int) -> None:
     merged = merge_rows(limit, one, two, reversed(one))

@@ -3,6 +3,7 @@
 from typing import Any
 
 import anyio
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -69,6 +70,7 @@ def test_nothing_is_written_while_nothing_changes():
     play(scenario, "job", "idle")
 
 
+@pytest.mark.slow
 def test_a_manifest_names_every_job_and_comes_every_six_hours():
     names = [f"job-{number}" for number in range(7000)]
 
@@ -110,6 +112,7 @@ JOB_METRICS = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text(), JOB_METRICS, max_size=4))
 def test_counters_round_trip(jobs: dict[str, JobMetrics]) -> None:
     data = decode(encode(encode_counters(jobs)))

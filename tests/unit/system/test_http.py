@@ -121,6 +121,7 @@ async def test_a_dropped_connection_differs_from_a_failed_connect(client: HttpxC
     assert not isinstance(refused.value, ConnectionResetError)
 
 
+@pytest.mark.slow
 async def test_replaced_tls_contexts_are_not_kept_for_ever(client: HttpxClient, server: Server) -> None:
     async with server(HEAD + b"Content-Length: 0\r\n\r\n") as url:
         for _ in range(CONTEXTS_KEPT + 4):

@@ -185,6 +185,7 @@ async def test_many_calls_at_once_all_come_back() -> None:
     assert sorted(results) == [n * n for n in range(200)]
 
 
+@pytest.mark.slow
 async def test_a_queued_call_is_freed_when_its_caller_times_out() -> None:
     """Calls must not accumulate while a mount hangs for days."""
 

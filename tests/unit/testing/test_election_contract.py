@@ -32,6 +32,7 @@ class TestLeaseBackend(ElectionContract):
         return memory_world(ttl=ttl, wall=wall)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [GivesAHeldLeaseAway, ObservesFromMemory, RenewsAnything])
 def test_the_contract_catches_an_election_over_a_broken_store(kind: type[MemoryLeaseStore]) -> None:
     assert violations(ElectionContract, lambda: memory_world(kind))
@@ -62,6 +63,7 @@ class DeadlineIgnoringWorld(LeaseWorld):
         return DeadlineIgnoringElection(super().election(host))
 
 
+@pytest.mark.slow
 def test_the_contract_catches_a_driver_without_deadlines() -> None:
     def make() -> ElectionWorld:
         lease = MemoryLease()

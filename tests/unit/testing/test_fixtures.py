@@ -28,6 +28,7 @@ def harness():
 """
 
 
+@pytest.mark.slow
 def test_both_names_work_in_a_module_and_in_a_conftest(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     for name in ("harness", "door"):

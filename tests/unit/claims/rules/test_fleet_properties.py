@@ -434,24 +434,28 @@ MILD = Options(crashes=False, freezes=False, clones=False, clocks=False, pauses=
 """Only lost answers, stale reads and orderly stops. These faults must not lose any claim."""
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=60, deadline=None)
 def test_no_attempt_starts_twice_and_every_occurrence_is_decided(seed: int) -> None:
     assert simulate(seed, Options()).starts
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
 def test_guarantees_hold_with_reruns(seed: int) -> None:
     assert simulate(seed, Options(rerun=True)).starts
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
 def test_without_clones_a_reassigned_claim_never_starts(seed: int) -> None:
     assert simulate(seed, Options(rerun=True, clones=False)).starts
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=40, deadline=None)
 def test_orderly_stops_and_lost_answers_lose_no_claim(seed: int) -> None:

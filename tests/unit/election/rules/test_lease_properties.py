@@ -211,6 +211,7 @@ class World:
                 return node.store.lease.look()
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32), ttl=st.sampled_from([3.0, 6.0, 15.0]))
 @settings(max_examples=30)
 def test_no_two_nodes_lead_at_one_instant_and_one_leads_once_the_faults_stop(seed: int, ttl: float) -> None:

@@ -403,6 +403,7 @@ def model(chance: Random, world: World) -> list[Node]:
 RUNS = 200 * int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "2"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fail_closed", [True, False])
 def test_no_attempt_is_launched_twice_and_none_is_lost_while_a_node_lives(fail_closed: bool) -> None:
     whole = 0

@@ -14,6 +14,7 @@ from cronstable.testing.sim.faults import MOMENTS
 Make = Callable[..., Setup]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backend", sorted(FLAVOURS))
 def test_no_invariant_breaks_on_any_seed(backend: str, seeds: int, make_setup: Make) -> None:
     moments_hit: Counter[str] = Counter()
@@ -59,6 +60,7 @@ def test_without_an_election_every_node_starts_every_job(make_setup: Make) -> No
     assert abs(three.counts.starts - 3 * one.counts.starts) < 20
 
 
+@pytest.mark.slow
 def test_repeated_kills_cause_no_duplicates_or_unexplained_misses(make_setup: Make) -> None:
     result = simulate(make_setup("kills", kinds=(Kind.KILL,), seconds=900.0, every=30.0, failing=0.0))
     assert not result.violations
@@ -67,6 +69,7 @@ def test_repeated_kills_cause_no_duplicates_or_unexplained_misses(make_setup: Ma
     assert result.counts.misses <= 3
 
 
+@pytest.mark.slow
 def test_a_stop_right_after_the_first_of_several_spawns_loses_none_of_the_others(make_setup: Make) -> None:
     """A stopping node returns the claims that it has not spawned, and its successor starts them."""
     stops = tuple(Fault(57.0 + 60.0 * n, FaultType.STOPPED, 0, 5.0, Moment.STARTED) for n in range(9))

@@ -39,6 +39,7 @@ def seeds_for(bug: Bug) -> range:
     return range(first, first + MAX_SEEDS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None:
     with bug.plant():

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from collections.abc import Callable
 
+import pytest
+
 from cronstable.testing.sim import Setup, shrink, simulate
 from cronstable.testing.sim.bugs import BUGS
 
@@ -30,16 +32,19 @@ def replay(hash_seed: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_log_does_not_depend_on_the_hash_seed() -> None:
     first = replay("1")
     assert first.count("\n") == 3
     assert replay("4711") == first
 
 
+@pytest.mark.slow
 def test_another_seed_gives_another_log(make_setup: Callable[..., Setup]) -> None:
     assert simulate(make_setup(1)).digest == simulate(make_setup(1)).digest != simulate(make_setup(2)).digest
 
 
+@pytest.mark.slow
 def test_shrink_keeps_only_the_necessary_faults(make_setup: Callable[..., Setup]) -> None:
     bug = next(bug for bug in BUGS if bug.name == "takeover-by-own-ttl")
     with bug.plant():

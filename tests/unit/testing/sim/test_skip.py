@@ -69,6 +69,7 @@ def strip_skip_lines(result: Result) -> list[str]:
     return [line for line in result.log if SKIP_LINE not in line]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backend", sorted(FLAVOURS))
 def test_log_is_the_same_with_and_without_skipping(backend: str, seeds: int, quiet: Callable[..., Setup]) -> None:
     skipped = 0.0

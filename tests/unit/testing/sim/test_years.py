@@ -41,6 +41,7 @@ def test_short_duration_is_split_evenly_between_backends(make_setup: Make) -> No
     assert lengths == [0.5, 0.5, 0.5]
 
 
+@pytest.mark.slow
 def test_parallel_and_serial_results_are_equal(make_setup: Make) -> None:
     setups = [replace(setup, seconds=120.0) for setup in split_into_months(make_setup("p"), 0.25, BACKENDS)]
     alone = {month.setup.seed: (month.faults, month.counts, month.events) for month in run(setups)}
