@@ -9,8 +9,8 @@ from collections import Counter
 import pytest
 from hypothesis import HealthCheck, settings
 
-FIRST = ("tests/live/", "tests/packaging/")
-"""The folders with the longest waits."""
+ORDER = ("tests/live/", "tests/packaging/", "tests/browser/", "plugins/", "tests/fates/", "")
+"""The order of the folders. Those with long waits or long files come first."""
 
 # No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
 settings.register_profile(
@@ -34,7 +34,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run the files with real daemons first. Their waits overlap, and short files keep the cores busy until the end."""
     waiting = {item.path for item in items if item.get_closest_marker("integration")}
-    items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), item.path not in waiting))
+    items.sort(key=lambda item: (item.path not in waiting, [*map(item.nodeid.startswith, ORDER)].index(True)))
 
 
 def pytest_collection_finish() -> None:

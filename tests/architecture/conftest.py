@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -17,6 +18,8 @@ def trees(*roots: Path) -> Iterator[tuple[Path, ast.Module]]:
     for root in roots:
         for path in sorted(root.rglob("*.py")):
             yield path, ast.parse(path.read_text(encoding="utf-8"), str(path))
+            # The trees last for the session. Otherwise every later garbage collection would scan them for seconds.
+            gc.freeze()
 
 
 @pytest.fixture(scope="session")

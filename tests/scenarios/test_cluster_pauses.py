@@ -30,6 +30,7 @@ async def list_started(fleet, seconds):
     return {start.job for start in fleet.starts[before:]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "index"), [(None, 0), (None, 1), ("local", 2), ("shared", 1)])
 @virtual
 async def test_a_confirmed_pause_holds_and_every_node_shows_it(state, index):
@@ -140,6 +141,7 @@ async def test_patterns_cover_later_jobs_and_yield_to_a_later_resume():
         assert len(await list_started(fleet, 3)) == 5
 
 
+@pytest.mark.slow
 @virtual
 async def test_pausing_many_jobs_is_one_record_that_outlasts_a_restart():
     jobs = [make_job(f"job-{index}", "0 0 1 1 *") for index in range(1000)]

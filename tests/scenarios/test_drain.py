@@ -41,6 +41,7 @@ async def test_a_drained_leader_hands_over_and_stays_out_until_it_is_undrained(e
             assert_once_each(fleet, 10, 89)
 
 
+@pytest.mark.slow
 @virtual
 async def test_runs_finish_on_the_drained_node_and_still_block_their_job():
     job = make_job(concurrency_policy=ConcurrencyPolicy.FORBID)

@@ -134,6 +134,7 @@ async def test_a_stopping_follower_keeps_its_room():
         assert scheduled.when >= manual.ended_at
 
 
+@pytest.mark.slow
 @virtual
 async def test_the_retry_of_a_followers_manual_run_waits_for_room():
     retry = {"retry": {"maximumRetries": 1, "initialDelay": 14, "maximumDelay": 14, "backoffMultiplier": 1}}

@@ -130,6 +130,7 @@ def test_a_kill_between_claim_and_start_is_recorded_and_reported(fleet):
     run_virtual(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setup", ["log"])
 def test_long_runs_stay_tracked_after_their_claims_leave_the_log(fleet):
     async def scenario():
@@ -192,6 +193,7 @@ def add_engine(fleet, **declared):
     return engine
 
 
+@pytest.mark.slow
 @EVERY_SETUP
 @pytest.mark.parametrize(("restart_at", "ends_at"), [(3, 40), (15, 40), (3, 3)])
 def test_a_remote_run_is_taken_over_reported_once_and_retried(fleet, restart_at, ends_at):

@@ -129,6 +129,7 @@ async def test_an_occurrence_is_claimed_before_it_starts_and_knows_its_fence():
         assert node.decided(0) == (Verdict.RUN, Reason.LEADER)
 
 
+@pytest.mark.slow
 @virtual
 async def test_nothing_is_missed_or_doubled_when_leaders_are_killed():
     async with Cluster().running() as f:
@@ -640,6 +641,7 @@ async def test_a_cancelled_retry_is_not_started_even_if_it_was_claimed(second, c
         assert f.attempts() == [("a", 0)]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_deferred_success_stops_a_claimed_retry():
     """A manual run succeeds during a burst of starts, which defers its record. Then the claim of the retry is won."""

@@ -195,6 +195,7 @@ async def test_bounded_records_rule_holds_when_all_jobs_are_rescheduled():
         f.assert_once_each(range(21))
 
 
+@pytest.mark.slow
 @virtual
 async def test_bounded_records_rule_finds_a_size_that_the_store_accepts(monkeypatch):
     commit = MemoryLeaseStore.commit_append
@@ -211,6 +212,7 @@ async def test_bounded_records_rule_finds_a_size_that_the_store_accepts(monkeypa
         assert len(f.starts) == len({start.job for start in f.starts}) == 400
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restart", [False, True])
 @virtual
 async def test_bounded_records_rule_trims_a_store_that_refuses_every_record(restart, monkeypatch):
@@ -301,6 +303,7 @@ async def test_clocks_rule_keeps_the_lease_when_both_clocks_are_corrected_at_onc
         assert not node.logged("behind the claim log")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("step", "lasts", "is_corrected"), [(-YEAR, 3, True), (-3600, 20, True), (-65, 20, False)])
 @virtual
 async def test_clocks_rule_ends_a_stand_down_when_the_clock_is_corrected_or_catches_up(step, lasts, is_corrected):
@@ -428,6 +431,7 @@ async def test_handover_notes_rule_lists_a_run_before_the_log_calls_it_draining(
 # -- a blocked leader -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @virtual
 async def test_give_way_rule_hands_the_lease_to_a_node_whose_log_answers():
     async with Cluster(job(), job(name="eager", clusterPolicy="PreferLeader")).running() as f:
@@ -446,6 +450,7 @@ async def test_give_way_rule_hands_the_lease_to_a_node_whose_log_answers():
         f.assert_once_each(range(41))
 
 
+@pytest.mark.slow
 @virtual
 async def test_give_way_rule_names_a_log_that_takes_long_to_read(monkeypatch):
     async def read_slowly(self, number, read=MemoryLeaseStore.read):

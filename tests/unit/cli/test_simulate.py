@@ -41,6 +41,7 @@ def test_the_output_has_counts_and_a_command_to_reproduce_it(config: Path) -> No
     assert "--faults kill,pause,partition,clock,store --fault-every 20" in done.output
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_log_and_object(config: Path, tmp_path: Path) -> None:
     logs = [tmp_path / "one.log", tmp_path / "two.log"]
     seen = [json.loads(simulate(config, *STORM, "--json", "--log", str(log)).stdout) for log in logs]

@@ -38,6 +38,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("robust")
 
 
+@pytest.mark.slow
 @given(document=st.dictionaries(_KEYS, _TREES, max_size=5))
 @settings(max_examples=80)
 def test_any_tree_of_known_keys_gives_a_configuration_or_findings(

@@ -171,6 +171,7 @@ def test_seal_changes_with_the_masked_text(key: str) -> None:
     assert one.hidden == same.hidden != other.hidden
 
 
+@pytest.mark.slow
 def test_long_text_is_scanned_once() -> None:
     texts = ["x" * 400_000, ":x" * 200_000, "x:" * 200_000, "a://b/ " * 60_000, "@" * 400_000, " " * 400_000 + "x"]
     assert define(raw={"plugin": texts}).keys["plugin"] == texts

@@ -155,6 +155,7 @@ async def test_time_since_the_last_success_counts_from_the_start_of_the_watch():
     assert 3600 < world.messages[0].facts.observed < 3700
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sla", "leaders", "moves_at"),
     [({"lateAfterSeconds": 60, "maxTimeSinceSuccessSeconds": 600}, "ba", 1770), ({"lateAfterSeconds": 60}, "ab", 70)],
@@ -171,6 +172,7 @@ async def test_the_time_under_another_owner_causes_no_alert(sla, leaders, moves_
     assert world.messages == []
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_second_outage_is_a_second_alert():
     case = read_case("extra/report-late-again-after-recovery")

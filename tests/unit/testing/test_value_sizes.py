@@ -49,6 +49,7 @@ def test_the_kit_demands_exactly_the_documented_sizes():
             run_kit(*sizes)
 
 
+@pytest.mark.slow
 @virtual
 async def test_1000_jobs_with_names_of_100_bytes_fit_through_a_reload_and_a_handover():
     data, sizes = {}, Counter()

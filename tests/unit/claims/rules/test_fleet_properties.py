@@ -462,6 +462,7 @@ def test_orderly_stops_and_lost_answers_lose_no_claim(seed: int) -> None:
     assert simulate(seed, MILD).starts
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=15, deadline=None)
 def test_a_burst_is_claimed_in_chunks(seed: int) -> None:

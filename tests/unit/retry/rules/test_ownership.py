@@ -427,6 +427,7 @@ def test_no_attempt_is_launched_twice_and_none_is_lost_while_a_node_lives(fail_c
     assert whole > RUNS / 5
 
 
+@pytest.mark.slow
 def test_lost_answers_never_double_an_attempt_when_fail_closed() -> None:
     for seed in range(RUNS):
         world = World(fail_closed=True, loses_answers=True)
