@@ -364,7 +364,7 @@ class StressRun:
         assert codes == [0] * len(paths), errors
         lines = [json.loads(line) for output in outputs for line in output.read_text().splitlines()]
         ends = [line for line in lines if line["kind"] == "end"]
-        assert [end["unavailable"] for end in ends] == [0] * len(paths)
+        assert [end["unavailable"] for end in ends] == [[]] * len(paths)
         return [line for line in lines if line["kind"] != "end"]
 
     def check_fences(self, held_results: list[dict[str, Any]]) -> None:

@@ -34,7 +34,7 @@ class Worker:
         self.me = Holder(name, self.ids.token())
         self.rng = random.Random(seed)
         self.grant: Grant | None = None
-        self.unavailable = 0
+        self.unavailable: list[str] = []
 
     async def step(self) -> None:
         nonce, throw = self.ids.token(8), self.rng.random()
@@ -49,8 +49,8 @@ class Worker:
                 if throw < 0.9:
                     await self.store.release(self.grant, ())
                 self.grant = None
-        except StoreUnavailable:
-            self.unavailable += 1
+        except StoreUnavailable as error:
+            self.unavailable.append(str(error))
             self.grant = None
         if isinstance(answer, Held):
             self.grant = answer.grant
